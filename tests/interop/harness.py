@@ -58,14 +58,19 @@ def eventually(check, timeout=30.0, what="the condition", interval=0.05):
 
 # Ports below the ephemeral range. Each process of a parallel run has its own share, because
 # the ports of a stopped node look free.
-PORTS_FROM = 12000 + 5000 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])
-PORTS = range(PORTS_FROM, PORTS_FROM + 5000)
+PORTS_EACH = 20000 // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", 1))
+PORTS_FROM = 12000 + PORTS_EACH * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:])
+PORTS = range(PORTS_FROM, PORTS_FROM + PORTS_EACH)
+next_port = random.choice(PORTS)
 
 
 def free_ports(count):
-    """A run of `count` consecutive ports that nothing listens on."""
+    """A run of `count` consecutive ports that nothing listens on. Ports are handed out in turn,
+    so those of a node that is stopped, or not started yet, are not given to another."""
+    global next_port
     for _ in range(200):
-        base = random.choice(PORTS[:-count])
+        base = next_port if next_port + count <= PORTS.stop else PORTS.start
+        next_port = base + count
         held = []
         try:
             for port in range(base, base + count):
@@ -185,10 +190,10 @@ def compile_java():
 class Process:
     """One child process with its output in a file."""
 
-    def __init__(self, command, log, environment=None):
+    def __init__(self, command, log, environment=None, stdout=None):
         self.log = Path(log)
         self.output = open(self.log, "ab")
-        self.child = subprocess.Popen(command, stdout=self.output, stderr=self.output,
+        self.child = subprocess.Popen(command, stdout=stdout or self.output, stderr=self.output,
                                       stdin=subprocess.PIPE, env=environment)
 
     @property
@@ -494,6 +499,9 @@ class Heliograph:
     def mirrors(self):
         return Mirrors(self)
 
+    def tail(self):
+        return self.process.tail()
+
     def panics(self):
         text = self.process.log.read_text(errors="replace")
         return [line for line in text.splitlines() if "panicked at" in line]
@@ -533,7 +541,7 @@ class Mirrors:
         done = self.run(*arguments, timeout=timeout)
         assert done.returncode == 0, (
             f"kafka-mirrors {arguments} exited {done.returncode}\n{done.stdout}\n{done.stderr}"
-            f"\n--- server ---\n{self.cluster.process.tail()}")
+            f"\n--- server ---\n{self.cluster.tail()}")
         return done.stdout
 
     def create(self, mirror, source_bootstrap, **settings):

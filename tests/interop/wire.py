@@ -6,6 +6,7 @@ Owns one blocking connection and the encodings the tests need; never retries, ne
 import socket
 import struct
 import uuid
+from collections import namedtuple
 
 FETCH, METADATA, OFFSET_FETCH, API_VERSIONS, CREATE_TOPICS = 1, 3, 9, 18, 19
 INIT_PRODUCER_ID, DESCRIBE_CONFIGS = 22, 32
@@ -143,6 +144,32 @@ def api_versions(connection):
     return {key: (oldest, newest) for key, oldest, newest in reader.compact_array(entry)}
 
 
+Metadata = namedtuple("Metadata", "cluster_id brokers partitions")
+Broker = namedtuple("Broker", "address rack")
+Partition = namedtuple("Partition", "leader epoch replicas isr")
+
+
+def metadata(connection):
+    """Metadata v12 for all topics. Brokers are keyed by id, partitions by (topic, index)."""
+    reader, _ = connection.ask(METADATA, 12, b"\0\0\0" + TAGS)
+    reader.int32()
+    brokers, partitions = {}, {}
+    for _ in range(reader.varint() - 1):
+        node, host, port = reader.int32(), reader.compact_string(), reader.int32()
+        brokers[node] = Broker(f"{host}:{port}", reader.compact_string())
+        reader.tags()
+    cluster_id, _ = reader.compact_string(), reader.int32()
+    for _ in range(reader.varint() - 1):
+        _, topic, _, _ = reader.int16(), reader.compact_string(), reader.uuid(), reader.int8()
+        for _ in range(reader.varint() - 1):
+            _, index, leader, epoch = reader.int16(), *(reader.int32() for _ in range(3))
+            replicas, isr, _ = (reader.compact_array(reader.int32) for _ in range(3))
+            partitions[topic, index] = Partition(leader, epoch, replicas, isr)
+            reader.tags()
+        reader.int32(), reader.tags()
+    return Metadata(cluster_id, brokers, partitions)
+
+
 def topic_id(connection, topic):
     """Looks up a topic's id with Metadata v12."""
     name = b"\0" * 16 + compact_string(topic) + TAGS
@@ -161,11 +188,11 @@ def topic_id(connection, topic):
     return reader.uuid()
 
 
-def create_topic(connection, topic, partitions, replication):
+def create_topic(connection, topic, partitions, replication, timeout_ms=10_000):
     """CreateTopics v7. Returns (error code, topic id, message)."""
     row = (compact_string(topic) + struct.pack(">ih", partitions, replication)
            + compact_array([]) + compact_array([]) + TAGS)
-    return _created(connection, topic, 7, row)
+    return _created(connection, topic, 7, row, timeout_ms)
 
 
 def create_topic_with_id(connection, topic, partitions, replication, identity):
@@ -176,8 +203,8 @@ def create_topic_with_id(connection, topic, partitions, replication, identity):
     return _created(connection, topic, 8, row)
 
 
-def _created(connection, topic, version, row):
-    body = compact_array([row]) + struct.pack(">i?", 10_000, False) + TAGS
+def _created(connection, topic, version, row, timeout_ms=10_000):
+    body = compact_array([row]) + struct.pack(">i?", timeout_ms, False) + TAGS
     reader, _ = connection.ask(CREATE_TOPICS, version, body)
     reader.int32()
     assert reader.varint() == 2

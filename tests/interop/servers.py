@@ -1,0 +1,280 @@
+"""Clusters of `heliograph server` processes, started from properties files as operators do.
+
+    with Cluster() as cluster:                                  # three combined nodes
+    with Cluster([CONTROLLER, BROKER, BROKER]) as cluster:      # node ids count from 1
+    with Cluster(together=[(1, 2)]) as cluster:                 # nodes 1 and 2 share a process
+
+A node's file is written from `cluster.nodes[id].settings` at every start, so a test may change
+them in between. Knows nothing about pytest.
+"""
+
+import http.client
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+import time
+from pathlib import Path
+
+import harness
+import wire
+
+COMBINED, BROKER, CONTROLLER = "broker,controller", "broker", "controller"
+
+# Failures are detected within seconds, but a busy machine does not look like one.
+SHORT_TIMEOUTS = {
+    "controller.quorum.election.timeout.ms": 500,
+    "broker.heartbeat.interval.ms": 250,
+    "broker.session.timeout.ms": 3000,
+    "replica.lag.time.max.ms": 3000,
+    "replica.socket.timeout.ms": 5000,
+    "replica.fetch.backoff.ms": 200,
+    "socket.connection.setup.timeout.ms": 2000,
+    "leader.imbalance.check.interval.seconds": 1,
+    "group.initial.rebalance.delay.ms": 0,
+}
+DEFAULT_TIMEOUTS = {}
+
+
+def environment_with(variables):
+    inherited = {key: value for key, value in os.environ.items()
+                 if key not in ("CLUSTER_ID", "RUST_LOG")}
+    return {**inherited, "RUST_BACKTRACE": "1", **(variables or {})}
+
+
+def run(*arguments, environment=None, timeout=60):
+    """Runs `heliograph` to its end."""
+    return subprocess.run([harness.heliograph_binary(), *map(str, arguments)], text=True,
+                          capture_output=True, timeout=timeout, env=environment_with(environment))
+
+
+def metadata(address):
+    """The cluster as the broker at this address sees it. A client library may query any broker."""
+    with wire.Connection(address, timeout=5) as connection:
+        return wire.metadata(connection)
+
+
+class Node:
+    """The addresses, directory and settings of a node. A setting of None is left out."""
+
+    def __init__(self, node_id, roles, folder, host):
+        self.id, self.roles = node_id, roles
+        self.folder = folder / f"node-{node_id}"
+        self.data = self.folder / "data"
+        self.port, self.controller_port, http_port = harness.free_ports(3)
+        self.address = f"{host}:{self.port}"
+        self.controller_address = f"{host}:{self.controller_port}"
+        self.http = f"{host}:{http_port}"
+        # Precedes the command of the node's process, for example to enter a namespace.
+        self.launcher = []
+        listeners = {BROKER: f"PLAINTEXT://{self.address}",
+                     CONTROLLER: f"CONTROLLER://{self.controller_address}"}
+        self.settings = {
+            "process.roles": roles,
+            "node.id": node_id,
+            "listeners": ",".join(listeners[role] for role in roles.split(",")),
+            "controller.listener.names": "CONTROLLER",
+            "log.dirs": self.data,
+            "http.listener": self.http,
+        }
+
+    def file(self):
+        """Writes the properties file and returns its path."""
+        self.folder.mkdir(parents=True, exist_ok=True)
+        path = self.folder / "server.properties"
+        path.write_text("".join(f"{key}={value}\n" for key, value in self.settings.items()
+                                if value is not None))
+        return path
+
+    def get(self, path):
+        """The status and text of one of the node's HTTP pages."""
+        connection = http.client.HTTPConnection(self.http, timeout=5)
+        try:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+        finally:
+            connection.close()
+
+    def is_active_controller(self):
+        return "heliograph_active_controller 1" in self.get("/metrics")[1].splitlines()
+
+
+class Server(harness.Process):
+    """One run of `heliograph server`. Its output and its ready file are named after `stem`."""
+
+    def __init__(self, arguments, stem, environment=None, launcher=(), binary=None):
+        self.ready_file, self.stdout = stem.with_suffix(".json"), stem.with_suffix(".out")
+        command = [*launcher, binary or harness.heliograph_binary(), "server", *arguments,
+                   "--ready-file", self.ready_file]
+        with open(self.stdout, "wb") as stdout:
+            super().__init__([str(part) for part in command], stem.with_suffix(".log"),
+                             environment_with(environment), stdout)
+
+    def wait_ready(self, timeout=60):
+        """Returns the content of the ready file."""
+        deadline = time.monotonic() + timeout
+        while not self.ready_file.exists():
+            assert self.alive(), f"the server exited {self.child.returncode}:\n{self.tail()}"
+            assert time.monotonic() < deadline, f"not ready in {timeout} s:\n{self.tail()}"
+            time.sleep(0.01)
+        return json.loads(self.ready_file.read_text())
+
+    def logged(self):
+        return self.log.read_text(errors="replace")
+
+
+class Cluster:
+    """One process for each node, except for the groups in `together`. Methods that take node ids
+    act on the processes that host them, or on all processes if there are no ids."""
+
+    name = "heliograph-server"
+
+    def __init__(self, roles=(COMBINED,) * 3, overrides=None, timeouts=SHORT_TIMEOUTS, together=(),
+                 hosts=None, environment=None, arguments=(), binary=None, start=True):
+        self.folder = Path(tempfile.mkdtemp(prefix="interop-servers-"))
+        self.together, self.environment, self.arguments = together, environment, arguments
+        self.binary = binary or harness.heliograph_binary()
+        self.starts_on_enter = start
+        self.nodes = {at: Node(at, role, self.folder, (hosts or {}).get(at, "127.0.0.1"))
+                      for at, role in enumerate(roles, 1)}
+        # The current process of each running node, and every process there ever was.
+        self.processes, self.history = {}, []
+        self.shared_settings = {
+            "controller.quorum.voters": ",".join(
+                f"{at}@{self.nodes[at].controller_address}" for at in self.having(CONTROLLER)),
+            "offsets.topic.replication.factor": self.replication,
+            "offsets.topic.num.partitions": 5,
+            "mirror.topic.replication.factor": self.replication,
+            **timeouts, **(overrides or {})}
+        for node in self.nodes.values():
+            node.settings.update(self.shared_settings)
+
+    def having(self, role):
+        return [node.id for node in self.nodes.values() if role in node.roles]
+
+    @property
+    def bootstrap(self):
+        return ",".join(self.address(node) for node in self.having(BROKER))
+
+    @property
+    def replication(self):
+        return min(3, len(self.having(BROKER)))
+
+    @property
+    def cluster_id(self):
+        return next(iter(self.processes.values())).wait_ready()["cluster_id"]
+
+    def address(self, node):
+        return self.nodes[node].address
+
+    def data(self, node=None):
+        return self.nodes[node].data if node else self.folder
+
+    def add_broker(self):
+        """Configures another broker-only node, without starting it."""
+        node = Node(max(self.nodes) + 1, BROKER, self.folder, "127.0.0.1")
+        node.settings.update(self.shared_settings)
+        self.nodes[node.id] = node
+        return node
+
+    def start(self, *nodes, wait=True):
+        """Starts those of the nodes that are not running."""
+        for node in nodes or self.nodes:
+            if node not in self.processes:
+                self._spawn(next((group for group in self.together if node in group), [node]))
+        if wait:
+            for process in self._hosting(nodes):
+                process.wait_ready()
+        return self
+
+    def _spawn(self, group):
+        files = [self.nodes[node].file() for node in group]
+        stem = self.folder / f"run-{len(self.history):02}-node-{group[0]}"
+        process = Server([*files, *self.arguments], stem, self.environment,
+                         self.nodes[group[0]].launcher, self.binary)
+        self.history.append(process)
+        self.processes.update(dict.fromkeys(group, process))
+
+    def _hosting(self, nodes):
+        return list(dict.fromkeys(self.processes[node] for node in nodes or self.processes))
+
+    def signal(self, number, *nodes):
+        for process in self._hosting(nodes):
+            process.child.send_signal(number)
+
+    def wait_exit(self, *nodes, timeout=30):
+        """Waits until the processes have ended, all within the timeout. Returns the exit codes."""
+        ending, deadline = self._hosting(nodes), time.monotonic() + timeout
+        codes = [process.child.wait(max(0, deadline - time.monotonic())) for process in ending]
+        self.processes = {node: process for node, process in self.processes.items()
+                          if process not in ending}
+        return codes
+
+    def kill(self, *nodes):
+        """kill -9, to all of them at once."""
+        self.signal(signal.SIGKILL, *nodes)
+        self.wait_exit(*nodes)
+
+    def stop(self, *nodes, timeout=30):
+        """SIGTERM, to all of them at once. They must exit with 0."""
+        self.signal(signal.SIGTERM, *nodes)
+        codes = self.wait_exit(*nodes, timeout=timeout)
+        assert not any(codes), f"exit codes after SIGTERM: {codes}\n{self.tail()}"
+
+    def controller(self, among=None, timeout=60):
+        """Waits until exactly one of the running nodes is the active controller; returns it."""
+        def only_active():
+            (active,) = [node for node in among or self.processes
+                         if self.nodes[node].is_active_controller()]
+            return active
+        return harness.eventually(only_active, timeout, "one active controller", interval=0.1)
+
+    def wait_in_sync(self, timeout=90):
+        """Waits until every broker sees all brokers, and all replicas of all topics in sync."""
+        brokers = self.having(BROKER)
+
+        def in_sync():
+            for node in brokers:
+                view = metadata(self.address(node))
+                assert sorted(view.brokers) == brokers, (node, view.brokers)
+                for name, partition in view.partitions.items():
+                    assert partition.leader >= 0, (node, name, partition)
+                    assert set(partition.isr) == set(partition.replicas), (node, name, partition)
+            return True
+        harness.eventually(in_sync, timeout, "every replica in sync", interval=0.1)
+
+    def mirrors(self):
+        return harness.Mirrors(self)
+
+    def tail(self):
+        """The end of the logs of the latest processes."""
+        return "\n".join(f"--- {process.log.name} ---\n{process.tail(25)}"
+                         for process in self.history[-2 * len(self.nodes):])
+
+    def panics(self):
+        return [line for process in self.history for line in process.logged().splitlines()
+                if "panicked at" in line]
+
+    def close(self):
+        for process in self.history:
+            process.kill()
+        if not os.environ.get("INTEROP_KEEP"):
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+    def __enter__(self):
+        try:
+            return self.start() if self.starts_on_enter else self
+        except BaseException as error:
+            self.__exit__(None, error, None)
+            raise
+
+    def __exit__(self, _kind, error, _trace):
+        """Adds the logs to a failure. Fails the test if any node has panicked."""
+        panics = self.panics()
+        if error is not None:
+            error.add_note("\n".join([f"in {self.folder}:", self.tail(), *panics]))
+        self.close()
+        assert error is not None or not panics, panics
