@@ -45,6 +45,7 @@ const NODE: &[Key] = &[
         "Time between two heartbeats of this broker to the controller.",
     )
     .at_least(1),
+    Key::new("broker.id", Int, Some("-1"), "The older name of node.id."),
     Key::new("broker.rack", String, None, "The rack of this broker, reported to clients."),
     Key::new(
         "broker.session.timeout.ms",
@@ -66,6 +67,13 @@ const NODE: &[Key] = &[
         "Names of the listeners the quorum uses. They never serve clients.",
     ),
     Key::new(
+        "controller.quorum.bootstrap.servers",
+        List,
+        Some(""),
+        "The only controller of a cluster may name itself here, as host:port, instead of in \
+         controller.quorum.voters.",
+    ),
+    Key::new(
         "controller.quorum.election.timeout.ms",
         Int,
         Some("1000"),
@@ -80,10 +88,16 @@ const NODE: &[Key] = &[
         "The controllers that vote, as id@host:port each.",
     ),
     Key::new(
+        "http.listener",
+        String,
+        None,
+        "Where to serve /metrics, /healthz and /readyz, as host:port; by default nowhere.",
+    ),
+    Key::new(
         "inter.broker.listener.name",
         String,
         None,
-        "The listener for traffic between brokers; by default the first non-controller listener.",
+        "The listener for traffic between brokers; by default the one named PLAINTEXT.",
     ),
     Key::new(
         "listener.security.protocol.map",
@@ -99,8 +113,26 @@ const NODE: &[Key] = &[
          port.",
     )
     .valid(Valid::NotEmpty),
-    Key::new("log.dir", List, None, "The directory of partition logs, if log.dirs is unset."),
-    Key::new("log.dirs", List, None, "The directories of partition logs."),
+    Key::new(
+        "log.dir",
+        List,
+        Some("/tmp/kafka-logs"),
+        "The directory of partition logs, if log.dirs is unset.",
+    )
+    .valid(Valid::NotEmpty),
+    Key::new(
+        "log.dirs",
+        List,
+        None,
+        "The directory of partition logs. Several directories are not built.",
+    )
+    .valid(Valid::NotEmpty),
+    Key::new(
+        "metadata.log.dir",
+        String,
+        None,
+        "The directory of the metadata log; by default that of the partition logs.",
+    ),
     Key::new("node.id", Int, None, "The id of this node, unique in its cluster.")
         .at_least(0),
     Key::new(
@@ -110,6 +142,12 @@ const NODE: &[Key] = &[
         "What this node does: broker, controller, or both.",
     )
     .valid(Valid::OneOf(&["broker", "controller"])),
+    Key::new(
+        "security.inter.broker.protocol",
+        String,
+        Some("PLAINTEXT"),
+        "Security protocol between brokers. Only PLAINTEXT is built.",
+    ),
 ];
 
 const TOPICS: &[Key] = &[
@@ -306,7 +344,8 @@ const GROUPS: &[Key] = &[
         "offsets.topic.replication.factor",
         Short,
         Some("3"),
-        "Replicas of __consumer_offsets.",
+        "Replicas of __consumer_offsets. If it is unset, a cluster of fewer combined nodes gets \
+         one on each broker.",
     )
     .at_least(1),
     Key::new(

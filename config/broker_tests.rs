@@ -15,7 +15,7 @@ fn minimal(more: &[(&str, &str)]) -> Properties {
         ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
         ("controller.listener.names", "CONTROLLER"),
         ("controller.quorum.voters", "1@127.0.0.1:0"),
-        ("log.dirs", "/tmp/a,/tmp/b"),
+        ("log.dirs", "/tmp/a"),
     ]);
     all.extend(settings(more));
     all
@@ -87,29 +87,16 @@ fn every_fault_is_reported_at_once() {
     .unwrap_err();
     let text = error.to_string();
     for part in [
-        "Did you mean 'num.partitions'?",
         "Invalid value '0' for 'min.insync.replicas': it must be at least 1.",
-        "'log.preallocate' is not built yet: remove it or leave it at its default false.",
-        "'ssl.keystore.password' is not built yet: remove it.",
         "Listener INTERNAL has no security protocol",
         "'node.id' is required",
-        "'log.dirs' is required",
+        "'controller.listener.names' is required",
         "'controller.quorum.voters' is required",
     ] {
         assert!(text.contains(part), "no {part:?} in: {text}");
     }
-    assert_eq!(error.faults().len(), 8, "{text}");
+    assert_eq!(error.faults().len(), 5, "{text}");
     assert!(!text.contains("hunter2"));
-}
-
-#[test]
-fn a_kafka_file_with_defaults_spelled_out_is_accepted() {
-    broker(&[
-        ("num.network.threads", "3"),
-        ("log.preallocate", "false"),
-        ("log.flush.scheduler.interval.ms", "9223372036854775807"),
-        ("sasl.enabled.mechanisms", "GSSAPI"),
-    ]);
 }
 
 #[test]
@@ -158,8 +145,8 @@ fn unclean_elections_are_allowed_for_all_brokers_or_none() {
     let fault = validate_broker_change(ChangeScope::Broker, name, "true").unwrap_err();
     assert!(matches!(fault, Fault::ClusterDefaultOnly { .. }), "{fault}");
     let start = |value| BrokerConfig::from_settings(minimal(&[(name, value)]), Profile::Server);
-    assert!(start("false").is_ok());
-    assert!(start("true").is_err());
+    assert_eq!(start("false").unwrap().ignored_warning(), None);
+    assert!(start("true").unwrap().ignored_warning().unwrap().contains("with kafka-configs"));
     assert!(check_topic_setting(name, "true").is_ok());
 }
 
@@ -188,7 +175,6 @@ fn what_nothing_acts_on_is_copied_from_a_source_and_refused_to_clients() {
         ("compression.gzip.level", "2"),
         ("compression.lz4.level", "2"),
         ("compression.zstd.level", "2"),
-        ("flush.ms", "1000"),
     ] {
         assert!(check_copied_topic_setting(name, value).is_ok(), "{name}={value}");
         let fault = check_topic_setting(name, value).unwrap_err();

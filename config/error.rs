@@ -34,6 +34,14 @@ pub enum Fault {
         /// The only value that is accepted.
         default: Option<String>,
     },
+    /// A Kafka setting that is not built here, and that protects data or restricts access.
+    #[error("'{name}' is not built yet, and cannot be ignored: {risk}. Remove it to run without.")]
+    UnsafeToIgnore {
+        /// The key.
+        name: String,
+        /// What would go wrong.
+        risk: &'static str,
+    },
     /// A setting without a default was not given.
     #[error("'{name}' is required: {reason}.")]
     Missing {
@@ -90,11 +98,7 @@ impl Fault {
     }
 
     pub(crate) fn unknown<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Fault {
-        let suggestion = known
-            .map(|candidate| (distance(name, candidate), candidate))
-            .filter(|(distance, _)| *distance <= 3)
-            .min()
-            .map(|(_, candidate)| candidate.to_owned());
+        let suggestion = nearest(name, known).map(str::to_owned);
         Fault::UnknownKey { name: name.to_owned(), suggestion }
     }
 }
@@ -148,22 +152,16 @@ fn leave(default: Option<&str>) -> String {
     }
 }
 
-/// Levenshtein distance; `usize::MAX` if the lengths differ by more than 3.
-fn distance(a: &str, b: &str) -> usize {
-    if a.len().abs_diff(b.len()) > 3 {
-        return usize::MAX;
-    }
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, left) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, right) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(left != right);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
+/// The known name that `name` is most likely a misspelling of.
+pub(crate) fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    const EDITS_MAX: usize = 3;
+    known
+        // Names come from clients too: a huge one must not cost a comparison with every key.
+        .filter(|candidate| candidate.len().abs_diff(name.len()) <= EDITS_MAX)
+        .map(|candidate| (strsim::levenshtein(name, candidate), candidate))
+        .filter(|(edits, _)| *edits <= EDITS_MAX)
+        .min()
+        .map(|(_, candidate)| candidate)
 }
 
 #[cfg(test)]
@@ -179,13 +177,5 @@ mod tests {
         );
         let fault = Fault::unknown("nonsense", ["num.partitions"].into_iter());
         assert_eq!(fault.to_string(), "Unknown setting 'nonsense'.");
-    }
-
-    #[test]
-    fn distance_counts_edits() {
-        assert_eq!(distance("abc", "abc"), 0);
-        assert_eq!(distance("abc", "abd"), 1);
-        assert_eq!(distance("abc", "ab"), 1);
-        assert_eq!(distance("", "ab"), 2);
     }
 }

@@ -3,6 +3,7 @@
 //! Owns parsing and printing. It never resolves a name.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 /// A host name or address with a port; an empty host means every interface, port 0 a free one.
@@ -20,6 +21,11 @@ impl HostPort {
     /// Joins a host and a port.
     pub fn new(host: impl Into<String>, port: u16) -> HostPort {
         HostPort { host: host.into(), port }
+    }
+
+    /// Whether the host stands for every interface: it is empty, `0.0.0.0` or `::`.
+    pub fn is_wildcard(&self) -> bool {
+        self.host.is_empty() || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
     }
 }
 

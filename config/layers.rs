@@ -11,7 +11,7 @@ use crate::broker_keys;
 use crate::describe::Source;
 use crate::error::Fault;
 use crate::properties::Properties;
-use crate::schema::{Key, Scope, Value};
+use crate::schema::{Scope, Value};
 use crate::timing::Profile;
 
 /// Raw broker settings by source.
@@ -66,7 +66,7 @@ impl Layers {
     pub(crate) fn faults(&self) -> Vec<Fault> {
         let mut faults = Vec::new();
         for (name, raw) in &self.fixed {
-            faults.extend(check(name, raw).and_then(|()| check_start(name, raw)).err());
+            faults.extend(check(name, raw).err());
         }
         for (name, raw) in &self.cluster {
             faults.extend(check_scope(name, false).and_then(|()| check(name, raw)).err());
@@ -107,15 +107,6 @@ pub(crate) fn check(name: &str, raw: &str) -> Result<(), Fault> {
     let key = broker_keys::find(name).ok_or_else(|| Fault::unknown(name, broker_keys::names()))?;
     key.refuse_if_not_built(raw)?;
     key.parse(raw).map(|_| ())
-}
-
-/// Checks that a known setting may be given at start-up.
-fn check_start(name: &str, raw: &str) -> Result<(), Fault> {
-    let is_changed = |key: &&Key| key.parse(raw).ok() != key.default_value();
-    match broker_keys::find(name).filter(is_changed).map(|key| key.scope) {
-        Some(Scope::ClusterDefault) => Err(Fault::ClusterDefaultOnly { name: name.to_owned() }),
-        Some(Scope::ReadOnly | Scope::ClusterWide) | None => Ok(()),
-    }
 }
 
 /// Checks that the setting may change at run time, for one broker or for all.
@@ -213,6 +204,11 @@ impl Resolved {
             Some(Value::Text(value)) => Some(value.clone()),
             other => unreachable!("{name} is not text: {other:?}"),
         }
+    }
+
+    /// The entries of a list; none if it is unset.
+    pub fn entries(&self, name: &str) -> &[String] {
+        self.list(name).unwrap_or(&[])
     }
 
     pub fn list(&self, name: &str) -> Option<&[String]> {

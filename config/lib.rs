@@ -2,8 +2,9 @@
 //!
 //! Owns the tables of broker, topic and mirror settings, their validation, and their
 //! DescribeConfigs entries. It never reads a file, a clock or a global: text comes in, plain data
-//! goes out. Unknown keys and settings that are not built are refused. All faults in a set of
-//! settings are reported together.
+//! goes out. Unknown keys and settings that are not built are refused, except in a node's startup
+//! settings, where the harmless ones are ignored with a warning. All faults in a set of settings
+//! are reported together.
 
 pub mod schema;
 
@@ -28,10 +29,13 @@ mod timing;
 mod topic;
 mod topic_keys;
 
-pub use broker::{
-    BrokerConfig, ChangeScope, CleanerConfig, FetchConfig, GroupConfig, MirrorBrokerConfig,
-    NetworkConfig, Roles, Voter, validate_broker_change,
-};
+pub use broker::cleaner::CleanerConfig;
+pub use broker::fetch::FetchConfig;
+pub use broker::groups::GroupConfig;
+pub use broker::mirror::MirrorBrokerConfig;
+pub use broker::network::NetworkConfig;
+pub use broker::quorum::{Roles, Voter};
+pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use describe::{Described, Source, Synonym};
 pub use dynamic::{DynamicConfig, describe_broker};
 pub use error::{Error, Fault};

@@ -3,9 +3,12 @@
 //! Owns parsing and validation. It never opens a socket.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
+use crate::broker::quorum::Roles;
 use crate::error::Fault;
 use crate::host_port::HostPort;
+use crate::layers::Resolved;
 
 /// Who connects to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,90 +24,194 @@ pub enum ListenerKind {
 pub struct ListenerConfig {
     /// Upper case.
     pub name: String,
-    /// Where to bind. Port 0 is a free port.
+    /// Where to bind. An empty host is every interface, port 0 a free port.
     pub bind: HostPort,
-    /// Address given to clients. Port 0 means the port that was bound.
+    /// Address given to clients. An empty host means the machine's name, port 0 the bound port.
     pub advertised: HostPort,
     /// Who connects to it.
     pub kind: ListenerKind,
 }
 
-/// The settings that define the listeners.
-pub(crate) struct ListenerSettings<'a> {
-    pub listeners: &'a [String],
-    pub advertised: &'a [String],
-    pub controller_names: &'a [String],
-    pub protocol_map: Option<&'a [String]>,
+/// A node's listeners.
+pub(crate) struct Listeners {
+    /// In the order of `listeners`.
+    pub bound: Vec<ListenerConfig>,
+    /// `None` without the broker role.
+    pub inter_broker: Option<String>,
 }
 
-/// Builds the listeners; adds every problem to `faults`.
-pub(crate) fn listeners(
-    settings: &ListenerSettings<'_>,
-    faults: &mut Vec<Fault>,
-) -> Vec<ListenerConfig> {
-    let bound = named_addresses("listeners", settings.listeners, faults);
-    let advertised: BTreeMap<String, HostPort> =
-        named_addresses("advertised.listeners", settings.advertised, faults).into_iter().collect();
-    let controllers: BTreeSet<String> =
-        settings.controller_names.iter().map(|name| name.to_uppercase()).collect();
-    let protocols = protocols(settings.protocol_map.unwrap_or(&[]), faults);
-    let implied = settings.protocol_map.is_none();
+impl Listeners {
+    /// Reads and validates the listeners; adds every problem to `faults`.
+    pub fn read(values: &Resolved, roles: Roles, faults: &mut Vec<Fault>) -> Listeners {
+        let controllers = listener_names(values, "controller.listener.names");
+        let advertised =
+            BTreeMap::from_iter(named_addresses(values, "advertised.listeners", faults));
+        let listener = |(name, bind): (String, HostPort)| {
+            let host = if bind.is_wildcard() { "" } else { &bind.host };
+            let advertised =
+                advertised.get(&name).cloned().unwrap_or(HostPort::new(host, bind.port));
+            let is_controller = controllers.contains(&name);
+            let kind = if is_controller { ListenerKind::Controller } else { ListenerKind::Broker };
+            ListenerConfig { name, bind, advertised, kind }
+        };
+        let bound: Vec<_> =
+            named_addresses(values, "listeners", faults).into_iter().map(listener).collect();
+        check_ports(&bound, faults);
+        check_roles(&bound, &controllers, roles, faults);
+        check_protocols(values, &bound, &controllers, faults);
+        let inter_broker = roles.broker.then(|| inter_broker_name(values, faults));
+        if let Some(name) = &inter_broker {
+            faults.extend(check_inter_broker(name, &bound, &advertised).err());
+            check_advertised(&bound, &advertised, &controllers, faults);
+        }
+        Listeners { bound, inter_broker }
+    }
+}
 
-    let names: BTreeSet<&String> = bound.iter().map(|(name, _)| name).collect();
-    if names.len() != bound.len() {
-        faults.push(Fault::conflict("'listeners' uses one listener name twice"));
+/// The listener names in a setting, in upper case.
+pub(crate) fn listener_names(values: &Resolved, setting: &str) -> Vec<String> {
+    values.entries(setting).iter().map(|name| name.to_uppercase()).collect()
+}
+
+/// Two listeners may share a port only if one has an IPv4 address and the other an IPv6 address.
+fn check_ports(bound: &[ListenerConfig], faults: &mut Vec<Fault>) {
+    let is_v4 = |at: &ListenerConfig| at.bind.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
+    for (index, one) in bound.iter().enumerate().filter(|(_, at)| at.bind.port != 0) {
+        let port = one.bind.port;
+        let clashes = |other: &ListenerConfig| {
+            other.bind.port == port && is_v4(one).zip(is_v4(other)).is_none_or(|(a, b)| a == b)
+        };
+        if bound[..index].iter().any(clashes) {
+            faults.push(Fault::conflict(format!("'listeners' uses port {port} twice")));
+        }
     }
-    for name in advertised.keys().filter(|name| !names.contains(name)) {
-        faults.push(Fault::conflict(format!(
-            "'advertised.listeners' names {name}, which is not in 'listeners'"
-        )));
+}
+
+fn check_roles(
+    bound: &[ListenerConfig],
+    controllers: &[String],
+    roles: Roles,
+    faults: &mut Vec<Fault>,
+) {
+    if controllers.is_empty() {
+        let reason = "name the listener on which controllers are reached";
+        faults.push(Fault::missing("controller.listener.names", reason));
+        return;
     }
-    let ports: Vec<u16> = bound.iter().map(|(_, at)| at.port).filter(|port| *port != 0).collect();
-    if ports.iter().collect::<BTreeSet<_>>().len() != ports.len() {
-        faults.push(Fault::conflict("'listeners' uses one port twice"));
+    for name in controllers {
+        let is_bound = bound.iter().any(|at| at.name == *name);
+        if roles.controller && !is_bound {
+            faults.push(Fault::conflict(format!(
+                "'controller.listener.names' names {name}, which is not in 'listeners'"
+            )));
+        }
     }
-    let mut made = Vec::new();
-    for (name, bind) in bound {
-        let is_controller = controllers.contains(&name);
-        let protocol = protocols.get(&name).cloned();
-        match protocol.as_deref() {
+    if roles.controller && !roles.broker {
+        faults.extend(bound.iter().filter(|at| at.kind == ListenerKind::Broker).map(|at| {
+            Fault::conflict(format!(
+                "A node that is only a controller serves no clients: remove {} from 'listeners'",
+                at.name
+            ))
+        }));
+    }
+}
+
+/// Checks the listeners that the node binds, and the one on which it reaches controllers.
+fn check_protocols(
+    values: &Resolved,
+    bound: &[ListenerConfig],
+    controllers: &[String],
+    faults: &mut Vec<Fault>,
+) {
+    let protocols = protocols(values.entries("listener.security.protocol.map"), faults);
+    let in_use: BTreeSet<_> = bound.iter().map(|at| &at.name).chain(controllers.first()).collect();
+    for name in in_use {
+        match protocols.get(name).map(String::as_str) {
             Some("PLAINTEXT") => {}
-            None if name == "PLAINTEXT" || (implied && is_controller) => {}
-            None if is_secure(&name) => faults.push(not_built(&name, &name)),
-            Some(other) => faults.push(not_built(&name, other)),
+            Some(other) => faults.push(not_built(name, other)),
+            None if is_secure(name) => faults.push(not_built(name, name)),
+            None if name == "PLAINTEXT"
+                || (protocols.is_empty() && controllers.contains(name)) => {}
             None => faults.push(Fault::conflict(format!(
                 "Listener {name} has no security protocol: add {name}:PLAINTEXT to \
                  'listener.security.protocol.map'"
             ))),
         }
-        let advertised = advertised.get(&name).cloned().unwrap_or_else(|| loopback(&bind));
-        let kind = if is_controller { ListenerKind::Controller } else { ListenerKind::Broker };
-        made.push(ListenerConfig { name, bind, advertised, kind });
     }
-    made
 }
 
-/// The default advertised address. A wildcard becomes loopback, so that local clients can connect.
-fn loopback(bind: &HostPort) -> HostPort {
-    let host = match bind.host.as_str() {
-        "" | "0.0.0.0" => "127.0.0.1",
-        "::" => "::1",
-        other => other,
+/// Unless it is named, the inter-broker listener has the name of its security protocol.
+fn inter_broker_name(values: &Resolved, faults: &mut Vec<Fault>) -> String {
+    let setting = "security.inter.broker.protocol";
+    let protocol = values.text(setting).unwrap_or_default().to_uppercase();
+    if protocol != "PLAINTEXT" {
+        faults.push(Fault::invalid(setting, &protocol, "only PLAINTEXT is built"));
+    }
+    values.text("inter.broker.listener.name").map_or(protocol, |name| name.to_uppercase())
+}
+
+fn check_inter_broker(
+    name: &str,
+    bound: &[ListenerConfig],
+    advertised: &BTreeMap<String, HostPort>,
+) -> Result<(), Fault> {
+    let for_brokers = bound.iter().filter(|at| at.kind == ListenerKind::Broker);
+    let names: Vec<&str> = for_brokers.map(|at| at.name.as_str()).collect();
+    if names.is_empty() {
+        return Err(Fault::conflict("A broker needs a listener that is not the controller's"));
+    }
+    if !names.contains(&name) {
+        return Err(Fault::conflict(format!(
+            "{name} is no listener for brokers: set 'inter.broker.listener.name' to {}",
+            names.join(" or ")
+        )));
+    }
+    if !advertised.is_empty() && !advertised.contains_key(name) {
+        return Err(Fault::conflict(format!(
+            "Brokers reach each other on listener {name}: add it to 'advertised.listeners'"
+        )));
+    }
+    Ok(())
+}
+
+fn check_advertised(
+    bound: &[ListenerConfig],
+    advertised: &BTreeMap<String, HostPort>,
+    controllers: &[String],
+    faults: &mut Vec<Fault>,
+) {
+    let addresses: Vec<(&String, &HostPort)> = match advertised.is_empty() {
+        true => bound.iter().map(|at| (&at.name, &at.bind)).collect(),
+        false => advertised.iter().collect(),
     };
-    HostPort::new(host, bind.port)
+    for (name, address) in addresses.into_iter().filter(|(name, _)| !controllers.contains(name)) {
+        if !bound.iter().any(|at| at.name == *name) {
+            faults.push(Fault::conflict(format!(
+                "'advertised.listeners' names {name}, which is not in 'listeners'"
+            )));
+        } else if address.host == "0.0.0.0" {
+            faults.push(Fault::conflict(format!(
+                "Clients cannot connect to 0.0.0.0: give {name} this machine's name or address in \
+                 'advertised.listeners'"
+            )));
+        }
+    }
 }
 
 fn named_addresses(
+    values: &Resolved,
     setting: &str,
-    entries: &[String],
     faults: &mut Vec<Fault>,
 ) -> Vec<(String, HostPort)> {
-    let mut named = Vec::new();
-    for entry in entries {
+    let mut named: Vec<(String, HostPort)> = Vec::new();
+    for entry in values.entries(setting) {
         let Some((name, address)) = entry.split_once("://") else {
             faults.push(Fault::invalid(setting, entry, "a listener is written NAME://host:port"));
             continue;
         };
+        if named.iter().any(|(earlier, _)| earlier.eq_ignore_ascii_case(name)) {
+            faults.push(Fault::conflict(format!("'{setting}' uses the name {name} twice")));
+        }
         match address.parse() {
             Ok(address) => named.push((name.to_uppercase(), address)),
             Err(reason) => faults.push(Fault::invalid(setting, entry, reason)),
@@ -118,7 +225,7 @@ fn protocols(entries: &[String], faults: &mut Vec<Fault>) -> BTreeMap<String, St
     for entry in entries {
         match entry.split_once(':') {
             Some((name, protocol)) => {
-                protocols.insert(name.to_uppercase(), protocol.to_uppercase());
+                protocols.insert(name.trim().to_uppercase(), protocol.trim().to_uppercase());
             }
             None => faults.push(Fault::invalid(
                 "listener.security.protocol.map",

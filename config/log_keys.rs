@@ -16,6 +16,21 @@ pub(crate) const LOG: &[Key] = &[
     .at_least(1)
     .cluster_wide(),
     Key::new(
+        "log.flush.interval.ms",
+        Long,
+        None,
+        "The longest time a record stays unsynced; 0 syncs each write before it is acknowledged.",
+    )
+    .at_least(0)
+    .cluster_wide(),
+    Key::new(
+        "log.flush.scheduler.interval.ms",
+        Long,
+        Some("9223372036854775807"),
+        "The longest time a record stays unsynced, if log.flush.interval.ms is unset.",
+    )
+    .at_least(0),
+    Key::new(
         "log.index.interval.bytes",
         Int,
         Some("4096"),

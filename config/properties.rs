@@ -10,8 +10,8 @@ use crate::error::{Error, Fault};
 /// Raw settings by name.
 pub type Properties = BTreeMap<String, String>;
 
-/// Parses a properties text. A key given twice is a fault, unlike in Java, where the last one wins
-/// silently.
+/// Parses a properties text. As in Java, the last value of a key wins: scripts change a setting by
+/// appending a line.
 pub fn parse_properties(text: &str) -> Result<Properties, Error> {
     let mut properties = Properties::new();
     let mut faults = Vec::new();
@@ -20,8 +20,8 @@ pub fn parse_properties(text: &str) -> Result<Properties, Error> {
         let (key, value) = (unescape(key), unescape(value));
         if key.is_empty() {
             faults.push(Fault::Syntax { line, reason: "it has a value but no key".to_owned() });
-        } else if properties.insert(key.clone(), value).is_some() {
-            faults.push(Fault::Syntax { line, reason: format!("'{key}' was given before") });
+        } else {
+            properties.insert(key, value);
         }
     }
     Error::from_faults(faults).map(|()| properties)
@@ -108,10 +108,10 @@ mod tests {
 
     #[test]
     fn reports_every_bad_line() {
-        let error = parse_properties("a=1\na=2\n=3\n").unwrap_err();
+        let error = parse_properties("a=1\n=2\n=3\n").unwrap_err();
         assert_eq!(
             error.to_string(),
-            "Line 2: 'a' was given before. Line 3: it has a value but no key."
+            "Line 2: it has a value but no key. Line 3: it has a value but no key."
         );
     }
 }

@@ -68,6 +68,8 @@ pub struct TopicConfig {
     pub file_delete_delay_ms: i64,
     /// `flush.messages`; `i64::MAX` means never.
     pub flush_messages: i64,
+    /// `flush.ms`; `i64::MAX` means never.
+    pub flush_ms: i64,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
     /// `max.compaction.lag.ms`; `i64::MAX` means any.
@@ -151,6 +153,7 @@ impl TopicConfig {
             delete_retention_ms: values.number("delete.retention.ms"),
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
             flush_messages: values.number("flush.messages"),
+            flush_ms: values.number("flush.ms"),
             index_interval_bytes: values.size32("index.interval.bytes"),
             max_compaction_lag_ms: values.number("max.compaction.lag.ms"),
             max_decompressed_message_bytes: values.size32("max.decompressed.message.bytes"),

@@ -93,11 +93,11 @@ pub(crate) const TOPIC: &[Key] = &[
             "flush.ms",
             Long,
             Some("9223372036854775807"),
-            "The longest time a record stays unsynced. Stored; the operating system decides.",
+            "The longest time a record stays unsynced; 0 syncs each write before it is \
+             acknowledged.",
         )
-        .at_least(0)
-        .stored(),
-        &["log.flush.interval.ms"],
+        .at_least(0),
+        &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
     ),
     Key::new(
         "follower.replication.throttled.replicas",

@@ -77,10 +77,10 @@ const IMPURE: [(&str, &str); 7] = [
     ("Uuid::new_v4", "take the id as an argument"),
 ];
 
-/// The files that define the settings, and the fields that need no reader yet: `dev` decides
-/// itself where logs are and which roles a node has, and patterns are kept for discovery.
-const SETTINGS: [&str; 3] = ["config/broker.rs", "config/topic.rs", "config/mirror.rs"];
-const UNREAD_SETTINGS: [&str; 3] = ["log_dirs", "roles", "topics_include"];
+/// Prefixes of the files that define the settings, and the fields that need no reader yet:
+/// patterns are kept for discovery.
+const SETTINGS: [&str; 3] = ["config/broker", "config/topic.rs", "config/mirror.rs"];
+const UNREAD_SETTINGS: [&str; 1] = ["topics_include"];
 
 struct File {
     path: String,
@@ -841,7 +841,8 @@ fn settings_are_acted_on() {
     let sources = files.iter().filter(|file| acting(&file.path) && !is_test_path(&file.path));
     let readers: String =
         sources.filter_map(|file| file.text.as_deref().map(without_tests)).collect();
-    assert_tidy(&each(&[".rs"], |path, text| match SETTINGS.contains(&path) {
+    let defines = |path: &str| SETTINGS.iter().any(|prefix| path.starts_with(prefix));
+    assert_tidy(&each(&[".rs"], |path, text| match defines(path) {
         true => check_settings_are_read(path, text, &readers),
         false => Vec::new(),
     }));

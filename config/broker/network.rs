@@ -1,0 +1,44 @@
+//! Limits and timeouts of connections.
+
+use std::time::Duration;
+
+use crate::layers::Resolved;
+
+/// Bounds on sockets and requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NetworkConfig {
+    /// `socket.request.max.bytes`.
+    pub request_max_bytes: usize,
+    /// `socket.listen.backlog.size`.
+    pub listen_backlog: u32,
+    /// `max.connections`.
+    pub max_connections: usize,
+    /// `connections.max.idle.ms`; `None` means never.
+    pub connections_max_idle: Option<Duration>,
+    /// `queued.max.request.bytes`; `None` lets the node choose.
+    pub queued_max_request_bytes: Option<usize>,
+    /// `max.incremental.fetch.session.cache.slots`.
+    pub fetch_session_slots: usize,
+    /// `fetch.max.bytes`.
+    pub fetch_max_bytes: usize,
+    /// `request.timeout.ms`.
+    pub request_timeout: Duration,
+    /// `socket.connection.setup.timeout.ms`.
+    pub connection_setup_timeout: Duration,
+}
+
+pub(super) fn read(values: &Resolved) -> NetworkConfig {
+    let idle = values.number("connections.max.idle.ms");
+    NetworkConfig {
+        request_max_bytes: values.size("socket.request.max.bytes"),
+        listen_backlog: u32::try_from(values.number("socket.listen.backlog.size"))
+            .expect("the table says INT, at least 1"),
+        max_connections: values.size("max.connections"),
+        connections_max_idle: (idle >= 0).then(|| Duration::from_millis(idle.unsigned_abs())),
+        queued_max_request_bytes: usize::try_from(values.number("queued.max.request.bytes")).ok(),
+        fetch_session_slots: values.size("max.incremental.fetch.session.cache.slots"),
+        fetch_max_bytes: values.size("fetch.max.bytes"),
+        request_timeout: values.millis("request.timeout.ms"),
+        connection_setup_timeout: values.millis("socket.connection.setup.timeout.ms"),
+    }
+}

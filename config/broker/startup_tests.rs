@@ -1,0 +1,137 @@
+//! Tests of files written for Apache Kafka: roles, listeners, and settings without effect.
+
+use std::path::Path;
+
+use crate::*;
+
+const COMBINED: &str = "process.roles=broker,controller node.id=1 \
+    listeners=PLAINTEXT://:9092,CONTROLLER://:9093 controller.listener.names=CONTROLLER \
+    controller.quorum.bootstrap.servers=localhost:9093";
+const CONTROLLER: &str = "process.roles=controller node.id=1 listeners=CONTROLLER://:9093 \
+    advertised.listeners=CONTROLLER://c1:9093 controller.listener.names=CONTROLLER \
+    controller.quorum.bootstrap.servers=c1:9093";
+const BROKER: &str = "process.roles=broker broker.id=2 listeners=PLAINTEXT://b2:9092 \
+    controller.listener.names=CONTROLLER controller.quorum.voters=100000@c1:9093";
+
+/// Reads a file with more lines appended. Spaces separate the lines.
+fn read(file: &str, more: &str) -> Result<BrokerConfig, Error> {
+    let text = format!("{file} {more}").replace(' ', "\n");
+    BrokerConfig::from_settings(parse_properties(&text).unwrap(), Profile::Server)
+}
+
+#[track_caller]
+fn assert_refused(file: &str, more: &str, expected: &str) {
+    let text = read(file, more).map(drop).expect_err(more).to_string();
+    assert!(text.contains(expected), "{more}: {text}");
+}
+
+#[test]
+fn each_role_has_its_own_listeners() {
+    let combined = read(COMBINED, "").unwrap();
+    assert_eq!(combined.listeners[0].advertised, HostPort::new("", 9092));
+    assert_eq!(combined.check_strict(), Ok(()));
+    let controller = read(CONTROLLER, "inter.broker.listener.name=PLAINTEXT").unwrap();
+    assert_eq!(controller.inter_broker_listener, None);
+    assert_eq!(controller.voters, [Voter { node_id: 1, address: HostPort::new("c1", 9093) }]);
+    let broker = read(BROKER, "").unwrap();
+    assert_eq!((broker.node_id, broker.voters[0].node_id), (2, 100_000));
+    assert_refused(CONTROLLER, "listeners=CONTROLLER://:1,PLAINTEXT://:2", "remove PLAINTEXT");
+    assert_refused(COMBINED, "listeners=PLAINTEXT://:2", "names CONTROLLER, which is not in");
+    assert_refused(COMBINED, "process.roles=", "'process.roles' is required");
+    assert_refused(COMBINED, "broker.id=2", "remove one of them");
+}
+
+#[test]
+fn bootstrap_servers_that_name_another_node_are_refused_with_the_line_to_write() {
+    let several = "controller.quorum.bootstrap.servers=c1:9093,c2:9093";
+    assert_refused(CONTROLLER, several, "controller.quorum.voters=1@c1:9093,2@c2:9093 ");
+    for other in ["c2:9093", "localhost:9094"] {
+        let line = format!("controller.quorum.bootstrap.servers={other}");
+        assert_refused(CONTROLLER, &line, "write controller.quorum.voters=");
+    }
+    assert_eq!(read(BROKER, several).unwrap().voters.len(), 1);
+}
+
+#[test]
+fn listeners_are_validated_as_in_kafka() {
+    let file = format!(
+        "{BROKER} listeners=A://127.0.0.1:1,PLAINTEXT://[::1]:1 \
+         listener.security.protocol.map=A:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT"
+    );
+    assert_eq!(read(&file, "").unwrap().inter_broker_listener.unwrap(), "PLAINTEXT");
+    for (line, expected) in [
+        ("listeners=A://:1", "set 'inter.broker.listener.name' to A"),
+        ("listeners=A://a:1,PLAINTEXT://b:1", "port 1 twice"),
+        ("listeners=PLAINTEXT://0.0.0.0:1", "cannot connect to 0.0.0.0"),
+        ("advertised.listeners=PLAINTEXT://0.0.0.0:1", "cannot connect to 0.0.0.0"),
+        ("advertised.listeners=A://a:1", "add it to 'advertised.listeners'"),
+        ("advertised.listeners=PLAINTEXT://a:1,B://a:2", "names B, which is not in"),
+        ("advertised.listeners=PLAINTEXT://a:1,PLAINTEXT://a:2", "PLAINTEXT twice"),
+        ("http.listener=8080", "write host:port"),
+    ] {
+        assert_refused(&file, line, expected);
+    }
+}
+
+#[test]
+fn metadata_is_in_the_log_directory_by_default() {
+    for (lines, logs, metadata) in [
+        ("", "/tmp/kafka-logs", "/tmp/kafka-logs"),
+        ("log.dir=/a log.dirs=/b", "/b", "/b"),
+        ("log.dir=/a metadata.log.dir=/m", "/a", "/m"),
+    ] {
+        let config = read(COMBINED, lines).unwrap();
+        assert_eq!(config.log_dir, Path::new(logs));
+        assert_eq!(config.metadata_log_dir, Path::new(metadata));
+    }
+}
+
+#[test]
+fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
+    let known = [
+        "num.io.threads",
+        "ssl.keystore.password",
+        "super.users",
+        "max.connections.per.ip",
+        "rsm.config.secret",
+        "listener.name.plaintext.max.connections",
+        "listener.name.unused.principal.builder.class",
+        "listener.name.unused.scram-sha-256.sasl.jaas.config",
+    ];
+    let unknown = ["num.partition", "zookeeper.connect", "listener.name.plaintext.nonsense"];
+    let lines: Vec<_> =
+        known.iter().chain(&unknown).map(|name| format!("{name}=hunter2")).collect();
+    let config = read(COMBINED, &lines.join(" ")).unwrap();
+    let (warning, error) = (config.ignored_warning().unwrap(), config.check_strict().unwrap_err());
+    for text in [warning, error.to_string()] {
+        assert!(known.iter().chain(&unknown).all(|name| text.contains(name)), "{text}");
+        assert!(text.contains("num.partitions") && !text.contains("hunter2"), "{text}");
+    }
+    let is_unknown = |fault: &&Fault| matches!(fault, Fault::UnknownKey { .. });
+    assert_eq!(error.faults().iter().filter(is_unknown).count(), unknown.len());
+    DynamicConfig::with_changes(&config, Properties::new(), Properties::new()).unwrap();
+}
+
+#[test]
+fn settings_that_protect_data_or_restrict_access_are_refused() {
+    for line in [
+        "authorizer.class.name=a.B",
+        "alter.config.policy.class.name=a.B",
+        "create.topic.policy.class.name=a.B",
+        "principal.builder.class=a.B",
+        "listener.name.plaintext.principal.builder.class=a.B",
+        "config.providers=file",
+        "remote.log.storage.system.enable=true",
+        "max.connections.per.ip=0",
+        "max.connections.per.ip.overrides=a:5,b:0",
+        "security.inter.broker.protocol=SSL",
+        "log.dirs=/a,/b",
+        "log.dir=/a,/b",
+    ] {
+        assert_refused(BROKER, line, line.split_once('=').unwrap().0);
+    }
+    assert_refused(BROKER, "listener.security.protocol.map=CONTROLLER:SSL", "asks for SSL");
+    assert_refused(BROKER, "controller.listener.names=SASL_SSL", "asks for SASL_SSL");
+    read(BROKER, "authorizer.class.name= remote.log.storage.system.enable=false").unwrap();
+    read(BROKER, "listener.security.protocol.map=CONTROLLER:PLAINTEXT,SSL:SSL").unwrap();
+}
