@@ -1,6 +1,7 @@
 //! The server side of a connection. One loop reads frames and begins what depends on their order
-//! (Produce), the other writes responses in the order of the requests. `apis` finds the
-//! handlers; only the rules for versions and memory name single APIs here.
+//! (Produce), the other writes responses in the order of the requests, except on a `link` from
+//! another node. `apis` finds the handlers; only the rules for versions, order and memory name
+//! single APIs here.
 
 pub mod apis;
 pub mod broker;
@@ -33,6 +34,7 @@ pub mod sasl;
 pub mod serving_replica;
 
 mod holding;
+mod link;
 mod listener_view;
 mod merging;
 mod refusals;
@@ -65,6 +67,7 @@ use broker::Broker;
 use context::RequestContext;
 use holding::{Held, Holding};
 use listener_purpose::ListenerPurpose;
+use response_writer::ResponseWriter;
 use started_request::{Answer, StartedRequest};
 use traffic::{Counted, Traffic};
 
@@ -142,15 +145,22 @@ pub struct Connection<S> {
     pub closed: CancellationToken,
 }
 
-/// A request in progress, queued in the order of responses.
-struct InFlight {
+/// A request in progress or, as `InFlight<Answer>`, one whose response is ready.
+struct InFlight<T = StartedRequest> {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
-    started: StartedRequest,
+    started: T,
     /// Memory granted for its parts until the response is written, and its entry among the
     /// connection's requests that hold memory.
     _held: (Grant, Option<Held>),
+}
+
+impl InFlight {
+    async fn finish(self) -> InFlight<Answer> {
+        let InFlight { key, version, correlation_id, started, _held } = self;
+        InFlight { key, version, correlation_id, started: started.finish().await, _held }
+    }
 }
 
 /// How long responses are still written to a client that has closed its side of the connection. A
@@ -173,7 +183,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let idle_max = broker.host.config.network.connections_max_idle;
         let holding = Holding::default();
         let reads = read_requests(frames, context, queue, holding.clone());
-        let writes = response_writer::write_responses(writing, waiting, &traffic, &broker);
+        let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
+        let writes = write_responses(writer, waiting);
         let serve = async {
             tokio::select! {
                 biased;
@@ -197,6 +208,23 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     }
 }
 
+/// Runs the requests in turn and writes their responses, until the connection becomes a link.
+async fn write_responses<W: AsyncWrite + Unpin>(
+    mut writer: ResponseWriter<'_, W>,
+    mut requests: mpsc::Receiver<InFlight>,
+) -> Result<(), Error> {
+    while let Some(request) = requests.recv().await {
+        let key = request.key;
+        if writer.respond(request.finish().await).await?.is_break() {
+            break;
+        }
+        if key == ApiKey::OpenLink {
+            return Box::pin(link::serve(writer, requests)).await;
+        }
+    }
+    Ok(())
+}
+
 /// Fails once the connection has been idle for `idle_max`; without a limit, never returns.
 async fn until_idle(traffic: &Traffic, idle_max: Option<Duration>) -> Result<(), Error> {
     let Some(idle_max) = idle_max else { return std::future::pending().await };
@@ -213,10 +241,20 @@ async fn read_requests<R: AsyncRead + Unpin>(
     holding: Holding,
 ) -> Result<(), Error> {
     let mut superseded = CancellationToken::new();
+    let mut is_link = false;
     while let Some(frame) = frames.next().await? {
-        superseded.cancel();
-        superseded = CancellationToken::new();
-        let context = context.with_superseded(superseded.clone());
+        // A keepalive.
+        if is_link && frame.bytes.is_empty() {
+            continue;
+        }
+        let key =
+            frame.bytes.first_chunk().and_then(|key| ApiKey::from_i16(i16::from_be_bytes(*key)));
+        let token = CancellationToken::new();
+        if !is_link || key == Some(ApiKey::Fetch) {
+            std::mem::replace(&mut superseded, token.clone()).cancel();
+        }
+        is_link |= key == Some(ApiKey::OpenLink);
+        let context = context.with_superseded(token);
         // A frame that waits for a place in the queue holds memory, too.
         let _waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
         let place = match queue.reserve().await {

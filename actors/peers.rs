@@ -177,7 +177,7 @@ impl Peers {
                 TcpLinkOptions::new(client_id, self.connect_timeout, fault_seed(self.from, to));
             let book: AddressBook =
                 Arc::new(move || neighbours.address(to, plane).map(|address| address.to_string()));
-            Arc::new(TcpLink::new(&book, &options))
+            Arc::new(TcpLink::new(to, &book, &options))
         };
         Arc::new(FaultyLink::new(link, self.neighbours.faults(self.from, to)))
     }

@@ -5,6 +5,7 @@ use protocol::api::{ApiKey, Request, Response};
 
 use super::context::RequestContext;
 use super::groups::{deletion, offsets};
+use super::link;
 use super::listener_purpose::ListenerPurpose;
 use super::started_request::{Answer, StartedRequest};
 use super::{
@@ -57,7 +58,7 @@ macro_rules! apis {
         }
 
         /// Starts a request. Unless the table starts it on arrival, it runs once all earlier
-        /// requests are answered.
+        /// requests are answered, or at once on a link between nodes.
         pub async fn begin($context: RequestContext, $request: Request) -> StartedRequest {
             match $request {
                 $(Request::$early($request) => $begin,)*
@@ -155,6 +156,7 @@ apis! {
         AllocateProducerIds, Nodes: quorum::submit(&context, request).await;
         RecordMirrorStops, Nodes: quorum::submit(&context, request).await;
         RecordSourceClusterId, Nodes: quorum::submit(&context, request).await;
+        OpenLink, BrokersAndNodes: link::open(&context, &request);
         BumpLeaderEpochs, BrokersAndNodes: quorum::submit(&context, request).await;
     }
 }

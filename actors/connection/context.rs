@@ -29,6 +29,7 @@ pub struct RequestContext {
     /// The client's principal: everyone is anonymous until there is authentication.
     pub principal: Arc<str>,
     /// Cancelled when the connection's next request arrives, which has to wait for this response.
+    /// On a link between nodes nothing waits, and only a fetch is superseded, by the next fetch.
     pub superseded: CancellationToken,
 }
 

@@ -1,9 +1,10 @@
-//! The write half of a connection: sends responses in request order.
+//! The write half of a connection: encodes and sends responses.
 //!
 //! Decides when to drop a client that does not read: its response holds memory that others need.
 //! Never inspects requests.
 
 use std::mem;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -13,7 +14,6 @@ use protocol::error_code::ErrorCode;
 use protocol::fetch_response::fetch_response_chunks;
 use protocol::frame::response_frame;
 use tokio::io::AsyncWrite;
-use tokio::sync::mpsc;
 
 use super::apis::{Callers, callers};
 use super::broker::Broker;
@@ -28,23 +28,29 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Responses of at least this size count against the memory budget for unread responses.
 const COUNTED_BYTES_MIN: usize = 64 * 1024;
 
-/// Writes the responses in request order.
-///
-/// # Errors
-/// The socket failed, the client does not read, or not even an error can be encoded.
-pub(super) async fn write_responses<W: AsyncWrite + Unpin>(
-    mut writing: W,
-    mut answers: mpsc::Receiver<InFlight>,
-    traffic: &Traffic,
-    broker: &Broker,
-) -> Result<(), Error> {
-    while let Some(next) = answers.recv().await {
-        let InFlight { key, version, correlation_id, started, _held } = next;
-        let response = match started.finish().await {
+/// The write half of a connection.
+pub(super) struct ResponseWriter<'a, W> {
+    pub(super) writing: W,
+    pub(super) traffic: &'a Traffic,
+    pub(super) broker: &'a Broker,
+}
+
+impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
+    /// Writes the response to a request, if it has one. Breaks if the connection is to be closed.
+    ///
+    /// # Errors
+    /// The socket failed, the client does not read, or not even an error can be encoded.
+    pub(super) async fn respond(
+        &mut self,
+        finished: InFlight<Answer>,
+    ) -> Result<ControlFlow<()>, Error> {
+        let InFlight { key, version, correlation_id, started: answer, _held } = finished;
+        let response = match answer {
             Answer::Response(response) => response,
-            Answer::Nothing => continue,
-            Answer::Close => return Ok(()),
+            Answer::Nothing => return Ok(ControlFlow::Continue(())),
+            Answer::Close => return Ok(ControlFlow::Break(())),
         };
+        let broker = self.broker;
         let admitted = admit(&response, version, correlation_id, &broker.response_budget);
         let Admitted { chunks, loan: _loan, fault } =
             admitted.map_err(|error| Error::Unanswerable { key, version, error })?;
@@ -55,9 +61,13 @@ pub(super) async fn write_responses<W: AsyncWrite + Unpin>(
         }
         let bytes = chunks.iter().map(Bytes::len).sum();
         broker.request_totals.on_response(key, bytes);
-        write(&mut writing, chunks, traffic, &broker.response_budget).await?;
+        self.write(chunks).await.map(ControlFlow::Continue)
     }
-    Ok(())
+
+    /// Writes one frame.
+    pub(super) async fn write(&mut self, chunks: Vec<Bytes>) -> Result<(), Error> {
+        write(&mut self.writing, chunks, self.traffic, &self.broker.response_budget).await
+    }
 }
 
 /// An encoded response.

@@ -25,8 +25,13 @@ impl Traffic {
         self.written.load(Ordering::Relaxed)
     }
 
+    /// Bytes taken from the socket.
+    pub(super) fn read(&self) -> u64 {
+        self.read.load(Ordering::Relaxed)
+    }
+
     fn total(&self) -> u64 {
-        self.read.load(Ordering::Relaxed).wrapping_add(self.written())
+        self.read().wrapping_add(self.written())
     }
 
     /// Waits until no byte has moved either way for about `idle_max`, even if a response is

@@ -1,5 +1,6 @@
-//! One accept loop: each accepted connection becomes a task of the data runtime. It reads nothing
-//! from a connection, and ends none when it ends.
+//! One accept loop: each accepted connection becomes a task of the data runtime or, on a
+//! controller listener, of the control runtime. It reads nothing from a connection, and ends none
+//! when it ends.
 //!
 //! A controller listener accepts at once, because the quorum forms over it. The others start
 //! listening when the broker asks to be unfenced, so that clients can connect as soon as they find
@@ -116,7 +117,17 @@ async fn accept(
     let closed = sockets.closed().clone();
     let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
     let serve = move |accepted: Accepted| {
-        let Accepted { stream, peer, permit } = accepted;
+        let runtimes = &broker.host.runtimes;
+        let (runtime, accepted) = match kind {
+            ListenerPurpose::Controller => {
+                (&runtimes.control, accepted.move_to(&runtimes.control))
+            }
+            _ => (&runtimes.data, Ok(accepted)),
+        };
+        let Accepted { stream, peer, permit } = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => return tracing::debug!(%error, "a connection cannot be served"),
+        };
         let connection = Connection {
             broker: Arc::clone(&broker),
             listener: kind,
@@ -125,7 +136,7 @@ async fn accept(
             peer,
             closed: closed.clone(),
         };
-        broker.host.runtimes.spawn_data(async move {
+        runtime.spawn(async move {
             connection.run().await;
             drop(permit);
         });

@@ -1,4 +1,4 @@
-//! Tests of the client and the TCP link over real sockets: discovery, reconnecting, addresses.
+//! Tests of the client over real sockets: discovery, reconnecting, addresses.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -9,8 +9,6 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::connection::tests::{Peer, echo, name_of, request};
-use crate::peer_link::{LinkError, PeerLink};
-use crate::tcp_link::{TcpLink, TcpLinkOptions};
 
 const SECOND: Duration = Duration::from_secs(1);
 const SERVED: &[(ApiKey, i16, i16)] =
@@ -198,29 +196,4 @@ async fn failed_attempts_are_paced() {
         attempts += 1;
     }
     assert!(attempts > 4, "{attempts}");
-}
-
-#[tokio::test]
-async fn a_link_looks_up_the_address_each_time() {
-    let first = broker("first", 0, vec![]).await;
-    let address = Arc::new(Mutex::new(None));
-    let book = address.clone();
-    let link = TcpLink::new(
-        &(Arc::new(move || book.lock().unwrap().clone()) as crate::AddressBook),
-        &TcpLinkOptions::new("node-1", Duration::from_secs(3), 3),
-    );
-    let unknown = link.call(request(), Duration::from_millis(50)).await.unwrap_err();
-    assert!(matches!(unknown, LinkError::Unreachable { .. }), "{unknown:?}");
-    // It accepts connections but never answers: the attempt ends when the peer has moved.
-    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    *address.lock().unwrap() = Some(silent.local_addr().unwrap().to_string());
-    let waiting = link.call(request(), Duration::from_millis(100)).await.unwrap_err();
-    assert!(matches!(waiting, LinkError::Unreachable { .. }), "{waiting:?}");
-    *address.lock().unwrap() = Some(format!("127.0.0.1:{}", first.port));
-    assert_eq!(name_of(link.call(request(), SECOND).await.unwrap()), "first");
-    let second = broker("second", 0, vec![]).await;
-    *address.lock().unwrap() = Some(format!("127.0.0.1:{}", second.port));
-    drop(first);
-    tokio::time::sleep(Duration::from_millis(20)).await;
-    assert_eq!(name_of(link.call(request(), SECOND).await.unwrap()), "second");
 }

@@ -1,10 +1,12 @@
-//! The client side of a connection: pipelined requests, responses in order.
+//! The client side of a connection: pipelined requests, whose responses arrive in order, or in any
+//! order on a link between nodes.
 //!
 //! Owns the handshake, correlation ids, the writer and reader tasks, and the deadlines. It never
 //! reconnects and never sends a request twice.
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::pin::pin;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -12,7 +14,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::frame::{read_response, request_frame};
-use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use protocol::ids::NodeId;
+use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, OpenLinkRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -22,7 +25,9 @@ use crate::budget::ByteBudget;
 use crate::chunks::write_chunks;
 use crate::error::Error;
 use crate::framing::FrameReader;
+use crate::keepalive::{self, SILENCE_MAX, Silence};
 use crate::sasl::{self, Sasl};
+use crate::span::rounded;
 use crate::versions::PeerVersions;
 
 /// Maximum number of requests in one write.
@@ -44,6 +49,9 @@ pub struct ConnectionOptions {
     pub hang_timeout: Duration,
     /// Logs in, if the peer requires it.
     pub sasl: Option<Arc<Sasl>>,
+    /// Makes it a link to this node of our own cluster: requests run concurrently, and keepalives
+    /// show whether the peer is still there.
+    pub link_to: Option<NodeId>,
 }
 
 impl Default for ConnectionOptions {
@@ -55,6 +63,7 @@ impl Default for ConnectionOptions {
             connect_timeout: Duration::from_secs(10),
             hang_timeout: Duration::from_secs(30),
             sasl: None,
+            link_to: None,
         }
     }
 }
@@ -93,6 +102,8 @@ impl WeakConnection {
 /// State shared by both tasks and all callers.
 struct Link {
     peer: String,
+    /// See [`ConnectionOptions::link_to`].
+    is_between_nodes: bool,
     closed: CancellationToken,
     unanswered: Mutex<Unanswered>,
 }
@@ -132,7 +143,14 @@ impl Connection {
         let (reading, mut writing) = tokio::io::split(stream);
         let mut reader =
             FrameReader::new(reading, options.frame_bytes_max, ByteBudget::unlimited());
-        let handshake = shake_hands(&mut reader, &mut writing, &peer, &options.client_id);
+        let handshake = async {
+            let client_id = &options.client_id;
+            let versions = shake_hands(&mut reader, &mut writing, &peer, client_id).await?;
+            if let Some(node) = options.link_to {
+                open_link(&mut reader, &mut writing, &peer, client_id, node).await?;
+            }
+            Ok::<_, Error>(versions)
+        };
         let versions = match tokio::time::timeout(options.connect_timeout, handshake).await {
             Ok(versions) => versions?,
             Err(_) => return Err(Error::TimedOut { peer, after: options.connect_timeout }),
@@ -141,6 +159,7 @@ impl Connection {
         let (requests, queue) = mpsc::channel(options.in_flight_max.max(1));
         let link = Arc::new(Link {
             peer,
+            is_between_nodes: options.link_to.is_some(),
             closed: CancellationToken::new(),
             unanswered: Mutex::new(Unanswered::Open(VecDeque::new())),
         });
@@ -165,7 +184,8 @@ impl Connection {
     }
 
     /// Sends a request and waits for its response, both within `deadline`. If that fails after the
-    /// request was sent, the request may still have taken effect.
+    /// request was sent, the request may still have taken effect. The same holds if the call is
+    /// dropped, which does not disturb other calls.
     pub async fn call(&self, request: &Request, deadline: Duration) -> Result<Response, Error> {
         self.call_as(&self.inner.client_id, request, deadline).await
     }
@@ -303,17 +323,25 @@ impl Link {
         }
     }
 
-    fn next_pending(&self) -> Option<Pending> {
+    /// Takes the request that a response with this id has to answer.
+    fn take_pending(&self, correlation_id: i32) -> Option<Pending> {
         match &mut *self.unanswered() {
+            Unanswered::Open(queue) if self.is_between_nodes => {
+                let place = queue.iter().position(|one| one.correlation_id == correlation_id);
+                queue.remove(place.unwrap_or(0))
+            }
             Unanswered::Open(queue) => queue.pop_front(),
             Unanswered::Closed(_) => None,
         }
     }
 
-    fn oldest_hangs_at(&self) -> Option<Instant> {
+    /// Whether the oldest request has been unanswered for too long.
+    fn hangs(&self) -> bool {
         match &*self.unanswered() {
-            Unanswered::Open(queue) => queue.front().map(|pending| pending.hangs_at),
-            Unanswered::Closed(_) => None,
+            Unanswered::Open(queue) => {
+                queue.front().is_some_and(|oldest| oldest.hangs_at <= Instant::now())
+            }
+            Unanswered::Closed(_) => false,
         }
     }
 
@@ -397,6 +425,30 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     }
 }
 
+/// Turns the connection into a link, if the peer is the node `node`. After a restart, its old
+/// address may belong to another node.
+async fn open_link<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
+    reader: &mut FrameReader<R>,
+    writing: &mut W,
+    peer: &str,
+    client_id: &str,
+    node: NodeId,
+) -> Result<(), Error> {
+    let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
+    let request = Request::from(OpenLinkRequest { node_id: node.0 });
+    let frame = request_frame(&request, 0, 0, Some(client_id)).map_err(invalid)?;
+    write_chunks(writing, &mut vec![frame]).await.map_err(Error::Io)?;
+    let unreachable = |reason| Err(Error::Unreachable { peer: peer.to_owned(), reason });
+    let Some(frame) = reader.next().await? else {
+        return unreachable("it is not a Heliograph node's listener for other nodes".to_owned());
+    };
+    let (_, response) = read_response(frame.bytes, ApiKey::OpenLink, 0).map_err(invalid)?;
+    if response.error_code() != 0 {
+        return unreachable(format!("the node that listens there is not node {node}"));
+    }
+    Ok(())
+}
+
 /// Kafka's error code for an unsupported version.
 const UNSUPPORTED_VERSION: i16 = 35;
 
@@ -409,7 +461,15 @@ async fn write_requests<W: AsyncWrite + Unpin>(
     let mut chunks = Vec::with_capacity(WRITE_BATCH);
     let closed = link.closed.clone();
     let writes = async {
-        while queue.recv_many(&mut batch, WRITE_BATCH).await > 0 {
+        let mut ticks = keepalive::ticks();
+        loop {
+            tokio::select! {
+                biased;
+                count = queue.recv_many(&mut batch, WRITE_BATCH) => if count == 0 {
+                    break;
+                },
+                _ = ticks.tick(), if link.is_between_nodes => chunks.push(keepalive::frame()),
+            }
             for Outgoing { frame, pending } in batch.drain(..) {
                 // The caller gave up before the request was sent: skip it.
                 if pending.reply.is_closed() {
@@ -436,14 +496,22 @@ async fn read_responses<R: AsyncRead + Unpin>(
 ) {
     let closed = link.closed.clone();
     let reads = async {
+        let mut hang = pin!(wait_for_hang(&link, hang_timeout));
+        let (mut ticks, mut silence) = (keepalive::ticks(), Silence::default());
         loop {
             let frame = tokio::select! {
+                biased;
                 frame = reader.next() => frame,
-                () = wait_for_hang(&link, hang_timeout) => {
-                    return "the peer stopped answering".to_owned();
+                () = &mut hang => return "the peer stopped answering".to_owned(),
+                _ = ticks.tick(), if link.is_between_nodes => {
+                    if silence.on_tick(reader.received()) < SILENCE_MAX {
+                        continue;
+                    }
+                    return format!("the peer was silent for {}", rounded(&SILENCE_MAX));
                 }
             };
             let frame = match frame {
+                Ok(Some(frame)) if link.is_between_nodes && frame.bytes.is_empty() => continue,
                 Ok(Some(frame)) => frame,
                 Ok(None) => return "the peer closed it".to_owned(),
                 Err(error) => return error.clause(),
@@ -462,7 +530,7 @@ async fn read_responses<R: AsyncRead + Unpin>(
 /// error.
 fn deliver(link: &Link, frame: Bytes) -> Result<(), Error> {
     let got = frame.first_chunk::<4>().map_or(0, |bytes| i32::from_be_bytes(*bytes));
-    let Some(pending) = link.next_pending() else {
+    let Some(pending) = link.take_pending(got) else {
         return Err(Error::OutOfOrder { peer: link.peer.clone(), expected: 0, got });
     };
     let Pending { correlation_id, key, version, reply, .. } = pending;
@@ -485,7 +553,7 @@ async fn wait_for_hang(link: &Link, hang_timeout: Duration) {
     let interval = (hang_timeout / 4).clamp(Duration::from_millis(10), Duration::from_secs(5));
     loop {
         sleep(interval).await;
-        if link.oldest_hangs_at().is_some_and(|at| at <= Instant::now()) {
+        if link.hangs() {
             return;
         }
     }

@@ -16,7 +16,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The server side of a test: reads requests and sends the responses it is given.
 pub(crate) struct Peer<S> {
-    stream: S,
+    pub(crate) stream: S,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
@@ -25,7 +25,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Peer<S> {
     }
 
     pub(crate) async fn read(&mut self) -> Option<(RequestHeader, Request)> {
-        let length = self.stream.read_i32().await.ok()?;
+        let mut length = 0;
+        // Skips keepalives.
+        while length == 0 {
+            length = self.stream.read_i32().await.ok()?;
+        }
         let mut frame = BytesMut::zeroed(usize::try_from(length).unwrap());
         self.stream.read_exact(&mut frame).await.ok()?;
         let mut input = Reader::new(frame.freeze());

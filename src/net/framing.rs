@@ -62,6 +62,7 @@ pub struct FrameReader<R> {
     /// The size of the frame at the buffer's start, including its prefix, as far as known.
     whole: usize,
     stall_timeout: Duration,
+    received: u64,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
@@ -77,7 +78,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             trusted: 0,
             whole: PREFIX_BYTES,
             stall_timeout: STALL_TIMEOUT,
+            received: 0,
         }
+    }
+
+    /// The bytes read so far, including those of an incomplete frame.
+    pub(crate) fn received(&self) -> u64 {
+        self.received
     }
 
     /// Disconnects a peer that sends nothing for this long inside a frame.
@@ -109,6 +116,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     Err(_) => return Err(self.stalled()),
                 }
             };
+            self.received += read as u64;
             if read == 0 && self.buffer.is_empty() {
                 return Ok(None);
             }

@@ -7,12 +7,14 @@
 
 pub mod budget;
 pub mod framing;
+pub mod keepalive;
 pub mod listener;
 pub mod stream;
 
 mod chunks;
 mod client;
 mod connection;
+mod dial;
 mod error;
 mod faulty_link;
 mod http;
@@ -39,6 +41,6 @@ pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::{ReconnectBackoff, Reconnecting};
 pub use sasl::Sasl;
 pub use stream::{BoxedStream, Connector, Stream, TcpConnector};
-pub use tcp_link::{AddressBook, TcpLink, TcpLinkOptions};
+pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;
 pub use versions::PeerVersions;

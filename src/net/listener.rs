@@ -46,6 +46,17 @@ pub struct Accepted {
     pub permit: OwnedSemaphorePermit,
 }
 
+impl Accepted {
+    /// Has another runtime than the one that accepted the socket wait for its events.
+    ///
+    /// # Errors
+    /// That runtime is shutting down, or the system lacks resources.
+    pub fn move_to(self, runtime: &tokio::runtime::Handle) -> io::Result<Accepted> {
+        let _entered = runtime.enter();
+        Ok(Accepted { stream: TcpStream::from_std(self.stream.into_std()?)?, ..self })
+    }
+}
+
 /// A socket bound to its port. Until [`BoundSocket::listen`], clients are refused.
 #[derive(Debug)]
 pub struct BoundSocket {
@@ -132,7 +143,9 @@ impl BoundListener {
             let permit = permit.expect("the semaphore is never closed");
             match self.listener.accept().await {
                 Ok((stream, peer)) => {
-                    if let Err(error) = stream.set_nodelay(true) {
+                    // Frees the connection of a vanished client even without an idle timeout.
+                    let keepalive = socket2::SockRef::from(&stream).set_keepalive(true);
+                    if let Err(error) = keepalive.and(stream.set_nodelay(true)) {
                         tracing::debug!(%peer, %error, "connection closed before it was accepted");
                         continue;
                     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::connection::{Connection, ConnectionOptions};
 use crate::error::Error;
@@ -25,6 +25,9 @@ use crate::tls::authentication_fault;
 /// The pause after a failed authentication. More attempts would not help, and could lock the
 /// account.
 const AUTHENTICATION_PAUSE: Duration = Duration::from_secs(5);
+
+/// How often an attempt checks whether the peer has moved.
+const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The pause between two attempts: doubles from `min` to `max`, plus or minus a fifth.
 #[derive(Debug, Clone, Copy)]
@@ -184,7 +187,13 @@ impl Shared {
         let address = (self.address)();
         let mut state = self.state();
         if let Some(open) = state.open_connection() {
-            return Ok(Step::Use(open));
+            // A client keeps a connection that works, as Kafka's clients do.
+            let has_moved = address.as_ref().is_some_and(|address| address != open.peer());
+            if !has_moved || self.options.link_to.is_none() {
+                return Ok(Step::Use(open));
+            }
+            open.close_because("the peer has moved");
+            state.opened_at = None;
         }
         match &state.attempt {
             Some(attempt) if attempt.address == address => {
@@ -227,11 +236,22 @@ impl Shared {
         address: Option<String>,
         outcome: watch::Sender<Outcome>,
     ) {
-        let opened = self.open(address).await;
+        let moved = async {
+            while (self.address)() == address {
+                sleep(ADDRESS_CHECK_INTERVAL).await;
+            }
+        };
+        let opened = tokio::select! {
+            biased;
+            opened = self.open(address.clone()) => Some(opened),
+            () = moved => None,
+        };
         let mut state = self.state();
         if state.attempts != number || state.attempt.take().is_none() {
             return;
         }
+        // Without an outcome, the callers begin another attempt.
+        let Some(opened) = opened else { return };
         let ended = match opened {
             Ok(connection) => {
                 state.opened_at = Some(Instant::now());

@@ -6,8 +6,8 @@ use std::io;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
+use crate::dial::dial;
 use crate::peer_link::BoxFuture;
 
 /// A stream of bytes in both directions.
@@ -37,10 +37,6 @@ impl TcpConnector {
 
 impl Connector for TcpConnector {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as BoxedStream)
-        })
+        Box::pin(async move { Ok(Box::new(dial(address).await?) as BoxedStream) })
     }
 }

@@ -4,16 +4,23 @@
 //! Decides which request uses which connection. It never caches the address, because ports change
 //! between starts.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::api::{ApiKey, Request, Response};
+use protocol::ids::NodeId;
+use socket2::SockRef;
 
 use crate::connection::ConnectionOptions;
+use crate::dial::dial;
 use crate::jitter::Jitter;
 use crate::peer_link::{BoxFuture, LinkError, PeerLink};
 use crate::reconnecting::{ReconnectBackoff, Reconnecting};
-use crate::stream::{Connector, TcpConnector};
+use crate::stream::{BoxedStream, Connector};
+
+/// Maximum requests in progress on one connection of a link, on both of its sides.
+pub const LINK_REQUESTS_MAX: usize = 256;
 
 /// Returns the peer's current address as `host:port`; `None` while it is unknown.
 pub type AddressBook = Arc<dyn Fn() -> Option<String> + Send + Sync>;
@@ -42,6 +49,7 @@ impl TcpLinkOptions {
             connection: ConnectionOptions {
                 client_id: client_id.into(),
                 connect_timeout,
+                in_flight_max: LINK_REQUESTS_MAX,
                 ..ConnectionOptions::default()
             },
             backoff: ReconnectBackoff {
@@ -49,40 +57,54 @@ impl TcpLinkOptions {
                 max: Duration::from_millis(500),
             },
             seed,
-            connector: TcpConnector::shared(),
+            connector: Arc::new(LinkConnector),
         }
     }
 }
 
-/// A link over sockets. Long polls, Raft messages, heartbeats and everything else each have their
-/// own connection, so that none waits for another kind.
+/// Opens connections that discard unsent bytes when they are closed. TCP would otherwise deliver
+/// requests when the network heals, long after their callers were told that they failed.
+struct LinkConnector;
+
+impl Connector for LinkConnector {
+    fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
+        Box::pin(async move {
+            let stream = dial(address).await?;
+            SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+            Ok(Box::new(stream) as BoxedStream)
+        })
+    }
+}
+
+/// A link over sockets, on which calls run concurrently. Fetches, Raft messages, heartbeats and
+/// everything else each have their own connection, so that none waits for the bytes of another.
 #[derive(Debug)]
 pub struct TcpLink {
-    polls: Reconnecting,
+    fetches: Reconnecting,
     raft: Reconnecting,
     heartbeats: Reconnecting,
     rest: Reconnecting,
 }
 
 impl TcpLink {
-    /// A link to the result of `address`, which connects when it is first used.
-    pub fn new(address: &AddressBook, options: &TcpLinkOptions) -> TcpLink {
+    /// A link to the node `to` at the result of `address`, which connects when it is first used.
+    pub fn new(to: NodeId, address: &AddressBook, options: &TcpLinkOptions) -> TcpLink {
         let mut jitter = Jitter::new(options.seed);
         let mut lane = || {
             Reconnecting::new(
                 options.connector.clone(),
                 address.clone(),
-                options.connection.clone(),
+                ConnectionOptions { link_to: Some(to), ..options.connection.clone() },
                 options.backoff,
                 jitter.next_u64(),
             )
         };
-        TcpLink { polls: lane(), raft: lane(), heartbeats: lane(), rest: lane() }
+        TcpLink { fetches: lane(), raft: lane(), heartbeats: lane(), rest: lane() }
     }
 
     /// Closes its connections; the next call opens a new one.
     pub fn disconnect(&self) {
-        self.polls.disconnect();
+        self.fetches.disconnect();
         self.raft.disconnect();
         self.heartbeats.disconnect();
         self.rest.disconnect();
@@ -90,7 +112,7 @@ impl TcpLink {
 
     fn lane(&self, key: ApiKey) -> &Reconnecting {
         if key == ApiKey::Fetch {
-            &self.polls
+            &self.fetches
         } else if key == ApiKey::RaftRpc {
             &self.raft
         } else if key == ApiKey::BrokerHeartbeat {
@@ -113,3 +135,7 @@ impl PeerLink for TcpLink {
         })
     }
 }
+
+#[cfg(test)]
+#[path = "tcp_link_tests.rs"]
+mod tests;

@@ -31,6 +31,8 @@ pub const ONLY_OURS: [&str; 41] = [
     "MirrorPartitionStateKey",
     "MirrorPartitionStateValue",
     "MirrorPidReset",
+    "OpenLinkRequest",
+    "OpenLinkResponse",
     "PauseMirrorTopicsRequest",
     "PauseMirrorTopicsResponse",
     "QuorumHelloRequest",

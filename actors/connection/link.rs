@@ -1,0 +1,73 @@
+//! The server side of a link from another node, which begins with OpenLink (key 1008, version 0).
+//! Its requests run concurrently, as they do within a process. Clients on the same listener never
+//! send OpenLink, and keep Kafka's order.
+
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use net::LINK_REQUESTS_MAX;
+use net::keepalive::{self, Silence};
+use protocol::error_code::ErrorCode;
+use protocol::messages::{OpenLinkRequest, OpenLinkResponse};
+use tokio::io::AsyncWrite;
+use tokio::sync::mpsc;
+
+use super::context::RequestContext;
+use super::response_writer::ResponseWriter;
+use super::traffic::Traffic;
+use super::{Error, InFlight};
+
+/// A link is closed when no byte was read for this long. Its caller gives up much sooner, but this
+/// side also reads nothing while a request waits for memory.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// Handles an OpenLink request.
+pub(super) fn open(context: &RequestContext, request: &OpenLinkRequest) -> OpenLinkResponse {
+    let is_this_node = request.node_id == context.broker.host.node_id().0;
+    let code = if is_this_node { ErrorCode::None } else { ErrorCode::RebootstrapRequired };
+    OpenLinkResponse { error_code: code.code() }
+}
+
+/// Runs requests as they arrive and writes each response when it is ready, until the caller closes
+/// the link. No request advances during a write, so unread responses cannot pile up.
+///
+/// # Errors
+/// The caller has gone silent, or a response cannot be written.
+pub(super) async fn serve<W: AsyncWrite + Unpin>(
+    mut writer: ResponseWriter<'_, W>,
+    mut requests: mpsc::Receiver<InFlight>,
+) -> Result<(), Error> {
+    let traffic = writer.traffic;
+    let responses = async {
+        let (mut running, mut ticks) = (FuturesUnordered::new(), keepalive::ticks());
+        loop {
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => writer.write(vec![keepalive::frame()]).await?,
+                Some(finished) = running.next() => if writer.respond(finished).await?.is_break() {
+                    return Ok(());
+                },
+                request = requests.recv(), if running.len() < LINK_REQUESTS_MAX => match request {
+                    Some(request) => running.push(request.finish()),
+                    None => return Ok(()),
+                },
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = responses => ended,
+        () = until_silent(traffic) => Err(Error::Idle { for_ms: SILENCE_MAX.as_millis() }),
+    }
+}
+
+async fn until_silent(traffic: &Traffic) {
+    let (mut ticks, mut silence) = (keepalive::ticks(), Silence::default());
+    while silence.on_tick(traffic.read()) < SILENCE_MAX {
+        ticks.tick().await;
+    }
+}
+
+#[cfg(test)]
+#[path = "link_tests.rs"]
+mod tests;
