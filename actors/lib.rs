@@ -42,6 +42,8 @@ pub mod partition;
 
 pub mod controller_client;
 
+pub mod leader_client;
+
 pub mod folder;
 
 pub mod host;
@@ -53,6 +55,10 @@ pub mod settings;
 pub mod children;
 
 pub mod admission;
+
+pub mod batcher;
+
+pub mod backoff;
 
 pub mod fetch_session;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinator::partition_for;
 use mirror::keys::{coordinator_of_mirror, coordinator_of_partition};
+use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
@@ -15,6 +16,7 @@ use raft::{MetadataImage, PartitionImage};
 
 use super::handle::{GroupShardHandle, MirrorStateShardHandle, ShardHandle};
 use super::{ShardId, ShardKind};
+use crate::batcher::Batcher;
 use crate::controller_client::{self, Forwarding};
 use crate::error::Refusal;
 use crate::host::Host;
@@ -27,6 +29,20 @@ pub struct Shards {
     pub host: Arc<Host>,
     /// The coordinators that run here.
     pub running: Running<ShardId, ShardHandle>,
+    /// Reads of mirror states on their way to coordinators.
+    pub(super) state_reads: StateBatcher<(), StoredState>,
+    /// The same for writes.
+    pub(super) state_writes: StateBatcher<StoredState, ()>,
+}
+
+/// Batches rows `T` by mirror and coordinator.
+pub(super) type StateBatcher<T, R> = Batcher<(String, NodeId), T, Result<R, ErrorCode>>;
+
+impl Shards {
+    /// The coordinators of the node `host`.
+    pub fn new(host: Arc<Host>, running: Running<ShardId, ShardHandle>) -> Shards {
+        Shards { host, running, state_reads: Batcher::default(), state_writes: Batcher::default() }
+    }
 }
 
 /// The partition of `__consumer_offsets` that coordinates a group; `None` before the topic exists.

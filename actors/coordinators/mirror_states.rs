@@ -1,9 +1,10 @@
 //! Reads and writes the states of mirror partitions, wherever they are coordinated, for partition
 //! leaders and the mirror commands. Owns the search for coordinators and the retries; the
-//! coordinators own the rows.
+//! coordinators own the rows. Rows of all callers share requests, but each is retried on its own,
+//! so that a missing coordinator delays no row of another.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,17 +21,17 @@ use protocol::messages::{
     WriteMirrorStatesResponse,
 };
 use raft::MetadataImage;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
+use super::locate::StateBatcher;
 use super::{ShardId, ShardKind, Shards, locate, served_states as served};
-use crate::peers::Plane;
+use crate::backoff::Backoff;
+use crate::batcher::Batch;
+use crate::leader_client;
 
-/// First and longest pause before a retry.
-const RETRY_MIN: Duration = Duration::from_millis(10);
-const RETRY_MAX: Duration = Duration::from_millis(250);
-
-/// Deadline for one request to one coordinator.
-const CALL_DEADLINE: Duration = Duration::from_secs(5);
+/// Deadline for one request to one node. It is above that node's own deadline for a shard, so that
+/// the results of its other shards arrive.
+const CALL_DEADLINE: Duration = Duration::from_secs(6);
 
 /// The states by partition; an error is the last one before the deadline.
 pub type ReadStates = BTreeMap<TopicIdPartition, Result<StoredState, ErrorCode>>;
@@ -47,9 +48,8 @@ pub async fn read(
     partitions: impl IntoIterator<Item = TopicIdPartition>,
     deadline: Duration,
 ) -> ReadStates {
-    let operation = ReadOperation { mirror };
     let rows = partitions.into_iter().map(|at| (at, ())).collect();
-    run(shards, mirror, &operation, rows, deadline).await
+    run::<ReadOperation>(shards, mirror, rows, deadline).await
 }
 
 /// Writes the states of mirror partitions to their coordinators, with the same retries as
@@ -61,8 +61,7 @@ pub async fn write(
     rows: impl IntoIterator<Item = (TopicIdPartition, StoredState)>,
     deadline: Duration,
 ) -> WrittenStates {
-    let operation = WriteOperation { mirror };
-    run(shards, mirror, &operation, rows.into_iter().collect(), deadline).await
+    run::<WriteOperation>(shards, mirror, rows.into_iter().collect(), deadline).await
 }
 
 /// A partition without a final result, and its row in the request.
@@ -76,15 +75,18 @@ struct TopicRows<'a, R> {
 }
 
 /// A read or a write: how to build the request and what the response means.
-trait Operation: Sync {
+trait Operation: 'static {
     /// What a request contains for a partition.
     type Row: Clone + Send + Sync;
     /// The result for a partition.
     type Answer: Send;
     type Request: Into<Request> + Send;
 
+    /// Where its rows are batched.
+    fn batcher(shards: &Shards) -> &StateBatcher<Self::Row, Self::Answer>;
+
     /// Builds the request for some partitions.
-    fn request(&self, image: &MetadataImage, rows: &[Pending<Self::Row>]) -> Self::Request;
+    fn request(mirror: &str, image: &MetadataImage, rows: &[Pending<Self::Row>]) -> Self::Request;
 
     /// Has this node's own coordinators handle a request.
     fn serve(shards: &Shards, request: Self::Request) -> impl Future<Output = Response> + Send;
@@ -96,20 +98,24 @@ trait Operation: Sync {
     ) -> Vec<(String, i32, Result<Self::Answer, ErrorCode>)>;
 }
 
-struct ReadOperation<'a> {
-    mirror: &'a str,
-}
+struct ReadOperation;
 
-struct WriteOperation<'a> {
-    mirror: &'a str,
-}
+struct WriteOperation;
 
-impl Operation for ReadOperation<'_> {
+impl Operation for ReadOperation {
     type Row = ();
     type Answer = StoredState;
     type Request = ReadMirrorStatesRequest;
 
-    fn request(&self, image: &MetadataImage, rows: &[Pending<()>]) -> ReadMirrorStatesRequest {
+    fn batcher(shards: &Shards) -> &StateBatcher<(), StoredState> {
+        &shards.state_reads
+    }
+
+    fn request(
+        mirror: &str,
+        image: &MetadataImage,
+        rows: &[Pending<()>],
+    ) -> ReadMirrorStatesRequest {
         let topics =
             by_topic(image, rows).into_iter().map(|TopicRows { name, topic_id: _, rows }| {
                 let partitions = rows
@@ -117,7 +123,7 @@ impl Operation for ReadOperation<'_> {
                     .map(|(at, ())| ReadMirrorStatePartition { partition_index: at.partition.0 });
                 ReadMirrorStateTopic { name, partitions: partitions.collect() }
             });
-        ReadMirrorStatesRequest { mirror_name: self.mirror.to_owned(), topics: topics.collect() }
+        ReadMirrorStatesRequest { mirror_name: mirror.to_owned(), topics: topics.collect() }
     }
 
     async fn serve(shards: &Shards, request: ReadMirrorStatesRequest) -> Response {
@@ -147,13 +153,17 @@ impl Operation for ReadOperation<'_> {
     }
 }
 
-impl Operation for WriteOperation<'_> {
+impl Operation for WriteOperation {
     type Row = StoredState;
     type Answer = ();
     type Request = WriteMirrorStatesRequest;
 
+    fn batcher(shards: &Shards) -> &StateBatcher<StoredState, ()> {
+        &shards.state_writes
+    }
+
     fn request(
-        &self,
+        mirror: &str,
         image: &MetadataImage,
         rows: &[Pending<StoredState>],
     ) -> WriteMirrorStatesRequest {
@@ -164,7 +174,7 @@ impl Operation for WriteOperation<'_> {
                 WriteMirrorStateTopic { name, topic_id: topic_id.0, partitions }
             });
         WriteMirrorStatesRequest {
-            mirror_name: self.mirror.to_owned(),
+            mirror_name: mirror.to_owned(),
             topics: topics.collect(),
             stopped_topics: Vec::new(),
         }
@@ -225,117 +235,78 @@ fn by_topic<'a, R>(image: &MetadataImage, rows: &'a [Pending<R>]) -> Vec<TopicRo
 async fn run<O: Operation>(
     shards: &Shards,
     mirror: &str,
-    operation: &O,
-    mut pending: BTreeMap<TopicIdPartition, O::Row>,
+    rows: Vec<Pending<O::Row>>,
     deadline: Duration,
 ) -> BTreeMap<TopicIdPartition, Result<O::Answer, ErrorCode>> {
     let end = Instant::now() + deadline;
-    let mut done = BTreeMap::new();
-    let mut pause = RETRY_MIN;
-    loop {
-        let image = shards.host.image();
-        let mut last_errors = BTreeMap::new();
-        pending.retain(|at, _| {
-            let exists = image.topics.by_id(at.topic_id).is_some();
-            if !exists {
-                done.insert(*at, Err(ErrorCode::UnknownTopicId));
-            }
-            exists
-        });
-        let coordinated = coordinators_of(&image, mirror, &pending, &mut last_errors);
-        let left = end.saturating_duration_since(Instant::now()).min(CALL_DEADLINE);
-        let calls = coordinated.into_iter().map(|(node, rows)| {
-            let request = operation.request(&image, &rows);
-            async move { (rows, call::<O>(shards, node, request, left).await) }
-        });
-        for (rows, response) in join_all(calls).await {
-            let answers = response.map(|response| O::answers(&image, response));
-            let answers = answers.unwrap_or_default();
-            record_results(&image, &rows, answers, &mut done, &mut last_errors);
-        }
-        pending.retain(|at, _| !done.contains_key(at));
-        if pending.is_empty() {
-            return done;
-        }
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() || shards.host.stopped.is_cancelled() {
-            for at in pending.into_keys() {
-                let code = last_errors.get(&at).copied();
-                done.insert(at, Err(code.unwrap_or(ErrorCode::CoordinatorNotAvailable)));
-            }
-            return done;
-        }
-        tokio::time::sleep(pause.min(left)).await;
-        pause = (pause * 2).min(RETRY_MAX);
-    }
+    let results = rows
+        .into_iter()
+        .map(|(at, row)| async move { (at, run_row::<O>(shards, mirror, at, row, end).await) });
+    join_all(results).await.into_iter().collect()
 }
 
-/// Groups rows by coordinator. Rows without one are recorded as errors.
-fn coordinators_of<R: Clone>(
-    image: &MetadataImage,
-    mirror: &str,
-    pending: &BTreeMap<TopicIdPartition, R>,
-    errors: &mut BTreeMap<TopicIdPartition, ErrorCode>,
-) -> BTreeMap<NodeId, Vec<Pending<R>>> {
-    let mut coordinated: BTreeMap<NodeId, Vec<Pending<R>>> = BTreeMap::new();
-    for (at, row) in pending {
-        let leader = locate::mirror_partition(image, mirror, *at).and_then(|partition| {
-            locate::leader(image, ShardId { kind: ShardKind::MirrorState, partition })
-        });
-        match leader {
-            Some(node) => coordinated.entry(node).or_default().push((*at, row.clone())),
-            None => {
-                errors.insert(*at, ErrorCode::CoordinatorNotAvailable);
-            }
-        }
-    }
-    coordinated
-}
-
-/// Calls one coordinator: this node's own directly, another over its link.
-async fn call<O: Operation>(
+async fn run_row<O: Operation>(
     shards: &Shards,
-    node: NodeId,
-    request: O::Request,
-    deadline: Duration,
-) -> Option<Response> {
-    if node == shards.host.node_id() {
-        return tokio::time::timeout(deadline, O::serve(shards, request)).await.ok();
-    }
-    let link = shards.host.peers.link(node, Plane::Coordination);
-    match link.call(request.into(), deadline).await {
-        Ok(response) => Some(response),
-        Err(error) => {
-            tracing::debug!(%node, %error, "a mirror coordinator did not answer");
-            None
+    mirror: &str,
+    at: TopicIdPartition,
+    row: O::Row,
+    end: Instant,
+) -> Result<O::Answer, ErrorCode> {
+    let mut backoff = Backoff::until(end);
+    let mut last_error = ErrorCode::CoordinatorNotAvailable;
+    loop {
+        if shards.host.image().topics.by_id(at.topic_id).is_none() {
+            return Err(ErrorCode::UnknownTopicId);
+        }
+        let coordinator = coordinator_of(&shards.host.image(), mirror, at);
+        if let Some(node) = coordinator {
+            let sender = shards.clone();
+            let send = move |(mirror, node), batch| send::<O>(sender.clone(), mirror, node, batch);
+            let result =
+                O::batcher(shards).submit((mirror.to_owned(), node), at, row.clone(), send);
+            match timeout_at(end, result).await {
+                Ok(Some(Err(code))) if is_retriable(code) => last_error = code,
+                Ok(Some(result)) => return result,
+                Ok(None) | Err(_) => {}
+            }
+        }
+        if shards.host.stopped.is_cancelled() || !backoff.wait().await {
+            return Err(last_error);
         }
     }
 }
 
-/// Records final results in `done`, and errors to retry in `errors`.
-fn record_results<R, A>(
-    image: &MetadataImage,
-    requested: &[Pending<R>],
-    answers: Vec<(String, i32, Result<A, ErrorCode>)>,
-    done: &mut BTreeMap<TopicIdPartition, Result<A, ErrorCode>>,
-    errors: &mut BTreeMap<TopicIdPartition, ErrorCode>,
+fn coordinator_of(image: &MetadataImage, mirror: &str, at: TopicIdPartition) -> Option<NodeId> {
+    let partition = locate::mirror_partition(image, mirror, at)?;
+    locate::leader(image, ShardId { kind: ShardKind::MirrorState, partition })
+}
+
+/// Calls the coordinators of one node: this node's own directly, another's over its link.
+async fn send<O: Operation>(
+    shards: Shards,
+    mirror: String,
+    node: NodeId,
+    mut batch: Batch<O::Row, Result<O::Answer, ErrorCode>>,
 ) {
-    let requested: BTreeSet<TopicIdPartition> = requested.iter().map(|(at, _)| *at).collect();
-    for (topic, partition, answer) in answers {
-        let Some(topic_id) = image.topics.id_of(&topic) else {
-            continue;
+    let (image, rows) = (shards.host.image(), batch.items());
+    let request = O::request(&mirror, &image, &rows);
+    let response = if node == shards.host.node_id() {
+        O::serve(&shards, request).await
+    } else {
+        let leads = |image: &MetadataImage| {
+            rows.iter().any(|(at, _)| coordinator_of(image, &mirror, *at) == Some(node))
         };
-        let at = TopicIdPartition { topic_id, partition: PartitionIndex(partition) };
-        if !requested.contains(&at) {
-            continue;
+        match leader_client::call(&shards.host, node, request.into(), CALL_DEADLINE, leads).await {
+            Ok(response) => response,
+            Err(error) => return tracing::debug!(%error, "a mirror coordinator did not answer"),
         }
-        match answer {
-            Err(code) if is_retriable(code) => {
-                errors.insert(at, code);
-            }
-            final_answer => {
-                done.insert(at, final_answer);
-            }
+    };
+    for (topic, partition, result) in O::answers(&image, response) {
+        if let Some(topic_id) = image.topics.id_of(&topic) {
+            batch.reply(
+                TopicIdPartition { topic_id, partition: PartitionIndex(partition) },
+                result,
+            );
         }
     }
 }

@@ -296,7 +296,7 @@ async fn group_lives_through_a_crash_of_its_coordinator(name: &str, links: LinkM
     assert_eq!(listed.groups[0].group_id, GROUP);
     // While a coordinator is still starting, the list would be incomplete.
     let none: Registry<ShardId, ShardHandle> = Registry::default();
-    let shards = Shards { host: Arc::clone(&node.host), running: none.running() };
+    let shards = Shards::new(Arc::clone(&node.host), none.running());
     let starting = Broker::new(
         node.controller.clone(),
         node.partitions.clone(),

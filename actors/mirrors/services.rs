@@ -16,8 +16,10 @@ use protocol::messages::record_mirror_stops_request::{StoppedPartition, StoppedT
 use protocol::messages::{BumpLeaderEpochsRequest, RecordMirrorStopsRequest};
 use raft::MirrorName;
 use storage::ReadView;
+use uuid::Uuid;
 
 use super::{MirrorHandle, RunningMirrors};
+use crate::batcher::{Batch, Batcher};
 use crate::controller_client;
 use crate::coordinators::lower_offsets::OffsetLowering;
 use crate::coordinators::{Shards, mirror_states};
@@ -51,6 +53,8 @@ pub struct NodeMirrorServices {
     /// The mirrors that run here.
     mirrors: RunningMirrors,
     offset_lowering: OffsetLowering,
+    epoch_bumps: Batcher<(), BumpPartition, Result<(), Error>>,
+    stops: Batcher<MirrorName, StoppedPartition, Result<(), Error>>,
 }
 
 impl NodeMirrorServices {
@@ -61,6 +65,8 @@ impl NodeMirrorServices {
             shards: shards.clone(),
             mirrors: mirrors.clone(),
             offset_lowering: OffsetLowering::default(),
+            epoch_bumps: Batcher::default(),
+            stops: Batcher::default(),
         }
     }
 
@@ -188,17 +194,10 @@ impl MirrorServices for NodeMirrorServices {
         let host = Arc::clone(&self.host);
         let bumped =
             BumpPartition { partition_index: partition.partition.0, min_leader_epoch: min.0 };
-        let topics = vec![BumpTopic { topic_id: partition.topic_id.0, partitions: vec![bumped] }];
+        let bumps = self.epoch_bumps.clone();
         Box::pin(async move {
-            let request = Request::from(BumpLeaderEpochsRequest { topics });
-            match controller_client::call(&host, request, CONTROLLER_DEADLINE).await? {
-                Response::BumpLeaderEpochs(response) => {
-                    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-                    let codes = partitions.map(|partition| partition.error_code);
-                    first_error(std::iter::once(response.error_code).chain(codes), None)
-                }
-                other => Err(crate::peers::unexpected(&other)),
-            }
+            let send = move |(), batch| send_bumps(Arc::clone(&host), batch);
+            bumps.submit((), partition, bumped, send).await.ok_or(Error::ControllerSilent)?
         })
     }
 
@@ -218,24 +217,80 @@ impl MirrorServices for NodeMirrorServices {
             last_mirrored_offset: stop.last_mirrored_offset.0,
             source_end: lag.map_or(-1, |lag| lag.source_offset),
         };
-        let topic = StoppedTopic { topic_id: partition.topic_id.0, partitions: vec![stopped] };
-        let request = RecordMirrorStopsRequest {
-            mirror: mirror.to_string(),
-            topics: vec![topic],
-            broker_id: host.node_id().0,
-        };
+        let (stops, mirror) = (self.stops.clone(), mirror.clone());
         Box::pin(async move {
-            let request = Request::from(request);
-            match controller_client::call(&host, request, CONTROLLER_DEADLINE).await? {
-                Response::RecordMirrorStops(response) => {
-                    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-                    let codes = partitions.map(|partition| partition.error_code);
-                    let codes = std::iter::once(response.error_code).chain(codes);
-                    first_error(codes, response.error_message.clone())
-                }
-                other => Err(crate::peers::unexpected(&other)),
-            }
+            let send = move |mirror, batch| send_stops(Arc::clone(&host), mirror, batch);
+            stops.submit(mirror, partition, stopped, send).await.ok_or(Error::ControllerSilent)?
         })
+    }
+}
+
+/// What several partitions request from the controller.
+type ControllerBatch<T> = Batch<T, Result<(), Error>>;
+
+async fn send_bumps(host: Arc<Host>, batch: ControllerBatch<BumpPartition>) {
+    send_to_controller(&host, batch, |topics| {
+        let topics =
+            topics.into_iter().map(|(topic_id, partitions)| BumpTopic { topic_id, partitions });
+        BumpLeaderEpochsRequest { topics: topics.collect() }.into()
+    })
+    .await;
+}
+
+async fn send_stops(
+    host: Arc<Host>,
+    mirror: MirrorName,
+    batch: ControllerBatch<StoppedPartition>,
+) {
+    let (mirror, broker_id) = (mirror.to_string(), host.node_id().0);
+    send_to_controller(&host, batch, |topics| {
+        let topics =
+            topics.into_iter().map(|(topic_id, partitions)| StoppedTopic { topic_id, partitions });
+        RecordMirrorStopsRequest { mirror, topics: topics.collect(), broker_id }.into()
+    })
+    .await;
+}
+
+/// Sends the request that `request_for` builds from a batch's items by topic id.
+async fn send_to_controller<T: Clone>(
+    host: &Arc<Host>,
+    mut batch: ControllerBatch<T>,
+    request_for: impl FnOnce(Vec<(Uuid, Vec<T>)>) -> Request,
+) {
+    let items = batch.items();
+    let topics = items
+        .chunk_by(|(left, _), (right, _)| left.topic_id == right.topic_id)
+        .map(|items| (items[0].0.topic_id.0, items.iter().map(|(_, item)| item.clone()).collect()))
+        .collect();
+    let response = tokio::select! {
+        biased;
+        () = batch.abandoned() => return,
+        answer = controller_client::call(host, request_for(topics), CONTROLLER_DEADLINE) => answer,
+    };
+    match response.and_then(partition_codes) {
+        Ok(codes) => {
+            for ((partition, _), code) in items.into_iter().zip(codes) {
+                batch.reply(partition, check_code(code, None));
+            }
+        }
+        Err(error) => batch.reply_to_all(&Err(error)),
+    }
+}
+
+/// The code of each partition. The controller keeps the order of the request.
+fn partition_codes(response: Response) -> Result<Vec<i16>, Error> {
+    match response {
+        Response::BumpLeaderEpochs(response) => {
+            check_code(response.error_code, None)?;
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            Ok(partitions.map(|partition| partition.error_code).collect())
+        }
+        Response::RecordMirrorStops(response) => {
+            check_code(response.error_code, response.error_message)?;
+            let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+            Ok(partitions.map(|partition| partition.error_code).collect())
+        }
+        other => Err(crate::peers::unexpected(&other)),
     }
 }
 
@@ -244,13 +299,11 @@ fn is_unwritten(row: &StoredState) -> bool {
     row.state == MirroringState::Unknown && row.transition == 0
 }
 
-fn first_error(codes: impl Iterator<Item = i16>, message: Option<String>) -> Result<(), Error> {
-    match codes.into_iter().find(|code| *code != 0) {
-        None => Ok(()),
-        Some(code) => {
-            let code = ErrorCode::from_code(code);
-            let message = message.unwrap_or_else(|| code.message().to_string());
-            Err(Error::answer_with(code, format!("the controller refused: {message}")))
-        }
+fn check_code(code: i16, message: Option<String>) -> Result<(), Error> {
+    if code == 0 {
+        return Ok(());
     }
+    let code = ErrorCode::from_code(code);
+    let message = message.unwrap_or_else(|| code.message().to_string());
+    Err(Error::answer_with(code, format!("the controller refused: {message}")))
 }

@@ -54,7 +54,7 @@ impl Wiring {
         let broker = Broker::new(
             ControllerHandle::new(Arc::clone(host)),
             partitions.running(),
-            Shards { host: Arc::clone(host), running: shards.running() },
+            Shards::new(Arc::clone(host), shards.running()),
             mirrors.running(),
         );
         Wiring {

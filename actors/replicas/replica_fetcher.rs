@@ -28,6 +28,7 @@ use protocol::messages::fetch_request::ReplicaState;
 use protocol::messages::fetch_response::{self, PartitionData};
 use protocol::messages::{FetchRequest, FetchResponse};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use raft::MetadataImage;
 use storage::CompactionReach;
 use storage::epochs::EpochStart;
 use tokio::sync::Notify;
@@ -36,6 +37,7 @@ use tokio::task::JoinSet;
 use crate::error::{Error, Refusal};
 use crate::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::host::Host;
+use crate::leader_client;
 use crate::partition::{
     FollowerPosition, PartitionHandle, PartitionShared, Partitions, ReplicaAppend, same_epochs,
 };
@@ -349,6 +351,11 @@ impl ReplicaFetcherState {
         };
         let request = FetchRequest { replica_state, ..self.session.next_request(limits) };
         let link = self.host.peers.link(self.leader, Plane::Data);
+        let (host, leader) = (Arc::clone(&self.host), self.leader);
+        // A broker that has only handed over its partitions answers, and the session continues.
+        let leads = move |image: &MetadataImage| {
+            image.cluster.broker(leader).is_none_or(|broker| !broker.fenced)
+        };
         let partitions = self.partitions.clone();
         let followers = self.followers.clone();
         let wait = Duration::from_millis(u64::try_from(limits.wait_max_ms).unwrap_or(0));
@@ -361,9 +368,10 @@ impl ReplicaFetcherState {
                     drop(link.call(Request::from(empty.clone()), deadline).await);
                 }
             };
+            let fetch = leader_client::call(&host, leader, request.into(), deadline, leads);
             let answer = tokio::select! {
                 biased;
-                answer = link.call(Request::from(request), deadline) => answer,
+                answer = fetch => answer,
                 () = end_wait => unreachable!("it never ends"),
             };
             match answer {

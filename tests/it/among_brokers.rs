@@ -3,6 +3,7 @@
 
 use actors::peers::LinkMode;
 use net::{Client, ClientOptions};
+use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, NodeId, TopicIdPartition};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
@@ -83,4 +84,34 @@ async fn a_follower_counts_only_with_its_current_registration() {
     assert_eq!(written, Some(Ok(2)));
     let isr = fixture.seen_by(leader, id).isr.clone();
     assert!(!isr.contains(&follower), "{follower} cannot have the write, but is in {isr:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_share_the_requests_of_a_failover() {
+    const PARTITIONS: u16 = 150;
+    let source = Fixture::start("batched-source", 1, LinkMode::Local, &[]).await;
+    source.create("t", PARTITIONS.into(), 1).await;
+    let settings = [("mirror.topic.num.partitions", "3"), ("default.replication.factor", "1")];
+    let copy = Fixture::start("batched-copy", 3, LinkMode::Tcp, &settings).await;
+    copy.create_mirror(&source.cluster.bootstrap()).await;
+    copy.start_mirroring("t").await;
+    let all_reach = async |state| {
+        for partition in 0..PARTITIONS {
+            copy.wait_for_mirror_state("t", partition.into(), state).await;
+        }
+    };
+    let requests = || -> u64 {
+        let keys =
+            [ApiKey::WriteMirrorStates, ApiKey::BumpLeaderEpochs, ApiKey::RecordMirrorStops];
+        let nodes = copy.cluster.brokers().values();
+        let totals = nodes.flat_map(|node| node.request_totals.requested());
+        totals.filter(|(key, _)| keys.contains(key)).map(|(_, total)| total.requests.get()).sum()
+    };
+    all_reach("MIRRORING").await;
+    let before = requests();
+    copy.stop_mirroring("t").await;
+    all_reach("STOPPED").await;
+    // Each partition makes at least four calls, and two thirds of them go to other nodes.
+    let sent = requests() - before;
+    assert!((1..2 * u64::from(PARTITIONS)).contains(&sent), "{sent} requests");
 }

@@ -27,3 +27,4 @@ mod lost_records;
 mod new_controller;
 mod power_loss;
 mod settings;
+mod silent_broker;

@@ -27,12 +27,12 @@ use crate::connection::broker::Broker;
 use crate::connection::context::RequestContext;
 use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
+use crate::leader_client;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport};
-use crate::peers::Plane;
 
 /// Deadline for the report of one partition.
 const REPORT_DEADLINE: Duration = Duration::from_secs(2);
@@ -321,8 +321,14 @@ async fn ask_broker(
         led_here: true,
         ..DescribeMirrorsRequest::default()
     };
-    let link = broker.host.peers.link(node, Plane::Data);
-    match link.call(Request::from(request), LEADER_DEADLINE).await {
+    let leads = |image: &MetadataImage| {
+        mirrors.iter().any(|mirror| {
+            locate::mirror_coordinator(image, mirror) == Some(node)
+                || image.mirror_topics(mirror).any(|topic| topic.led_by(node).next().is_some())
+        })
+    };
+    let request = Request::from(request);
+    match leader_client::call(&broker.host, node, request, LEADER_DEADLINE, leads).await {
         Ok(Response::DescribeMirrors(response)) => flat(response),
         Ok(other) => {
             tracing::error!(%node, key = ?other.api_key(), "an unexpected response type");

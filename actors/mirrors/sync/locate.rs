@@ -11,10 +11,10 @@ use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
-use raft::TopicImage;
+use raft::{MetadataImage, TopicImage};
 
 use super::{CALL_DEADLINE, SyncContext, expect};
-use crate::peers::Plane;
+use crate::leader_client;
 
 /// What the partitions' leaders answered.
 #[derive(Default)]
@@ -65,10 +65,15 @@ pub(super) async fn locate_offsets(
             .into_iter()
             .map(|(topic_id, partitions)| LocateTopic { topic_id: topic_id.0, partitions });
         let request = LocateOffsetsRequest { topics: topics.collect() };
-        let link = context.host.peers.link(leader, Plane::Data);
         async move {
             let asked = request.clone();
-            let answer = link.call(Request::from(request), CALL_DEADLINE).await;
+            let leads = |image: &MetadataImage| {
+                let ids = asked.topics.iter().map(|topic| TopicId(topic.topic_id));
+                let mut topics = ids.filter_map(|id| image.topics.by_id(id));
+                topics.any(|topic| topic.led_by(leader).next().is_some())
+            };
+            let (host, request) = (&context.host, Request::from(request));
+            let answer = leader_client::call(host, leader, request, CALL_DEADLINE, leads).await;
             expect(answer).map(|answer: LocateOffsetsResponse| (asked, answer))
         }
     });

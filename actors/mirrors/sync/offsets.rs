@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use protocol::api::Request;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_response::LocatedOffset;
@@ -16,13 +15,14 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
+use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::groups::all_of;
 use super::locate::locate_offsets;
 use super::{CALL_DEADLINE, SyncContext, expect};
 use crate::coordinators::{ShardId, ShardKind, locate};
-use crate::peers::Plane;
+use crate::leader_client;
 
 /// How long a coordinator may load its state, and how often it is asked.
 const LOADING_PATIENCE: Duration = Duration::from_secs(5);
@@ -103,10 +103,9 @@ pub(super) async fn commit(context: &SyncContext, mut groups: GroupOffsets) -> C
     committed
 }
 
-fn coordinator(context: &SyncContext, group: &str) -> Option<NodeId> {
-    let image = context.host.image();
-    let partition = locate::group_partition(&image, group)?;
-    locate::leader(&image, ShardId { kind: ShardKind::Group, partition })
+fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
+    let partition = locate::group_partition(image, group)?;
+    locate::leader(image, ShardId { kind: ShardKind::Group, partition })
 }
 
 /// Why groups are left out.
@@ -126,7 +125,7 @@ async fn known_offsets(
     let errors = &mut refused.errors;
     let mut coordinators: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for group in groups.keys() {
-        match coordinator(context, group) {
+        match coordinator(&context.host.image(), group) {
             Some(node) => coordinators.entry(node).or_default().push(group.clone()),
             None => errors.push(format!("group {group} has no coordinator here")),
         }
@@ -134,8 +133,11 @@ async fn known_offsets(
     let mut known = BTreeMap::new();
     for (node, names) in coordinators {
         let request = OffsetFetchRequest { groups: all_of(&names), ..Default::default() };
-        let link = context.host.peers.link(node, Plane::Coordination);
-        let answer = link.call(Request::from(request), CALL_DEADLINE).await;
+        let leads = |image: &MetadataImage| {
+            names.iter().any(|group| coordinator(image, group) == Some(node))
+        };
+        let answer =
+            leader_client::call(&context.host, node, request.into(), CALL_DEADLINE, leads).await;
         let answer: OffsetFetchResponse = match expect(answer) {
             Ok(answer) => answer,
             Err(error) => {
@@ -200,9 +202,10 @@ async fn send(
     group: &str,
     request: OffsetCommitRequest,
 ) -> Result<bool, String> {
-    let Some(node) = coordinator(context, group) else { return Ok(true) };
-    let link = context.host.peers.link(node, Plane::Coordination);
-    let answer = link.call(Request::from(request), CALL_DEADLINE).await;
+    let Some(node) = coordinator(&context.host.image(), group) else { return Ok(true) };
+    let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
+    let answer =
+        leader_client::call(&context.host, node, request.into(), CALL_DEADLINE, leads).await;
     let answer: OffsetCommitResponse = expect(answer)?;
     let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     let failed = partitions.map(|partition| ErrorCode::from_code(partition.error_code));

@@ -1,0 +1,185 @@
+//! Lets partitions share requests: in a failover, thousands send the same kind at once.
+//!
+//! An item is sent at once if nothing is in flight. Items that arrive meanwhile form the next
+//! batch, so batches grow with the load. Every queued item has a caller that waits for it, which
+//! bounds the queues.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use protocol::ids::TopicIdPartition;
+use tokio::sync::oneshot;
+
+/// Maximum partitions in one batch.
+const PARTITIONS_MAX: usize = 1_000;
+
+/// How long a batch waits for the previous one, which may be stuck on a silent node.
+const LINGER_MAX: Duration = Duration::from_millis(20);
+
+/// Collects items `T` that have the same destination `K`; each gets a result `R`.
+#[derive(Debug)]
+pub struct Batcher<K, T, R> {
+    /// A destination has a queue for as long as a task drains it.
+    queues: Arc<Mutex<BTreeMap<K, Queue<T, R>>>>,
+}
+
+type Queue<T, R> = VecDeque<(TopicIdPartition, T, oneshot::Sender<R>)>;
+
+/// The items for one request, at most one for each partition.
+#[derive(Debug)]
+pub struct Batch<T, R> {
+    items: BTreeMap<TopicIdPartition, (T, oneshot::Sender<R>)>,
+}
+
+impl<K, T, R> Default for Batcher<K, T, R> {
+    fn default() -> Self {
+        Batcher { queues: Arc::default() }
+    }
+}
+
+impl<K, T, R> Clone for Batcher<K, T, R> {
+    fn clone(&self) -> Self {
+        Batcher { queues: Arc::clone(&self.queues) }
+    }
+}
+
+impl<K: Ord + Clone + Send + 'static, T: Send + 'static, R: Send + 'static> Batcher<K, T, R> {
+    /// Adds an item to a batch and waits for its result; `None` if the batch ended without one.
+    /// The `send` of any caller with this destination may be used, so all must do the same.
+    pub async fn submit<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        destination: K,
+        partition: TopicIdPartition,
+        item: T,
+        send: impl Fn(K, Batch<T, R>) -> F + Send + 'static,
+    ) -> Option<R> {
+        let (reply, result) = oneshot::channel();
+        let is_first = {
+            let mut queues = self.queues.lock();
+            let is_first = !queues.contains_key(&destination);
+            queues.entry(destination.clone()).or_default().push_back((partition, item, reply));
+            is_first
+        };
+        if is_first {
+            let batcher = self.clone();
+            tokio::spawn(async move {
+                // Partitions that the same event has woken join the first batch.
+                tokio::task::yield_now().await;
+                while let Some(batch) = batcher.next_batch(&destination) {
+                    let sending = tokio::spawn(send(destination.clone(), batch));
+                    drop(tokio::time::timeout(LINGER_MAX, sending).await);
+                }
+            });
+        }
+        result.await.ok()
+    }
+
+    /// Takes the next batch, or removes the queue if it is empty.
+    fn next_batch(&self, destination: &K) -> Option<Batch<T, R>> {
+        let mut queues = self.queues.lock();
+        let queue = queues.get_mut(destination)?;
+        let (mut items, mut repeated) = (BTreeMap::new(), Vec::new());
+        while items.len() < PARTITIONS_MAX
+            && let Some((partition, item, reply)) = queue.pop_front()
+        {
+            match items.entry(partition) {
+                _ if reply.is_closed() => {}
+                Entry::Occupied(_) => repeated.push((partition, item, reply)),
+                Entry::Vacant(place) => {
+                    place.insert((item, reply));
+                }
+            }
+        }
+        repeated.into_iter().rev().for_each(|entry| queue.push_front(entry));
+        if items.is_empty() {
+            queues.remove(destination);
+            return None;
+        }
+        Some(Batch { items })
+    }
+}
+
+impl<T: Clone, R> Batch<T, R> {
+    /// The items whose callers still wait, sorted by partition.
+    pub fn items(&self) -> Vec<(TopicIdPartition, T)> {
+        let awaited = self.items.iter().filter(|(_, (_, reply))| !reply.is_closed());
+        awaited.map(|(partition, (item, _))| (*partition, item.clone())).collect()
+    }
+
+    /// Passes a partition's result to its caller.
+    pub fn reply(&mut self, partition: TopicIdPartition, result: R) {
+        if let Some((_, reply)) = self.items.remove(&partition) {
+            drop(reply.send(result));
+        }
+    }
+
+    /// Passes the same result to all remaining callers.
+    pub fn reply_to_all(self, result: &R)
+    where
+        R: Clone,
+    {
+        self.items.into_values().for_each(|(_, reply)| drop(reply.send(result.clone())));
+    }
+
+    /// Returns once no caller waits any more.
+    pub async fn abandoned(&mut self) {
+        for (_, reply) in self.items.values_mut() {
+            reply.closed().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use futures_util::future::join_all;
+    use protocol::ids::TopicId;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::test_nodes::{PATIENCE, at};
+
+    const STUCK: &str = "stuck";
+
+    /// Returns the size of the batch that the partition was sent in.
+    async fn submit(
+        batcher: &Batcher<i32, &'static str, usize>,
+        node: i32,
+        partition: i32,
+        item: &'static str,
+    ) -> usize {
+        let send = |_, batch: Batch<&'static str, usize>| async move {
+            let items = batch.items();
+            if items.iter().any(|(_, item)| *item == STUCK) {
+                std::future::pending::<()>().await;
+            }
+            batch.reply_to_all(&items.len());
+        };
+        batcher.submit(node, at(TopicId::ZERO, partition), item, send).await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_has_one_destination_and_each_partition_once() {
+        let batcher = Batcher::default();
+        let calls = [(1, 0), (1, 0), (2, 1), (1, 2), (1, 3)];
+        let calls = calls.map(|(node, partition)| submit(&batcher, node, partition, ""));
+        assert_eq!(join_all(calls).await, [3, 1, 1, 3, 3]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_stuck_batch_does_not_block_the_next() {
+        let batcher = Batcher::default();
+        assert!(timeout(LINGER_MAX / 2, submit(&batcher, 1, 0, STUCK)).await.is_err());
+        assert_eq!(timeout(PATIENCE, submit(&batcher, 1, 1, "")).await, Ok(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_item_whose_caller_gave_up_is_not_sent() {
+        let batcher = Batcher::default();
+        assert_eq!(submit(&batcher, 1, 0, "").now_or_never(), None);
+        assert_eq!(submit(&batcher, 1, 1, "").await, 1);
+    }
+}
