@@ -144,6 +144,8 @@ apis! {
 
         LowerOffsets, Brokers: lower_offsets::serve(&context.broker.shards, request).await;
         LocateOffsets, Brokers: locate_offsets::locate_offsets(&context.broker, &request).await;
+        PreviewMirrorStart, Brokers: mirrors::start::cuts::here(&context, &request).await;
+        RetryMirrorTopics, Brokers: mirrors::retry::here(&context, &request);
         ReadMirrorStates, Brokers: served_states::read(&context.broker.shards, request).await;
         WriteMirrorStates, Brokers: served_states::write(&context.broker.shards, request).await;
 
@@ -168,13 +170,7 @@ pub fn serves(context: &RequestContext, key: ApiKey) -> bool {
         Callers::Everybody => true,
         Callers::Clients => listener != ListenerPurpose::Controller,
         Callers::MirrorAdmins => {
-            // Brokers of this cluster use StartMirrorTopics to make each other retry or preview a
-            // start, and may always do so. The handler refuses other starts where mirrors are not
-            // administered.
-            let is_between_brokers =
-                key == ApiKey::StartMirrorTopics && listener == ListenerPurpose::InterBroker;
-            listener != ListenerPurpose::Controller
-                && (is_between_brokers || context.administers_mirrors())
+            listener != ListenerPurpose::Controller && context.administers_mirrors()
         }
         Callers::Brokers => listener == ListenerPurpose::InterBroker,
         Callers::Nodes => listener == ListenerPurpose::Controller,
@@ -202,12 +198,12 @@ mod tests {
     use std::net::Ipv4Addr;
     use std::sync::Arc;
 
-    use protocol::error_code::{ErrorCode, MirrorErrorCode};
+    use protocol::error_code::ErrorCode;
     use protocol::messages::{
         BumpLeaderEpochsRequest, CreateMirrorRequest, DeleteMirrorRequest, DescribeMirrorsRequest,
         ListMirrorsRequest, PauseMirrorTopicsRequest, ReadMirrorStatesRequest,
-        ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StartMirrorTopicsResponse,
-        StopMirrorTopicsRequest, WriteMirrorStatesRequest,
+        ResumeMirrorTopicsRequest, StartMirrorTopicsRequest, StopMirrorTopicsRequest,
+        WriteMirrorStatesRequest,
     };
     use raft::{FeatureLevel, MetadataRecord};
 
@@ -262,7 +258,12 @@ mod tests {
     async fn mirrors_are_administered_only_where_the_settings_say() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let reads = [ApiKey::ListMirrors, ApiKey::DescribeMirrors];
-        let changes = [ApiKey::CreateMirror, ApiKey::DeleteMirror, ApiKey::StopMirrorTopics];
+        let changes = [
+            ApiKey::CreateMirror,
+            ApiKey::DeleteMirror,
+            ApiKey::StartMirrorTopics,
+            ApiKey::StopMirrorTopics,
+        ];
         for listener in [ListenerPurpose::Client, ListenerPurpose::InterBroker] {
             let of = |name: &str| {
                 let (node, host) = (Arc::clone(nodes.node(1)), Ipv4Addr::LOCALHOST.into());
@@ -271,16 +272,10 @@ mod tests {
             let (confined, named) = (of("PLAINTEXT"), of("CONTROLLER"));
             assert!(reads.iter().all(|key| serves(&confined, *key) && serves(&named, *key)));
             assert!(changes.iter().all(|key| !serves(&confined, *key) && serves(&named, *key)));
-            // Over the inter-broker listener, brokers may only retry or preview a start.
+            // Over the inter-broker listener, brokers may still retry or preview a start.
             let is_shared = listener == ListenerPurpose::InterBroker;
-            assert_eq!(serves(&confined, ApiKey::StartMirrorTopics), is_shared);
-            let start = async |led_here| {
-                let request = StartMirrorTopicsRequest { led_here, ..Default::default() };
-                let served = answer(confined.clone(), request.into()).await.unwrap();
-                StartMirrorTopicsResponse::try_from(served).unwrap().error_code
-            };
-            assert_eq!(start(true).await, 0);
-            assert_eq!(start(false).await, MirrorErrorCode::MirrorAuthorizationFailed.code());
+            assert_eq!(serves(&confined, ApiKey::RetryMirrorTopics), is_shared);
+            assert_eq!(serves(&confined, ApiKey::PreviewMirrorStart), is_shared);
         }
     }
 }

@@ -6,9 +6,9 @@
 
 pub mod describe;
 pub mod pause;
+pub mod retry;
 pub mod start;
 
-mod retry;
 mod source_ends;
 mod states;
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use protocol::api::Request;
 use protocol::ids::NodeId;
-use protocol::messages::StartMirrorTopicsRequest;
-use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::{RetryMirrorTopicsRequest, RetryMirrorTopicsResponse};
+use raft::MetadataImage;
 
 use crate::connection::context::RequestContext;
+use crate::leader_client;
 use crate::partition::mirror::MirrorInput;
-use crate::peers::Plane;
 
 /// Deadline for notifying another leader.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ pub(super) fn already_active<'a>(
 }
 
 /// Makes the leaders of all the topics' partitions retry.
-pub(super) async fn everywhere(context: &RequestContext, mirror: &str, topics: Vec<String>) {
+pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>) {
     if topics.is_empty() {
         return;
     }
@@ -44,21 +44,13 @@ pub(super) async fn everywhere(context: &RequestContext, mirror: &str, topics: V
         .flat_map(|topic| topic.partitions.values())
         .filter_map(|partition| partition.leader)
         .collect();
-    let named = |topic_name| StartMirrorTopic { topic_name, ..StartMirrorTopic::default() };
-    let request = StartMirrorTopicsRequest {
-        mirror_name: mirror.to_owned(),
-        topics: topics.into_iter().map(named).collect(),
-        led_here: true,
-        ..StartMirrorTopicsRequest::default()
-    };
+    let topics = &topics;
     let notifications = leaders.into_iter().map(|leader| {
-        let request = request.clone();
+        let request = Request::from(RetryMirrorTopicsRequest { topics: topics.clone() });
         async move {
-            if leader == broker.host.node_id() {
-                return here(context, &request);
-            }
-            let link = broker.host.peers.link(leader, Plane::Data);
-            if let Err(error) = link.call(Request::from(request), DEADLINE).await {
+            let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, topics);
+            let answer = leader_client::call(&broker.host, leader, request, DEADLINE, leads).await;
+            if let Err(error) = answer {
                 tracing::debug!(%leader, %error, "the leader was not notified");
             }
         }
@@ -66,11 +58,14 @@ pub(super) async fn everywhere(context: &RequestContext, mirror: &str, topics: V
     join_all(notifications).await;
 }
 
-/// Makes the partitions that this node leads retry.
-pub(super) fn here(context: &RequestContext, request: &StartMirrorTopicsRequest) {
+/// Handles a RetryMirrorTopics request: makes the partitions that this node leads retry.
+pub fn here(
+    context: &RequestContext,
+    request: &RetryMirrorTopicsRequest,
+) -> RetryMirrorTopicsResponse {
     let (broker, me) = (&context.broker, context.broker.host.node_id());
     let image = broker.host.image();
-    let names: BTreeSet<&str> = request.topics.iter().map(|one| one.topic_name.as_str()).collect();
+    let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     for name in names {
         let Some(found) = image.topics.by_name(name) else {
             continue;
@@ -81,4 +76,5 @@ pub(super) fn here(context: &RequestContext, request: &StartMirrorTopicsRequest)
             }
         }
     }
+    RetryMirrorTopicsResponse::default()
 }

@@ -4,7 +4,7 @@
 //! If all topics have an id and a partition count, the client has resolved the request, as
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
 
-mod cuts;
+pub mod cuts;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,27 +82,6 @@ pub async fn start(
     request: StartMirrorTopicsRequest,
 ) -> StartMirrorTopicsResponse {
     let mirror_name = request.mirror_name.clone();
-    if request.led_here {
-        let topics = if request.validate_only {
-            cuts::here(context, &request).await
-        } else {
-            retry::here(context, &request);
-            Vec::new()
-        };
-        return StartMirrorTopicsResponse { mirror_name, topics, ..Default::default() };
-    }
-    if context.peer.is_none() && !context.administers_mirrors() {
-        let message = format!(
-            "mirrors cannot be administered over listener {}: see mirror.admin.listeners",
-            context.listener_name
-        );
-        return StartMirrorTopicsResponse {
-            error_code: MirrorErrorCode::MirrorAuthorizationFailed.code(),
-            error_message: Some(message),
-            mirror_name,
-            ..StartMirrorTopicsResponse::default()
-        };
-    }
     match run(context, request).await {
         Ok(response) => response,
         Err(refusal) => StartMirrorTopicsResponse {
@@ -158,7 +137,7 @@ async fn run(
         })
     })
     .await;
-    retry::everywhere(context, &mirror, to_retry).await;
+    retry::everywhere(context, to_retry).await;
     response.topics.extend(prepared.refused);
     Ok(response)
 }

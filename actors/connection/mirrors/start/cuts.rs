@@ -5,23 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use protocol::api::Request;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
-use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::preview_mirror_start_response::{PartitionPreview, TopicPreview};
 use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionCut};
-use protocol::messages::{StartMirrorTopicsRequest, StartMirrorTopicsResponse};
-use raft::{MirrorName, TopicImage};
+use protocol::messages::{PreviewMirrorStartRequest, PreviewMirrorStartResponse};
+use raft::{MetadataImage, MirrorName, TopicImage};
 use tokio::time::Instant;
 
 use crate::connection::broker::Broker;
 use crate::connection::context::RequestContext;
 use crate::connection::mirrors::describe;
+use crate::leader_client;
 use crate::mirrors::services::NodeMirrorServices;
 use crate::partition::mirror::own_log;
 use crate::partition::mirror::preview::{Cut, Obstacle, PreviewedPartition, preview};
 use crate::partition::mirror::services::SourcePartition;
-use crate::peers::Plane;
 
 /// Deadline for a leader, which asks the source and counts the records that would be cut.
 const LEADER_DEADLINE: Duration = Duration::from_secs(60);
@@ -58,7 +57,7 @@ pub(super) async fn add(
                 continue;
             }
             match answer.iter().flatten().find(|part| part.name == result.name) {
-                Some(part) => merge(result, part),
+                Some(topic) => topic.partitions.iter().for_each(|part| merge(result, part)),
                 None if result.error_code == 0 => {
                     refuse(result, &format!("node {leader} does not answer"));
                 }
@@ -73,23 +72,16 @@ async fn ask(
     mirror: &str,
     leader: NodeId,
     names: &BTreeSet<String>,
-) -> Option<Vec<MirrorTopicResult>> {
-    let topic =
-        |name: &String| StartMirrorTopic { topic_name: name.clone(), ..Default::default() };
-    let request = StartMirrorTopicsRequest {
-        mirror_name: mirror.to_owned(),
-        topics: names.iter().map(topic).collect(),
-        led_here: true,
-        validate_only: true,
-        ..StartMirrorTopicsRequest::default()
-    };
-    let link = broker.host.peers.link(leader, Plane::Data);
-    let answer = link.call(Request::from(request), LEADER_DEADLINE).await;
-    Some(StartMirrorTopicsResponse::try_from(answer.ok()?).ok()?.topics)
+) -> Option<Vec<TopicPreview>> {
+    let topics: Vec<String> = names.iter().cloned().collect();
+    let request = PreviewMirrorStartRequest { mirror: mirror.to_owned(), topics: topics.clone() };
+    let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, &topics);
+    let answer = leader_client::call(&broker.host, leader, request.into(), LEADER_DEADLINE, leads);
+    Some(PreviewMirrorStartResponse::try_from(answer.await.ok()?).ok()?.topics)
 }
 
-/// Adds one part's answer. An obstacle that stays outweighs one that passes.
-fn merge(result: &mut MirrorTopicResult, part: &MirrorTopicResult) {
+/// Adds one partition's preview. An obstacle that stays outweighs one that passes.
+fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
     let passing = ErrorCode::LeaderNotAvailable.code();
     if result.error_code != 0 && (result.error_code != passing || part.error_code == 0) {
         return;
@@ -101,7 +93,7 @@ fn merge(result: &mut MirrorTopicResult, part: &MirrorTopicResult) {
     }
     result.records_to_cut += part.records_to_cut.max(0);
     result.is_minimum |= part.is_minimum;
-    result.cuts.extend(part.cuts.iter().cloned());
+    result.cuts.push(PartitionCut { partition_index: part.partition, offset: part.offset });
     result.cuts.sort_by_key(|cut| cut.partition_index);
     let known = |one: i64, other: i64| [one, other].into_iter().filter(|time| *time != -1);
     let first = known(result.first_timestamp, part.first_timestamp).min();
@@ -116,18 +108,19 @@ fn refuse(result: &mut MirrorTopicResult, why: &str) {
     result.records_to_cut = -1;
 }
 
-/// What a start would cut of the partitions that this node leads.
-pub(super) async fn here(
+/// Handles a PreviewMirrorStart request: what a start would cut of the partitions led here.
+pub async fn here(
     context: &RequestContext,
-    request: &StartMirrorTopicsRequest,
-) -> Vec<MirrorTopicResult> {
-    let mirror = MirrorName::from(request.mirror_name.as_str());
+    request: &PreviewMirrorStartRequest,
+) -> PreviewMirrorStartResponse {
+    let mirror = MirrorName::from(request.mirror.as_str());
     let image = context.broker.host.image();
     // For all partitions together.
     let until = Instant::now() + own_log::COUNT_TIME;
-    let names: BTreeSet<&str> = request.topics.iter().map(|one| one.topic_name.as_str()).collect();
+    let names: BTreeSet<&str> = request.topics.iter().map(String::as_str).collect();
     let topics = names.into_iter().filter_map(|name| image.topics.by_name(name));
-    join_all(topics.map(|topic| of_topic(&context.broker, &mirror, topic, until))).await
+    let previews = topics.map(|topic| of_topic(&context.broker, &mirror, topic, until));
+    PreviewMirrorStartResponse { error_code: 0, topics: join_all(previews).await }
 }
 
 async fn of_topic(
@@ -135,28 +128,25 @@ async fn of_topic(
     mirror: &MirrorName,
     topic: &TopicImage,
     until: Instant,
-) -> MirrorTopicResult {
+) -> TopicPreview {
     let me = broker.host.node_id();
-    let mut result =
-        MirrorTopicResult { name: topic.name.to_string(), ..MirrorTopicResult::default() };
+    let mut partitions = Vec::new();
     let led = topic.led_by(me);
     let previews = led.map(|(at, _)| of_partition(broker, mirror, topic, at.partition, until));
     for (index, preview) in join_all(previews).await {
         match preview {
-            Ok(None) => result.records_to_cut = result.records_to_cut.max(0),
+            Ok(None) => {}
             Ok(Some(Cut { from, records })) => {
                 let times = records.times.map_or((-1, -1), |(first, last)| (first.0, last.0));
-                let cut = PartitionCut { partition_index: index.0, offset: from.0 };
-                let part = MirrorTopicResult {
+                partitions.push(PartitionPreview {
+                    partition: index.0,
+                    offset: from.0,
                     records_to_cut: records.count,
                     is_minimum: records.is_minimum,
                     first_timestamp: times.0,
                     last_timestamp: times.1,
-                    cuts: vec![cut],
-                    ..MirrorTopicResult::default()
-                };
-                result.records_to_cut = result.records_to_cut.max(0);
-                merge(&mut result, &part);
+                    ..PartitionPreview::default()
+                });
             }
             Err(Obstacle { reason, is_final }) => {
                 let code = if is_final {
@@ -164,16 +154,16 @@ async fn of_topic(
                 } else {
                     ErrorCode::LeaderNotAvailable
                 };
-                let refused = MirrorTopicResult {
+                partitions.push(PartitionPreview {
+                    partition: index.0,
                     error_code: code.code(),
                     error_message: Some(format!("Partition {index}: {reason}.")),
-                    ..MirrorTopicResult::default()
-                };
-                merge(&mut result, &refused);
+                    ..PartitionPreview::default()
+                });
             }
         }
     }
-    result
+    TopicPreview { name: topic.name.to_string(), partitions }
 }
 
 async fn of_partition(

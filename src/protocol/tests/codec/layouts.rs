@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Messages that Kafka does not have.
-pub const ONLY_OURS: [&str; 41] = [
+pub const ONLY_OURS: [&str; 47] = [
     "BumpLeaderEpochsRequest",
     "BumpLeaderEpochsResponse",
     "CreateMirrorRequest",
@@ -35,6 +35,8 @@ pub const ONLY_OURS: [&str; 41] = [
     "OpenLinkResponse",
     "PauseMirrorTopicsRequest",
     "PauseMirrorTopicsResponse",
+    "PreviewMirrorStartRequest",
+    "PreviewMirrorStartResponse",
     "QuorumHelloRequest",
     "QuorumHelloResponse",
     "RaftRpcRequest",
@@ -47,6 +49,8 @@ pub const ONLY_OURS: [&str; 41] = [
     "RecordSourceClusterIdResponse",
     "ResumeMirrorTopicsRequest",
     "ResumeMirrorTopicsResponse",
+    "RetryMirrorTopicsRequest",
+    "RetryMirrorTopicsResponse",
     "StartMirrorTopicsRequest",
     "StartMirrorTopicsResponse",
     "StopMirrorTopicsRequest",
