@@ -41,6 +41,12 @@ pub const DESCRIBED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Pieces of long work that a node does at a time.
 const LONG_WORK_MAX: usize = 4;
 
+/// Logs whose records a node counts at a time; more would take the threads that serve fetches.
+const RECORD_COUNTS_MAX: usize = 2;
+
+/// Samples of source logs that a node holds at a time. Each has at least one batch.
+const SOURCE_SAMPLES_MAX: usize = 128;
+
 /// Permits count kibibytes: a semaphore holds at most 2^61, one acquisition at most 2^32.
 const UNIT: usize = 1024;
 
@@ -80,6 +86,24 @@ impl AppendBudget {
         // harm.
         let permit = Arc::clone(&self.semaphore).acquire_many_owned(units).await.ok();
         AppendPermit { _permit: permit }
+    }
+}
+
+/// Limits the work of a node's mirror partitions while they compare their logs with the source's.
+#[derive(Debug)]
+pub struct MirrorPermits {
+    /// Counts the records that a truncation would remove.
+    pub record_counts: LongWork,
+    /// Samples of source logs in memory.
+    pub source_samples: Arc<Semaphore>,
+}
+
+impl Default for MirrorPermits {
+    fn default() -> MirrorPermits {
+        MirrorPermits {
+            record_counts: LongWork { semaphore: Arc::new(Semaphore::new(RECORD_COUNTS_MAX)) },
+            source_samples: Arc::new(Semaphore::new(SOURCE_SAMPLES_MAX)),
+        }
     }
 }
 

@@ -1,45 +1,58 @@
-//! The clock of a node: wall time in milliseconds, and times that several parts share. It never
-//! sleeps.
+//! The clock of a node: monotonic time and wall time in milliseconds, and times that several parts
+//! share. It never sleeps.
 //!
 //! Everything that runs uses this clock and no other, so that a simulation controls the time.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use protocol::ids::TimestampMs;
 use tokio::time::Instant;
 
-/// Where a node's time comes from. Cheap to copy.
-#[derive(Debug, Clone, Copy)]
+/// Where a node's time comes from. Cheap to clone.
+#[derive(Debug, Clone)]
 pub enum Clock {
     /// The machine's clock.
     System,
-    /// A wall clock that starts at a chosen moment and follows tokio's (pausable) time.
+    /// A clock that starts at a chosen moment and follows tokio's (pausable) time.
     Simulated {
         /// Wall time at `started`, in milliseconds since the Unix epoch.
         wall_start: TimestampMs,
         /// The tokio time that corresponds to `wall_start`.
         started: Instant,
+        /// Milliseconds by which a simulation has set the wall clock forward, or back if negative.
+        wall_offset_ms: Arc<AtomicI64>,
     },
 }
 
 impl Clock {
     /// A simulated clock that shows `wall_start` now. Call it inside the simulation's runtime.
     pub fn simulated(wall_start: TimestampMs) -> Clock {
-        Clock::Simulated { wall_start, started: Instant::now() }
+        Clock::Simulated { wall_start, started: Instant::now(), wall_offset_ms: Arc::default() }
     }
 
-    /// Wall time, in milliseconds since the Unix epoch.
+    /// Monotonic time, for lags, sessions and timers. It begins at the wall time, but ignores
+    /// later changes of the machine's clock, so it means nothing outside this process.
     pub fn now(&self) -> TimestampMs {
-        match self {
-            Clock::System => TimestampMs(millis(
-                SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO),
-            )),
-            Clock::Simulated { wall_start, started } => {
-                TimestampMs(wall_start.0.saturating_add(millis(started.elapsed())))
+        static ORIGIN: LazyLock<(TimestampMs, std::time::Instant)> =
+            LazyLock::new(|| (Clock::System.wall_time(), std::time::Instant::now()));
+        let (start, elapsed) = match self {
+            Clock::System => (ORIGIN.0, ORIGIN.1.elapsed()),
+            Clock::Simulated { wall_start, started, .. } => (*wall_start, started.elapsed()),
+        };
+        TimestampMs(start.0.saturating_add(millis(elapsed)))
+    }
+
+    /// Milliseconds since the Unix epoch, for timestamps that are stored or shown, and for
+    /// comparisons with them. It may jump in either direction.
+    pub fn wall_time(&self) -> TimestampMs {
+        TimestampMs(match self {
+            Clock::System => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, millis),
+            Clock::Simulated { wall_offset_ms, .. } => {
+                self.now().0.saturating_add(wall_offset_ms.load(Ordering::Relaxed))
             }
-        }
+        })
     }
 }
 

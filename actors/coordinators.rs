@@ -337,7 +337,7 @@ impl CoordinatorsState {
     /// in other mirrors. The other nodes get the same delta and do the same. A shard that is about
     /// to start finds such data by itself.
     fn remove_stale(&self, delta: &MetadataDelta) {
-        let topics = StaleTopics::of(delta, &self.host.image(), self.host.clock.now());
+        let topics = StaleTopics::of(delta, &self.host.image(), self.host.clock.wall_time());
         let affected: Vec<ShardId> =
             self.led.keys().copied().filter(|id| topics.affects(id.kind)).collect();
         let stale = Arc::new(Stale::Topics(topics));

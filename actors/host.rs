@@ -18,6 +18,7 @@ use storage::LogDir;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::MirrorPermits;
 use crate::clock::{Clock, SharedMoment};
 use crate::entropy::Entropy;
 use crate::error::{Error, Refusal};
@@ -62,6 +63,8 @@ pub struct Host {
     failure: OnceLock<String>,
     /// Links to the other nodes of the cluster.
     pub peers: Peers,
+    /// Limits the comparisons of logs with their sources.
+    pub mirror_permits: MirrorPermits,
     /// Limits the log lines that clients can cause.
     pub log_limits: LogLimits,
     /// When the controller last answered a heartbeat.
@@ -115,6 +118,7 @@ impl Host {
             stopped: CancellationToken::new(),
             failure: OnceLock::new(),
             peers: parts.peers,
+            mirror_permits: MirrorPermits::default(),
             log_limits: LogLimits::default(),
             heartbeat_answered: SharedMoment::default(),
             settings: ArcSwap::from_pointee(settings),

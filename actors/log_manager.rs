@@ -144,7 +144,7 @@ fn cleanup(config: &CleanerConfig) -> CleanupConfig {
 
 impl LogManagerState {
     fn on_tick(&self) {
-        let (now, node) = (self.host.clock.now(), self.host.node_id());
+        let (now, node) = (self.host.clock.wall_time(), self.host.node_id());
         self.log_dir.tick(
             now,
             cleanup(&self.host.config.cleaner),

@@ -197,7 +197,7 @@ impl MirrorsState {
                 mirror.tell(MirrorMsg::ImageChanged);
             }
         } else {
-            let shared = MirrorShared::new(name.clone(), self.host.clock);
+            let shared = MirrorShared::new(name.clone(), self.host.clock.clone());
             self.shared.insert(name.clone(), Arc::new(shared));
             self.spawn(name);
         }

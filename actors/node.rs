@@ -212,7 +212,7 @@ impl Actor for Node {
                 had_logs,
             },
             config: Arc::clone(&args.config),
-            clock: args.clock,
+            clock: args.clock.clone(),
             entropy: args.entropy.clone(),
             runtimes: runtimes.handles(),
             peers: Peers::new(

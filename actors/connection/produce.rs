@@ -312,7 +312,7 @@ fn rules(context: &RequestContext, topic: &str) -> ProduceRules {
         compacted: config.cleanup_policy.compact,
         compression: compression(config.compression_type),
         decompressed_record_bytes_max: i64::from(config.max_decompressed_message_bytes),
-        now: context.broker.host.clock.now(),
+        now: context.broker.host.clock.wall_time(),
     }
 }
 

@@ -75,7 +75,7 @@ impl ShardMachine for GroupMachine {
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
-        stale::remove_offsets(self, &host.image(), host.clock.now(), stale)
+        stale::remove_offsets(self, &host.image(), host.clock.wall_time(), stale)
     }
 
     fn is_stale_left(response: &GroupResponse) -> bool {
@@ -318,7 +318,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.last_request += 1;
         let request = RequestId(self.last_request);
         self.waiting.insert(request, PendingRequest { reply, _permit: permit });
-        let effects = serving.machine.handle(self.host.clock.now(), request, command);
+        let effects = serving.machine.handle(self.host.clock.wall_time(), request, command);
         self.execute(effects);
     }
 
@@ -332,7 +332,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             reports: Reports::default(),
             wake: None,
         });
-        let effects = serving.machine.on_loaded(self.host.clock.now());
+        let effects = serving.machine.on_loaded(self.host.clock.wall_time());
         self.phase = Phase::Serving(serving);
         self.execute(effects);
         self.to_remove.retain(|stale| matches!(**stale, Stale::Topics(_)));
@@ -356,7 +356,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             self.last_request += 1;
             let request = RequestId(self.last_request);
             self.removing.insert(request, stale);
-            let effects = serving.machine.handle(self.host.clock.now(), request, command);
+            let effects = serving.machine.handle(self.host.clock.wall_time(), request, command);
             self.execute(effects);
         }
     }
@@ -397,7 +397,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                     return self.reload();
                 }
             };
-            let effects = serving.machine.on_appended(self.host.clock.now(), token, result);
+            let effects = serving.machine.on_appended(self.host.clock.wall_time(), token, result);
             self.execute(effects);
         }
     }
@@ -413,7 +413,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         while let Phase::Serving(serving) = &mut self.phase
             && let Some(timer) = serving.timers.pop_due(now)
         {
-            let effects = serving.machine.on_timer(now, timer);
+            let effects = serving.machine.on_timer(self.host.clock.wall_time(), timer);
             self.execute(effects);
         }
         self.schedule_wake();
@@ -464,8 +464,9 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             match effect {
                 Effect::Append { records, token } => self.append(&records, token),
                 Effect::Reply { to, response } => self.reply(to, response),
-                Effect::SetTimer { timer, at } => {
+                Effect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
+                        let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
                         serving.timers.set(timer, at);
                     }
                 }
@@ -486,7 +487,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         serving.reports.begin(token);
         let guard = self.in_flight.begin();
         let append = AppendRequest {
-            batches: appends::batches(records, self.host.clock.now()),
+            batches: appends::batches(records, self.host.clock.wall_time()),
             origin: Origin::Coordinator,
             acks: Acks::All,
             expected_epoch: Some(self.leader_epoch),

@@ -18,9 +18,6 @@ use crate::partition::mirror::own_log;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::same_epochs;
 
-/// Samples of source logs in memory at a time, in the whole process: each has one batch at least.
-static SAMPLES: Semaphore = Semaphore::const_new(128);
-
 /// How much further back each search for a common record goes, if compaction has removed the last
 /// ones.
 const STEP: i64 = 16;
@@ -36,6 +33,8 @@ pub struct SourceLog {
     pub leader: i32,
     /// Deadline for each request.
     pub deadline: Duration,
+    /// The node's permits for samples in memory.
+    pub samples: Arc<Semaphore>,
 }
 
 impl SourceLog {
@@ -94,7 +93,7 @@ impl SourceLog {
         let mut distance = 1;
         loop {
             let from = offsets.start.max(Offset(offsets.end.0.saturating_sub(distance)));
-            let _permit = SAMPLES.acquire().await;
+            let _permit = self.samples.acquire().await;
             let Some(theirs) = self.sample(from).await? else { return Ok(false) };
             let found = same_epochs::compare(log, theirs, offsets.clone()).await;
             match found.map_err(|error| Failure::other(error.to_string()))? {

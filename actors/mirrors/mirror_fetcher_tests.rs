@@ -79,7 +79,7 @@ impl Fetcher {
             running: running.running(),
             node_bytes: Arc::new(SharedBudget::new(1 << 20)),
             rate: Arc::clone(&rate),
-            shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock)),
+            shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock.clone())),
             mirror,
             client,
             id: FetcherId { broker: BROKER, index: 0, throttled },

@@ -152,7 +152,7 @@ impl SyncContext {
 /// Runs all steps once.
 pub async fn run(context: SyncContext) {
     let record = |step, result: StepResult| {
-        let now = context.host.clock.now();
+        let now = context.host.clock.wall_time();
         context.shared.syncs.record(context.mirror(), step, now, result);
     };
     let (config, survey) = match survey_source(&context).await {

@@ -103,7 +103,7 @@ impl PartitionState {
             leader_epoch: append.leader_epoch,
             origin: Origin::Replica,
             log_end: Some(append.fetched_from),
-            now: self.host.clock.now(),
+            now: self.host.clock.wall_time(),
             compacted,
             crc_verified: false,
         };

@@ -235,7 +235,7 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let AppendRequest { batches, origin, acks, expected_epoch: _, permit, taken } = append;
-        let now = self.host.clock.now();
+        let now = self.host.clock.wall_time();
         let myself = self.myself.clone();
         let command = storage::Append {
             batches,
@@ -326,7 +326,7 @@ impl PartitionState {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
         };
-        let now = self.host.clock.now();
+        let now = self.host.clock.wall_time();
         let view = std::sync::Arc::clone(&self.lease.view);
         if batches.is_empty() {
             return respond(reply, Ok(FollowerPosition::of(&view)));

@@ -32,7 +32,7 @@ impl ReplicasState {
             if !is_unreadable(log, image)
                 && image.topics.partition(id).is_none_or(|partition| !partition.is_replica(me))
             {
-                set_aside(&log_dir, log.clone(), self.host.clock.now());
+                set_aside(&log_dir, log.clone(), self.host.clock.wall_time());
             }
         }
     }

@@ -297,8 +297,7 @@ impl Context<'_> {
     }
 
     fn set_timer(&mut self, timer: GroupTimer, after_ms: i32) {
-        let at = TimestampMs(self.now.0 + i64::from(after_ms.max(0)));
-        self.out.push(Effect::SetTimer { timer, at });
+        self.out.push(Effect::SetTimer { timer, after_ms: after_ms.max(0) });
     }
 
     fn cancel_timer(&mut self, timer: GroupTimer) {

@@ -45,8 +45,8 @@ pub enum Effect<Response, Timer> {
     SetTimer {
         /// Its name.
         timer: Timer,
-        /// When it fires.
-        at: TimestampMs,
+        /// Milliseconds until it fires, on the monotonic clock.
+        after_ms: i32,
     },
     /// Cancel a timer.
     CancelTimer {
@@ -78,7 +78,8 @@ pub enum UnreadableRecord {
     },
 }
 
-/// A state machine kept in one partition of an internal topic.
+/// A state machine kept in one partition of an internal topic. `now` is always the wall time, for
+/// timestamps in records; it may jump, so timeouts use timers.
 pub trait Machine {
     /// The requests it handles.
     type Command;

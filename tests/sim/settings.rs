@@ -196,7 +196,7 @@ impl Bench<'_> {
             return self.effects_on_compaction(topic).await;
         }
         let node = self.client.any_node().await;
-        let now = node.host.clock.now().0;
+        let now = node.host.clock.wall_time().0;
         let disk = self.simulation.disk(NODE);
         let syncs = disk.syncs();
         let mut codes = Vec::new();
@@ -230,7 +230,7 @@ impl Bench<'_> {
 
     /// Writes several records and a tombstone for each key, in two rounds.
     async fn effects_on_compaction(&self, topic: &str) -> Effects {
-        let now = self.client.any_node().await.host.clock.now().0;
+        let now = self.client.any_node().await.host.clock.wall_time().0;
         let mut codes = Vec::new();
         for round in 0..2 {
             for at in 0..i64::from(SMALL_BATCHES) {

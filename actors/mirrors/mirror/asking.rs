@@ -378,7 +378,8 @@ impl MirrorState {
         let EpochQuestion { partition, epoch, log, reply } = question;
         let id = partition.id();
         let client = self.client.clone();
-        let source = SourceLog { client, partition, leader, deadline: QUESTION_DEADLINE };
+        let samples = Arc::clone(&self.host.mirror_permits.source_samples);
+        let source = SourceLog { client, partition, leader, deadline: QUESTION_DEADLINE, samples };
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         self.spawn(async move {

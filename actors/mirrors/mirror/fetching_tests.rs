@@ -48,7 +48,7 @@ async fn a_broker_from_which_nothing_is_fetched_any_more_is_not_down() {
         partitions: nodes.node(1).partitions.clone(),
         node_bytes: Arc::new(SharedBudget::new(1 << 20)),
         rate: Arc::new(ThrottledRate::new(0)),
-        shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock)),
+        shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock.clone())),
         host,
     };
     let (myself, _messages) = record().await;

@@ -9,8 +9,9 @@ use mirror::truncation::LogFacts;
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use storage::{ReadMode, ReadUpTo, ReadView};
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
+
+use crate::admission::MirrorPermits;
 
 /// Bytes read at a time in searches.
 const SEARCH_BYTES: usize = 1024 * 1024;
@@ -73,24 +74,16 @@ pub fn epoch_end(view: &ReadView, limit: LeaderEpoch) -> Option<EpochEnd> {
     Some(EpochEnd { epoch, end_offset })
 }
 
-/// Counts in progress at a time, in the whole process: they would otherwise take the threads that
-/// serve fetches.
-static COUNTS: Semaphore = Semaphore::const_new(2);
-
 /// Counts the clients' records from `from` on, by the headers of their batches. Ends soon after
 /// `until`, but not before it has found one: callers must know whether there are any.
 pub async fn count_local_records(
+    permits: &MirrorPermits,
     view: Arc<ReadView>,
     from: Offset,
     until: Instant,
 ) -> Result<LocalRecords, String> {
-    let permit = COUNTS.acquire().await.map_err(|error| error.to_string())?;
-    let counted = tokio::task::spawn_blocking(move || {
-        // A caller that gives up does not end the count.
-        let _permit = permit;
-        local_records(&view, from, until)
-    });
-    counted.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+    let counted = permits.record_counts.run(move || local_records(&view, from, until)).await;
+    counted.ok_or("the count was interrupted")?.map_err(|error| error.to_string())
 }
 
 fn local_records(

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::mirroring_of;
 use super::own_log::{self, LocalRecords};
 use super::services::{MirrorServices, SourcePartition};
-use crate::clock::Clock;
+use crate::host::Host;
 
 /// What a start would cut from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl From<String> for Obstacle {
 /// What keeps the start from comparing the logs.
 pub async fn preview(
     services: &dyn MirrorServices,
-    clock: Clock,
+    host: &Host,
     partition: PreviewedPartition,
     until: Instant,
 ) -> Result<Option<Cut>, Obstacle> {
@@ -90,12 +90,13 @@ pub async fn preview(
                 return Err(why.into());
             }
             Question::Cut(from) => {
-                let records = own_log::count_local_records(view, from, until).await?;
+                let records =
+                    own_log::count_local_records(&host.mirror_permits, view, from, until).await?;
                 return Ok(Some(Cut { from, records }));
             }
             Question::Nothing => return Ok(None),
         };
-        let next = mirror::next(&machine, answer, clock.now()).map_err(|e| e.to_string())?;
+        let next = mirror::next(&machine, answer, host.clock.now()).map_err(|e| e.to_string())?;
         (machine, effects) = next;
     }
 }

@@ -105,11 +105,12 @@ impl MirrorRunner {
     }
 
     pub(super) fn count_local_records(&self, from: Offset) {
-        let view = Arc::clone(&self.lease.view);
+        let (host, view) = (Arc::clone(&self.host), Arc::clone(&self.lease.view));
         let answer = self.answer();
         self.spawn(async move {
             let until = Instant::now() + own_log::COUNT_TIME;
-            answer(match own_log::count_local_records(view, from, until).await {
+            let counted = own_log::count_local_records(&host.mirror_permits, view, from, until);
+            answer(match counted.await {
                 Ok(LocalRecords { count: records, is_minimum, .. }) => {
                     MirrorEvent::from(LogEvent::LocalRecords { records, is_minimum })
                 }

@@ -25,7 +25,7 @@ impl MirrorRunner {
     /// records.
     pub(super) fn append_aborts(&mut self, partition: &mut PartitionState) {
         crash_point_of("mirror-stop-aborts", &self.shared.topic);
-        let markers = self.lease.view.abort_markers(self.host.clock.now());
+        let markers = self.lease.view.abort_markers(self.host.clock.wall_time());
         if !markers.is_empty() {
             let producers: Vec<i64> = markers.iter().map(|m| m.producer_id.0).collect();
             tracing::warn!(
@@ -68,7 +68,7 @@ impl MirrorRunner {
         crash_point_of("mirror-stop-reset", &self.shared.topic);
         let image = self.host.image();
         let source = image.mirrors.source_cluster_id(&self.mirror).unwrap_or_default();
-        let batch = mirror_pid_reset(source, self.host.clock.now());
+        let batch = mirror_pid_reset(source, self.host.clock.wall_time());
         let append = append_control(partition, batch);
         crash_point_of("mirror-stop-reset-appended", &self.shared.topic);
         let (answer, done) = (self.answer(), self.answer_once_committed());

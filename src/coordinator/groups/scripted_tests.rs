@@ -169,7 +169,8 @@ impl Script {
                     writeln!(out, "reply to {}: {}", to.0, show(response))
                         .expect("writing to a String cannot fail");
                 }
-                Effect::SetTimer { timer, at } => {
+                Effect::SetTimer { timer, after_ms } => {
+                    let at = TimestampMs(self.now.0 + i64::from(after_ms));
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }

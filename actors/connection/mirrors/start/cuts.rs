@@ -196,5 +196,5 @@ async fn of_partition(
         leader_epoch: partition.leader_epoch,
         view,
     };
-    (index, preview(&services, broker.host.clock, previewed, until).await)
+    (index, preview(&services, &broker.host, previewed, until).await)
 }
