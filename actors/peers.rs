@@ -25,11 +25,8 @@ use protocol::error_code::ErrorCode;
 pub enum Plane {
     /// Raft and the controller's requests.
     Control,
-    /// Fetches, which wait at the leader.
+    /// Requests between brokers.
     Data,
-    /// Requests to coordinators, on a connection of their own: responses keep the order of
-    /// requests, so a waiting fetch would hold them up.
-    Coordination,
 }
 
 /// How the nodes of one process talk.
@@ -123,7 +120,7 @@ impl Neighbours {
         let addresses = self.addresses(node);
         match plane {
             Plane::Control => addresses.control,
-            Plane::Data | Plane::Coordination => addresses.data,
+            Plane::Data => addresses.data,
         }
     }
 }
@@ -225,7 +222,7 @@ impl PeerLink for LocalLink {
             let key = request.api_key();
             let runtime = match self.plane {
                 Plane::Control => node.runtimes().control.clone(),
-                Plane::Data | Plane::Coordination => node.runtimes().data.clone(),
+                Plane::Data => node.runtimes().data.clone(),
             };
             let stopped = node.stopped().clone();
             let superseded = self.supersede_last(key);
