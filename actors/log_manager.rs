@@ -8,7 +8,7 @@ use std::time::Duration;
 use config::CleanerConfig;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::disk::Disk;
-use storage::log_dir::OnFailed;
+use storage::log_dir::{OnFailed, StartSyncTimer};
 use storage::{CleanupConfig, Driver, LogDir, LogDirOptions, OpenFiles};
 use tokio::sync::Notify;
 
@@ -72,6 +72,7 @@ impl Actor for LogManager {
                     driver,
                     config: host.settings().log_config(""),
                     on_failed: Some(on_failed),
+                    start_sync_timer: Some(sync_timer(Arc::downgrade(&host))),
                     ..LogDirOptions::default()
                 };
                 match driver {
@@ -127,6 +128,20 @@ fn drive_inline(host: &Host, log_dir: Weak<LogDir>, queued: Arc<Notify>) {
             };
         }
     });
+}
+
+/// Runs the timers of `flush.ms` as tasks, which outlive this actor as the directory does.
+fn sync_timer(host: Weak<Host>) -> StartSyncTimer {
+    Arc::new(move |delay| {
+        let Some(node) = host.upgrade() else { return };
+        let host = Arc::clone(&node);
+        node.runtimes.spawn_data(async move {
+            let expired = host.stopped.run_until_cancelled(tokio::time::sleep(delay)).await;
+            if let (Some(()), Ok(log_dir)) = (expired, host.log_dir()) {
+                log_dir.sync_due(delay);
+            }
+        });
+    })
 }
 
 fn cleanup(config: &CleanerConfig) -> CleanupConfig {

@@ -105,6 +105,7 @@ impl Settings {
                 MessageTimestampType::LogAppendTime => TimestampKind::LogAppendTime,
             },
             flush_messages: topic.flush_messages,
+            flush_ms: topic.flush_ms,
             producer_id_expiration_ms: millis(self.broker.producer_id_expiration),
             file_delete_delay_ms: topic.file_delete_delay_ms,
             retention: topic.cleanup_policy.delete.then_some(RetentionConfig {

@@ -2,6 +2,7 @@
 //! their order; never touches a log.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
@@ -34,6 +35,8 @@ pub(crate) enum Command {
     SetAside { id: LogId, now: TimestampMs, reply: Reply<()> },
     /// Process the outcome of a background job.
     Done(Outcome),
+    /// Sync the logs with this `flush.ms`.
+    SyncDue(Duration),
     /// Run the periodic work due at `now`: retention, compaction, checkpoints, removals, expiry.
     Tick { now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()> },
     /// Stop; a clean stop leaves nothing to recover.
@@ -93,6 +96,7 @@ impl QueueState {
             | Command::StartLeaderEpoch { .. }
             | Command::SetAside { .. }
             | Command::Done(_)
+            | Command::SyncDue(_)
             | Command::Tick { .. } => self.commands.push_back(command),
         }
     }
@@ -163,6 +167,7 @@ impl Command {
             | Command::SetLogStart { .. }
             | Command::StartLeaderEpoch { .. }
             | Command::Done(_)
+            | Command::SyncDue(_)
             | Command::Tick { .. }
             | Command::Close { .. } => None,
         }
@@ -182,6 +187,7 @@ impl Command {
             | Command::Delete { .. }
             | Command::SetAside { .. }
             | Command::Done(_)
+            | Command::SyncDue(_)
             | Command::Tick { .. }
             | Command::Close { .. } => None,
         }
@@ -213,7 +219,7 @@ impl Command {
             | Command::SetAside { reply, .. }
             | Command::Tick { reply, .. }
             | Command::Close { reply, .. } => reply(Err(error)),
-            Command::Done(_) => {}
+            Command::Done(_) | Command::SyncDue(_) => {}
         }
     }
 }

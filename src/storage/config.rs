@@ -32,6 +32,9 @@ pub struct LogConfig {
     /// `flush.messages`: once this many records are unsynced, including the current group of
     /// appends, the group is synced before it is acknowledged; 1 syncs every group.
     pub flush_messages: i64,
+    /// `flush.ms`: a background sync starts at most this long after an append; 0 syncs every
+    /// group before it is acknowledged, `i64::MAX` none.
+    pub flush_ms: i64,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is kept.
     pub producer_id_expiration_ms: i64,
     /// `file.delete.delay.ms`: how long files stay on the disk after the log has removed them.
@@ -78,6 +81,7 @@ impl Default for LogConfig {
             max_message_bytes: 1_048_588,
             timestamp_type: TimestampKind::CreateTime,
             flush_messages: i64::MAX,
+            flush_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3_600 * 1_000,
             file_delete_delay_ms: 0,
             retention: None,

@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::thread::{JoinHandle, ThreadId};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs, TopicPartition};
@@ -31,6 +32,7 @@ use crate::writer::{CloseReply, Writer};
 
 mod open;
 
+pub use crate::writer::sync_timers::StartSyncTimer;
 pub use open::holds_logs;
 
 /// Default limit of open files.
@@ -67,6 +69,8 @@ pub struct LogDirOptions {
     /// Called when a command was queued, so that [`LogDir::run_pending`] is called soon. Only with
     /// [`Driver::Inline`].
     pub on_queued: Option<Arc<dyn Fn() + Send + Sync>>,
+    /// Needed for a [`LogConfig::flush_ms`] above 0.
+    pub start_sync_timer: Option<StartSyncTimer>,
 }
 
 impl Default for LogDirOptions {
@@ -78,6 +82,7 @@ impl Default for LogDirOptions {
             checkpoint_interval_ms: CHECKPOINT_INTERVAL_MS,
             on_failed: None,
             on_queued: None,
+            start_sync_timer: None,
         }
     }
 }
@@ -241,6 +246,11 @@ impl LogDir {
         self.push(Command::Tick { now, cleanup, reply });
     }
 
+    /// Reports that the timer started with `delay` has expired, see [`StartSyncTimer`].
+    pub fn sync_due(&self, delay: Duration) {
+        self.push(Command::SyncDue(delay));
+    }
+
     /// Stops the writer after the commands queued so far; later ones fail with
     /// [`Error::DirectoryClosed`]. A clean stop syncs every log and writes the clean-shutdown
     /// file, so that the next start has nothing to recover. Once the reply arrives, the directory
@@ -372,6 +382,8 @@ mod compaction_tests;
 mod crash_tests;
 #[cfg(test)]
 mod damage_tests;
+#[cfg(test)]
+mod flush_tests;
 #[cfg(test)]
 mod gap_tests;
 #[cfg(test)]

@@ -22,6 +22,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
@@ -85,6 +86,8 @@ pub(crate) struct PartitionLog {
     to_sync: Vec<Arc<SealedSegment>>,
     /// Sealed segments whose sync is running.
     syncing: Vec<Arc<SealedSegment>>,
+    /// The running sync that `flush.ms` started, of the segment that was active then.
+    timed_sync: Option<Arc<SealedSegment>>,
     /// Renamed files to remove.
     removed: Vec<PathBuf>,
     /// Renamed files of segments that compaction has replaced.
@@ -211,7 +214,8 @@ impl PartitionLog {
             return Ok(());
         }
         self.check_open()?;
-        let sync = self.next_offset.0 - self.recovery_point.0 >= self.config.flush_messages;
+        let sync = self.config.flush_ms == 0
+            || self.next_offset.0 - self.recovery_point.0 >= self.config.flush_messages;
         let written = self.write_staged(sync);
         self.or_close(written)?;
         self.active.publish();
@@ -243,7 +247,7 @@ impl PartitionLog {
             sync_names(&self.files, &self.dir, self.active.segment.base)?;
             (self.names_durable, self.epochs_durable) = (true, true);
         }
-        for segment in self.syncing.iter().chain(&self.to_sync) {
+        for segment in self.syncing.iter().chain(&self.timed_sync).chain(&self.to_sync) {
             segment.sync(&self.files)?;
         }
         self.syncing.clear();
@@ -282,6 +286,29 @@ impl PartitionLog {
         if self.to_sync.is_empty() {
             return None;
         }
+        self.start_sync(slot)
+    }
+
+    /// The log's `flush.ms`, if that is set and some records are not durable.
+    pub(crate) fn sync_delay(&self) -> Option<Duration> {
+        let is_unsynced = self.closed.is_none() && self.recovery_point < self.next_offset;
+        (self.config.flush_ms != i64::MAX && is_unsynced)
+            .then(|| Duration::from_millis(self.config.flush_ms.unsigned_abs()))
+    }
+
+    /// A job that syncs all written records; `None` if none is needed or one is still running.
+    pub(crate) fn timed_sync_job(&mut self, slot: usize) -> Option<SyncJob> {
+        if self.sync_delay().is_none() || self.timed_sync.is_some() {
+            return None;
+        }
+        let mut job = self.start_sync(slot)?;
+        self.timed_sync = Some(SealedSegment::new(Arc::clone(&self.active.segment)));
+        job.segments.extend(self.timed_sync.clone());
+        job.active_end = Some(self.view.log_end());
+        Some(job)
+    }
+
+    fn start_sync(&mut self, slot: usize) -> Option<SyncJob> {
         // The recovery point will rise.
         let written = self.complete_epochs();
         self.or_close(written).ok()?;
@@ -294,15 +321,19 @@ impl PartitionLog {
             dir: Arc::clone(&self.dir),
             segments,
             up_to: self.active.segment.base,
+            active_end: None,
         })
     }
 
-    /// Handles the result of a sync of sealed segments.
+    /// Handles the result of a background sync.
     pub(crate) fn on_synced(&mut self, synced: SyncOutcome) {
-        let SyncOutcome { open_id, truncations, up_to, result, .. } = synced;
+        let SyncOutcome { open_id, truncations, up_to, active_end, result, .. } = synced;
         if !Arc::ptr_eq(&open_id, &self.open_id) {
             // The log was deleted, or reopened and checked: the result does not apply to this one.
             return;
+        }
+        if active_end.is_some() {
+            self.timed_sync = None;
         }
         match result {
             // A truncation may have replaced the segments. The next sync covers the rest.
@@ -311,7 +342,8 @@ impl PartitionLog {
             Ok(()) if self.closed.is_some() => {}
             Ok(()) => {
                 self.syncing.retain(|sealed| sealed.base() >= up_to);
-                self.recovery_point = self.recovery_point.max(up_to.min(self.next_offset));
+                let durable = active_end.unwrap_or(up_to).min(self.next_offset);
+                self.recovery_point = self.recovery_point.max(durable);
             }
             Err(error) => {
                 self.close_because(&error);
@@ -378,7 +410,9 @@ impl PartitionLog {
     pub(crate) fn stop_cleanly(&mut self) -> Result<(), Error> {
         if self.closed.is_some() {
             // Nobody waits for these syncs otherwise, and the next start must know if one fails.
-            for segment in std::mem::take(&mut self.syncing) {
+            for segment in
+                std::mem::take(&mut self.syncing).into_iter().chain(self.timed_sync.take())
+            {
                 let synced = segment.sync(&self.files);
                 let _ = self.or_close(synced);
             }

@@ -1,5 +1,5 @@
 //! Syncs sealed segments on a background thread, so that no append waits for a gigabyte to reach
-//! the disk. Never changes a log.
+//! the disk, and active segments when their `flush.ms` is over. Never changes a log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::open_files::Files;
 use crate::partition_log::{sync_names, sync_segment};
 use crate::segment::Segment;
 
-/// A sealed segment that must become durable.
+/// A sealed segment that must become durable, or what the active one holds so far.
 ///
 /// If the writer needs it synced while the background thread is doing that, it waits for the
 /// result instead of syncing too: the system reports a failed write to only one of them.
@@ -37,7 +37,7 @@ impl SealedSegment {
     }
 }
 
-/// A sync of one log's sealed segments.
+/// A sync of one log's segments.
 pub(crate) struct SyncJob {
     pub(crate) slot: usize,
     /// Identifies the opened log: its slot may have a new owner when the job is done.
@@ -47,8 +47,10 @@ pub(crate) struct SyncJob {
     pub(crate) truncations: u64,
     pub(crate) dir: Arc<Path>,
     pub(crate) segments: Vec<Arc<SealedSegment>>,
-    /// Base of the first segment that is not included.
+    /// Base of the active segment.
     pub(crate) up_to: Offset,
+    /// The log's end, if the active segment is included.
+    pub(crate) active_end: Option<Offset>,
 }
 
 /// The outcome of a [`SyncJob`].
@@ -57,6 +59,7 @@ pub(crate) struct SyncOutcome {
     pub(crate) open_id: Arc<()>,
     pub(crate) truncations: u64,
     pub(crate) up_to: Offset,
+    pub(crate) active_end: Option<Offset>,
     pub(crate) result: Result<(), Error>,
 }
 
@@ -68,7 +71,7 @@ impl SyncJob {
             .iter()
             .try_for_each(|segment| segment.sync(files))
             .and_then(|()| sync_names(files, &self.dir, self.up_to));
-        let Self { slot, open_id, truncations, up_to, .. } = self;
-        SyncOutcome { slot, open_id, truncations, up_to, result }
+        let Self { slot, open_id, truncations, up_to, active_end, .. } = self;
+        SyncOutcome { slot, open_id, truncations, up_to, active_end, result }
     }
 }

@@ -26,10 +26,12 @@ use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::strays;
 
 use self::cuts::PendingCut;
+use self::sync_timers::{StartSyncTimer, SyncTimers};
 use self::upkeep::Upkeep;
 
 mod cuts;
 mod swaps;
+pub(crate) mod sync_timers;
 mod upkeep;
 
 /// Suffix of a folder that is being deleted: `t-0.7-delete`.
@@ -64,6 +66,7 @@ pub(crate) struct Writer {
     deleted: Vec<(PathBuf, i64)>,
     checkpoint_interval_ms: i64,
     upkeep: Upkeep,
+    sync_timers: SyncTimers,
     broker_epoch: Arc<AtomicI64>,
     /// Whether the lock file must still record the node's registration. That waits until the node
     /// has registered and every log is open.
@@ -105,6 +108,7 @@ pub(crate) struct WriterParts {
     /// The broker epoch that a clean stop records.
     pub(crate) broker_epoch: Arc<AtomicI64>,
     pub(crate) background: Background,
+    pub(crate) start_sync_timer: Option<StartSyncTimer>,
     pub(crate) lock: DiskLock,
 }
 
@@ -137,6 +141,7 @@ impl Writer {
             deleted: parts.deleted.into_iter().map(|folder| (folder, 0)).collect(),
             checkpoint_interval_ms: parts.checkpoint_interval_ms,
             upkeep: Upkeep::default(),
+            sync_timers: SyncTimers::new(parts.start_sync_timer),
             broker_epoch: parts.broker_epoch,
             must_record_registration: false,
             waiting: BTreeMap::new(),
@@ -256,6 +261,7 @@ impl Writer {
                 reply(self.set_aside(&id, now));
             }
             Command::Done(outcome) => self.on_done(outcome),
+            Command::SyncDue(delay) => self.on_sync_due(delay),
             Command::Tick { now, cleanup, reply } => {
                 self.flush();
                 reply(self.on_tick(now, cleanup));
@@ -284,7 +290,9 @@ impl Writer {
         match outcome {
             Outcome::Synced(synced) => {
                 if let Some(log) = self.logs.get_mut(synced.slot).and_then(Option::as_mut) {
+                    let slot = synced.slot;
                     log.on_synced(synced);
+                    self.sync_timers.watch(slot, log);
                 }
             }
             Outcome::Recovered(outcome) => {
@@ -366,6 +374,7 @@ impl Writer {
 
     fn sync_sealed(&mut self, slot: usize) {
         let Some(log) = self.logs.get_mut(slot).and_then(Option::as_mut) else { return };
+        self.sync_timers.watch(slot, log);
         if let Some(job) = log.sync_job(slot) {
             self.start(Job::Sync(job));
         }
@@ -385,6 +394,7 @@ impl Writer {
             return;
         }
         log.config = config;
+        self.sync_timers.watch(slot, log);
         self.last_number += 1;
         log.view.begin_incarnation(self.last_number);
         let view = Arc::clone(&log.view);

@@ -202,8 +202,8 @@ def test_admin_calls(sut, unique):
     harness.eventually(lambda: topic not in admin.list_topics(timeout=5).topics, 10, "deletion")
 
 
-NOT_BUILT = {"flush.ms": "5", "compression.gzip.level": "2", "remote.storage.enable": "true"}
-ACTUAL_BEHAVIOUR = {"flush.ms": "9223372036854775807", "remote.storage.enable": "false"}
+NOT_BUILT = {"compression.gzip.level": "2", "remote.storage.enable": "true"}
+ACTUAL_BEHAVIOUR = {"compression.gzip.level": "-1", "remote.storage.enable": "false"}
 
 
 @pytest.mark.quick

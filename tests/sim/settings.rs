@@ -26,12 +26,13 @@ use crate::client::{Client, partition_id};
 use crate::simulation::{self, Simulation};
 
 /// A setting's name for a topic, its name for all brokers, and a value whose effect shows.
-const SETTINGS: [(Option<&str>, &str, &str); 22] = [
+const SETTINGS: [(Option<&str>, &str, &str); 23] = [
     (Some("cleanup.policy"), "log.cleanup.policy", "compact"),
     (Some("compression.type"), "compression.type", "gzip"),
     (Some("delete.retention.ms"), "log.cleaner.delete.retention.ms", "0"),
     (Some("file.delete.delay.ms"), "log.segment.delete.delay.ms", "600000"),
     (Some("flush.messages"), "log.flush.interval.messages", "1"),
+    (Some("flush.ms"), "log.flush.interval.ms", "5"),
     (Some("index.interval.bytes"), "log.index.interval.bytes", "0"),
     (Some("max.compaction.lag.ms"), "log.cleaner.max.compaction.lag.ms", "1000"),
     (Some("max.decompressed.message.bytes"), "max.decompressed.message.bytes", "2000"),
@@ -88,6 +89,8 @@ struct Extra {
     large: bool,
     /// Whether to wait until idle producers expire.
     idle: bool,
+    /// Time between the first batches.
+    pause: Duration,
 }
 
 impl Extra {
@@ -113,6 +116,7 @@ impl Extra {
             expires: given.is_empty(),
             compacts: given.contains(&("cleanup.policy", "compact")),
             large: ["log.segment.bytes", "message.max.bytes"].contains(&setting),
+            pause: if setting == "log.flush.interval.ms" { SETTLED } else { Duration::ZERO },
             idle: setting == "producer.id.expiration.ms",
         }
     }
@@ -204,6 +208,7 @@ impl Bench<'_> {
             // The default segment.ms lies between these and the rest.
             let then = now - 8 * DAY_MS + i64::from(at) * 2_000;
             codes.push(self.produce(topic, batch(then, 500).build()).await);
+            tokio::time::sleep(extra.pause).await;
         }
         let synced = disk.syncs() - syncs >= u64::from(SMALL_BATCHES);
         let mut others = vec![

@@ -62,6 +62,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         checkpoints,
         broker_epoch: Arc::clone(&broker_epoch),
         background,
+        start_sync_timer: options.start_sync_timer.clone(),
         lock,
     });
     writer.flush();

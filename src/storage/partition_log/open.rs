@@ -232,6 +232,7 @@ impl PartitionLog {
             open_id: Arc::default(),
             to_sync: recovered.unsynced.into_iter().map(SealedSegment::new).collect(),
             syncing: Vec::new(),
+            timed_sync: None,
             removed: Vec::new(),
             replaced: Arc::default(),
             compaction,
@@ -279,6 +280,7 @@ impl PartitionLog {
             open_id: Arc::default(),
             to_sync: Vec::new(),
             syncing: Vec::new(),
+            timed_sync: None,
             removed: Vec::new(),
             replaced: Arc::default(),
             compaction: CompactionState::default(),
@@ -314,7 +316,8 @@ impl PartitionLog {
             sync_failed: self.sync_failed,
             view: Some(Arc::clone(&self.view)),
         };
-        let (syncing, sealed) = (self.syncing.clone(), self.sealed_lock());
+        let syncing = self.syncing.iter().chain(&self.timed_sync).cloned().collect();
+        let sealed = self.sealed_lock();
         Recovery { slot, opening, syncing, sealed }
     }
 

@@ -62,6 +62,7 @@ impl Writer {
             | Command::Delete { .. }
             | Command::SetAside { .. }
             | Command::Done(_)
+            | Command::SyncDue(_)
             | Command::Tick { .. }
             | Command::Close { .. } => return None,
         };

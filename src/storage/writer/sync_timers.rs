@@ -1,0 +1,48 @@
+//! Syncs logs when their `flush.ms` is over. The writer has no clock, so the directory's owner
+//! runs the timers. Logs with the same setting share one: a sync may come early.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Writer;
+use crate::background::Job;
+use crate::partition_log::PartitionLog;
+
+/// Starts a timer that passes its delay to [`LogDir::sync_due`](crate::LogDir::sync_due) when it
+/// expires. Called on the writer's thread, so it must not block.
+pub type StartSyncTimer = Arc<dyn Fn(Duration) + Send + Sync>;
+
+pub(super) struct SyncTimers {
+    start: Option<StartSyncTimer>,
+    /// The slots of the logs that wait for each running timer, by its delay.
+    waiting: BTreeMap<Duration, BTreeSet<usize>>,
+}
+
+impl SyncTimers {
+    pub(super) fn new(start: Option<StartSyncTimer>) -> SyncTimers {
+        SyncTimers { start, waiting: BTreeMap::new() }
+    }
+
+    /// Makes sure that a timer runs for the log, if it needs one.
+    pub(super) fn watch(&mut self, slot: usize, log: &PartitionLog) {
+        let (Some(delay), Some(start)) = (log.sync_delay(), &self.start) else { return };
+        let slots = self.waiting.entry(delay).or_default();
+        if slots.is_empty() {
+            start(delay);
+        }
+        slots.insert(slot);
+    }
+}
+
+impl Writer {
+    /// A log whose previous sync is still running is skipped, and watched again when that ends.
+    pub(super) fn on_sync_due(&mut self, delay: Duration) {
+        self.write_staged();
+        for slot in self.sync_timers.waiting.remove(&delay).unwrap_or_default() {
+            if let Some(job) = self.logs[slot].as_mut().and_then(|log| log.timed_sync_job(slot)) {
+                self.start(Job::Sync(job));
+            }
+        }
+    }
+}
