@@ -132,6 +132,11 @@ impl Sockets {
         for listener in &config.listeners {
             let socket = BoundSocket::bind(&listener.bind.host, listener.bind.port).await?;
             let mut advertised = listener.advertised.clone();
+            if advertised.host.is_empty() {
+                let failed =
+                    |source| net::Error::Bind { address: listener.bind.to_string(), source };
+                advertised.host = net::host_name().await.map_err(failed)?;
+            }
             if advertised.port == 0 {
                 advertised.port = socket.local_addr().port();
             }

@@ -36,7 +36,7 @@ pub use faulty_link::{Faults, FaultyLink};
 pub use framing::{Frame, FrameReader};
 pub use http::{TextPage, serve_page};
 pub use jitter::Jitter;
-pub use listener::{AcceptLimits, Accepted, BoundListener, BoundSocket};
+pub use listener::{AcceptLimits, Accepted, BoundListener, BoundSocket, host_name};
 pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::{ReconnectBackoff, Reconnecting};
 pub use sasl::Sasl;

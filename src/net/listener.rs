@@ -5,10 +5,12 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::HostPort;
+use futures_util::future::select_all;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -19,6 +21,9 @@ use crate::error::Error;
 
 /// How long the loop waits after a failed accept, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// How many free IPv4 ports to try in search of one that is free for IPv6 too.
+const PORT_ATTEMPTS_MAX: usize = 16;
 
 /// Limits how many connections a listener accepts. Listeners that use clones of it share the
 /// limit.
@@ -60,27 +65,52 @@ impl Accepted {
 /// A socket bound to its port. Until [`BoundSocket::listen`], clients are refused.
 #[derive(Debug)]
 pub struct BoundSocket {
-    socket: Socket,
+    /// One for each IP version, on the same port.
+    sockets: Vec<Socket>,
     local: SocketAddr,
 }
 
 impl BoundSocket {
-    /// Binds `host:port`. An empty host means every IPv4 interface, port 0 any free port.
+    /// Binds `host:port`; port 0 is any free port. A wildcard (an empty host, `0.0.0.0` or `::`)
+    /// and `localhost` are bound for IPv4 and, if the machine has it, for IPv6: clients try either
+    /// address of a name.
     pub async fn bind(host: &str, port: u16) -> Result<BoundSocket, Error> {
-        let host = if host.is_empty() { "0.0.0.0" } else { host };
+        if HostPort::new(host, port).is_wildcard() {
+            return BoundSocket::bind_both(Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED, port);
+        }
+        if host.eq_ignore_ascii_case("localhost") {
+            return BoundSocket::bind_both(Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST, port);
+        }
         let failed = |source: io::Error| bind_error(host, port, source);
-        let address =
-            lookup_host((host, port)).await.map_err(failed)?.next().ok_or_else(|| {
-                failed(io::Error::new(io::ErrorKind::NotFound, "the host has no address"))
-            })?;
-        let socket = bind(address).map_err(failed)?;
-        let local = socket.local_addr().map_err(failed)?.as_socket().ok_or_else(|| {
-            failed(io::Error::new(io::ErrorKind::InvalidData, "it is not an IP address"))
+        // Like Kafka, prefer a name's IPv4 address.
+        let addresses = lookup_host((host, port)).await.map_err(failed)?;
+        let address = addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| {
+            failed(io::Error::new(io::ErrorKind::NotFound, "the host has no address"))
         })?;
-        Ok(BoundSocket { socket, local })
+        bind(address).map_err(failed)
     }
 
-    /// The bound address, with the port that was chosen.
+    fn bind_both(v4: Ipv4Addr, v6: Ipv6Addr, port: u16) -> Result<BoundSocket, Error> {
+        let bind_ip = |ip: IpAddr, port| {
+            bind((ip, port).into()).map_err(|source| bind_error(&ip.to_string(), port, source))
+        };
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let mut bound = bind_ip(v4.into(), port)?;
+            match bind_ip(v6.into(), bound.local.port()) {
+                Ok(second) => bound.sockets.extend(second.sockets),
+                Err(Error::PortInUse { .. }) if port == 0 && attempts < PORT_ATTEMPTS_MAX => {
+                    continue;
+                }
+                Err(error @ Error::PortInUse { .. }) => return Err(error),
+                Err(error) => tracing::debug!(%error, "listening on IPv4 only"),
+            }
+            return Ok(bound);
+        }
+    }
+
+    /// The bound address, with the port that was chosen; the IPv4 one if there are two.
     pub fn local_addr(&self) -> SocketAddr {
         self.local
     }
@@ -93,17 +123,20 @@ impl BoundSocket {
             bind_error(&self.local.ip().to_string(), self.local.port(), source)
         };
         let backlog = i32::try_from(backlog).unwrap_or(i32::MAX);
-        self.socket.listen(backlog).map_err(failed)?;
-        let shared = self.socket.try_clone().map_err(failed)?;
-        let listener = TcpListener::from_std(shared.into()).map_err(failed)?;
-        Ok(BoundListener { listener, local: self.local })
+        let listen = |socket: &Socket| {
+            socket.listen(backlog)?;
+            TcpListener::from_std(socket.try_clone()?.into())
+        };
+        let listeners =
+            self.sockets.iter().map(listen).collect::<Result<_, _>>().map_err(failed)?;
+        Ok(BoundListener { listeners, local: self.local })
     }
 }
 
 /// A socket that is bound and listens, but does not accept yet.
 #[derive(Debug)]
 pub struct BoundListener {
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
     local: SocketAddr,
 }
 
@@ -138,10 +171,15 @@ impl BoundListener {
         limits: AcceptLimits,
         mut on_accept: impl FnMut(Accepted),
     ) -> Infallible {
+        let mut listeners: Vec<&TcpListener> = self.listeners.iter().collect();
         loop {
             let permit = limits.connections.clone().acquire_owned().await;
             let permit = permit.expect("the semaphore is never closed");
-            match self.listener.accept().await {
+            // They take turns, so that a busy one does not starve the other.
+            listeners.rotate_left(1);
+            let accepts = listeners.iter().map(|listener| Box::pin(listener.accept()));
+            let (accepted, ..) = select_all(accepts).await;
+            match accepted {
                 Ok((stream, peer)) => {
                     // Frees the connection of a vanished client even without an idle timeout.
                     let keepalive = socket2::SockRef::from(&stream).set_keepalive(true);
@@ -160,17 +198,37 @@ impl BoundListener {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<Socket> {
+/// This machine's name, with its domain if the resolver knows one. A listener without a host
+/// advertises it, as in Kafka.
+///
+/// # Errors
+/// The system reports no name.
+pub async fn host_name() -> io::Result<String> {
+    let look_up = || {
+        let name = dns_lookup::get_hostname()?;
+        let addresses = dns_lookup::lookup_host(&name).into_iter().flatten();
+        let qualified =
+            addresses.min_by_key(IpAddr::is_ipv6).and_then(|ip| dns_lookup::lookup_addr(&ip).ok());
+        // The address may have other names, such as `localhost`.
+        Ok(qualified.filter(|full| full.starts_with(&format!("{name}."))).unwrap_or(name))
+    };
+    tokio::task::spawn_blocking(look_up).await?
+}
+
+fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;
     socket.set_nonblocking(true)?;
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
     socket.bind(&address.into())?;
-    Ok(socket)
+    let local = socket.local_addr()?.as_socket().expect("it was bound to an IP address");
+    Ok(BoundSocket { sockets: vec![socket], local })
 }
 
 fn bind_error(host: &str, port: u16, source: io::Error) -> Error {
-    let address =
-        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+    let address = HostPort::new(host, port).to_string();
     if source.kind() == io::ErrorKind::AddrInUse {
         Error::PortInUse { address }
     } else {
@@ -234,5 +292,22 @@ mod tests {
         token.cancel();
         task.await.unwrap();
         assert!(TcpStream::connect(address).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn wildcards_and_localhost_accept_both_ip_versions() {
+        let has_ipv6 = TcpListener::bind("[::1]:0").await.is_ok();
+        for host in ["", "0.0.0.0", "::", "localhost"] {
+            let listener = BoundListener::bind(host, 0, 50).await.unwrap();
+            let port = listener.local_addr().port();
+            let (sender, mut peers) = mpsc::unbounded_channel();
+            listener.serve(AcceptLimits::new(2), CancellationToken::new(), move |connection| {
+                sender.send(connection.peer).unwrap();
+            });
+            for ip in ["127.0.0.1"].into_iter().chain(has_ipv6.then_some("::1")) {
+                let client = TcpStream::connect((ip, port)).await.unwrap();
+                assert_eq!(peers.recv().await, client.local_addr().ok(), "{host} from {ip}");
+            }
+        }
     }
 }
