@@ -76,9 +76,11 @@ pub struct InternalTopic {
     pub name: &'static str,
     /// The number of partitions, at least 1.
     pub partitions: i32,
-    /// The replication factor. With fewer registered brokers, fenced ones included, creation
-    /// fails; only [`MIRROR_STATE`] gets fewer replicas then.
+    /// The replication factor, if that many brokers are registered, fenced ones included.
     pub replication_factor: i16,
+    /// With fewer registered brokers than this and than the replication factor, creation fails.
+    /// Clients retry, whereas a topic created too early would keep its few replicas.
+    pub brokers_min: i16,
     /// Bytes after which its segments roll; `None` leaves it to the broker's default.
     pub segment_bytes: Option<u32>,
 }
@@ -218,13 +220,7 @@ impl MetadataImage {
     /// The size an internal topic gets in this cluster.
     fn size_of(&self, topic: &InternalTopic) -> TopicDefaults {
         let registered = i16::try_from(self.cluster.brokers.len()).unwrap_or(i16::MAX);
-        let replication_factor = match topic.name {
-            // The first mirror can be created in a cluster of any size.
-            MIRROR_STATE => topic.replication_factor.min(registered).max(1),
-            // Clients need the others as soon as the first broker of a cluster is up. They retry,
-            // whereas a topic created now would keep its few replicas.
-            _ => topic.replication_factor,
-        };
+        let replication_factor = topic.replication_factor.min(registered.max(topic.brokers_min));
         TopicDefaults { partitions: topic.partitions, replication_factor }
     }
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 use mirror::names::name_fault;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
-use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -20,6 +19,7 @@ use raft::{MetadataImage, TopicImage};
 use super::admin;
 use super::context::RequestContext;
 use super::listener_view::{CLUSTER_OPERATIONS, ListenerView, TOPIC_OPERATIONS, VisiblePartition};
+use crate::coordinators::locate::automatic_topic;
 
 /// First version that can request topics by id.
 const IDS_FROM: i16 = 12;
@@ -231,12 +231,7 @@ async fn create_missing(
 }
 
 async fn create(context: &RequestContext, names: &[&TopicName]) {
-    let topics = names.iter().map(|name| CreatableTopic {
-        name: name.to_string(),
-        num_partitions: -1,
-        replication_factor: -1,
-        ..CreatableTopic::default()
-    });
+    let topics = names.iter().map(|name| automatic_topic(&context.broker.host.config, name));
     let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
     let response: CreateTopicsResponse = admin::forward(context, request).await;
     let mut expected = Vec::new();

@@ -245,10 +245,21 @@ fn internal_topics(config: &BrokerConfig) -> [InternalTopic; 2] {
             name: raft::CONSUMER_OFFSETS,
             partitions: config.groups.offsets_topic_num_partitions,
             replication_factor: factor(config.groups.offsets_topic_replication_factor),
+            // Any client may cause this topic's creation, as soon as the first broker is up. The
+            // number of dedicated controllers says too little about how many will follow.
+            brokers_min: if config.roles.broker { brokers_expected(config) } else { i16::MAX },
             segment_bytes: Some(config.groups.offsets_topic_segment_bytes),
         },
         mirror_state_topic(config),
     ]
+}
+
+/// How many brokers the cluster will have at least, judging by the settings.
+fn brokers_expected(config: &BrokerConfig) -> i16 {
+    match config.is_set("offsets.topic.replication.factor") {
+        true => factor(config.groups.offsets_topic_replication_factor),
+        false => i16::try_from(config.voters.len()).unwrap_or(i16::MAX),
+    }
 }
 
 fn mirror_state_topic(config: &BrokerConfig) -> InternalTopic {
@@ -256,6 +267,7 @@ fn mirror_state_topic(config: &BrokerConfig) -> InternalTopic {
         name: raft::MIRROR_STATE,
         partitions: config.mirror.topic_num_partitions,
         replication_factor: factor(config.mirror.topic_replication_factor),
+        brokers_min: brokers_expected(config),
         segment_bytes: None,
     }
 }
@@ -392,6 +404,28 @@ mod tests {
             let other = format!("{:?}", controller.forwarded(id + 100, &request));
             assert!(other.contains(refusal), "{other}");
             assert_eq!(controller.image, done, "a refusal is not stored");
+        }
+    }
+
+    #[test]
+    fn internal_topics_get_one_replica_only_if_no_more_brokers_are_expected() {
+        let image = Controller::start().image;
+        for (more, is_created) in [
+            ("", true),
+            ("offsets.topic.replication.factor=1", true),
+            ("offsets.topic.replication.factor=3", false),
+            ("controller.quorum.voters=1@a:2,2@b:2,3@c:2", false),
+        ] {
+            let text = format!(
+                "node.id=1\nprocess.roles=broker,controller\nlisteners=PLAINTEXT://:1,C://:2\n\
+                 controller.listener.names=C\ncontroller.quorum.voters=1@a:2\n{more}"
+            );
+            let properties = config::parse_properties(&text).unwrap();
+            let config = BrokerConfig::from_settings(properties, config::Profile::Server).unwrap();
+            for topic in internal_topics(&config) {
+                let created = image.decide_create_internal_topic(topic, TopicId(Uuid::max()), 0);
+                assert_eq!(created.is_ok(), is_created, "{} with {more}", topic.name);
+            }
         }
     }
 }

@@ -172,14 +172,33 @@ pub async fn ensure_topic(
     }
 }
 
-async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
-    // The controller recognises the name and takes the rest from the settings.
-    let topic = CreatableTopic {
-        name: kind.topic().to_owned(),
-        num_partitions: -1,
-        replication_factor: -1,
-        ..CreatableTopic::default()
+/// The request for a topic that a broker creates on demand. As in Kafka, sizes set on the broker
+/// take precedence over the controller's, whose file may not have them.
+pub fn automatic_topic(config: &config::BrokerConfig, name: &str) -> CreatableTopic {
+    let if_set = |setting, value| if config.is_set(setting) { value } else { -1 };
+    let groups = &config.groups;
+    let (num_partitions, replicas) = match name {
+        raft::CONSUMER_OFFSETS => (
+            if_set("offsets.topic.num.partitions", groups.offsets_topic_num_partitions),
+            if_set("offsets.topic.replication.factor", groups.offsets_topic_replication_factor),
+        ),
+        // It must be the same as when the controller creates it along with the first mirror.
+        raft::MIRROR_STATE => (-1, -1),
+        _ => (
+            if_set("num.partitions", config.num_partitions),
+            if_set("default.replication.factor", config.default_replication_factor),
+        ),
     };
+    CreatableTopic {
+        name: name.to_owned(),
+        num_partitions,
+        replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
+        ..CreatableTopic::default()
+    }
+}
+
+async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
+    let topic = automatic_topic(&host.config, kind.topic());
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let answer =
         controller_client::forward(host, Forwarding::default(), &Request::CreateTopics(request))

@@ -54,6 +54,7 @@ const OFFSETS_TOPIC: InternalTopic = InternalTopic {
     name: CONSUMER_OFFSETS,
     partitions: 2,
     replication_factor: 3,
+    brokers_min: i16::MAX,
     segment_bytes: Some(104_857_600),
 };
 
@@ -519,6 +520,7 @@ fn mirror(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         name: MIRROR_STATE,
         partitions: 2,
         replication_factor: args.get("state_rf").unwrap_or(3),
+        brokers_min: 1,
         segment_bytes: None,
     };
     let topic_id = TopicId(Uuid::from_u128(900));
