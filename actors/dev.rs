@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{BrokerConfig, DynamicConfig, Fault, Profile, Properties};
+use config::{BrokerConfig, Fault, HostPort, Profile, Properties};
 use protocol::ids::NodeId;
 use raft::consensus::{MemoryStore, Store};
 use storage::Driver;
@@ -26,6 +26,11 @@ const VOTERS_MAX: usize = 3;
 
 /// The listener for clients.
 const CLIENT_LISTENER: &str = "PLAINTEXT";
+
+/// The optional second listener for clients.
+const CONTAINER_LISTENER: &str = "CONTAINERS";
+
+const LOOPBACK: &str = "127.0.0.1";
 
 /// The listener for the nodes of the cluster, unless `inter.broker.listener.name` says otherwise.
 const BROKER_LISTENER: &str = "INTERNAL";
@@ -49,6 +54,8 @@ pub struct DevSpec {
     pub port: u16,
     /// The same for metrics and health checks.
     pub http_port: u16,
+    /// Where clients reach the nodes.
+    pub clients: ClientAccess,
     /// The parent folder; each node gets its own in it.
     pub dir: PathBuf,
     /// Kafka settings that override the defaults.
@@ -59,14 +66,33 @@ pub struct DevSpec {
     pub world: World,
 }
 
+/// The addresses for clients, loopback by default. Those for the cluster's own traffic and for
+/// metrics always stay on loopback.
+#[derive(Debug, Clone, Default)]
+pub struct ClientAccess {
+    /// The host that client listeners bind.
+    pub listen: Option<String>,
+    /// The host that clients are given; by default the bound one, or the machine's name.
+    pub advertise: Option<String>,
+    /// The first node's advertised address on a second listener; the ports of the others follow.
+    /// It binds every interface unless `listen` is set.
+    pub containers: Option<HostPort>,
+}
+
 impl DevSpec {
     /// Checks that the nodes' settings are consistent and fit the number of nodes. Starts nothing.
+    /// Returns the warning about ignored settings, if there are any.
     ///
     /// # Errors
-    /// All faults at once.
-    pub fn check(&self) -> Result<(), config::Error> {
+    /// Invalid settings and unknown names; if `strict`, also those that would be ignored.
+    pub fn check(&self, strict: bool) -> Result<Option<String>, config::Error> {
         let config = node_config(self, self.first_id, &self.dir)?;
-        config::Error::from_faults(replication_faults(&config, self.nodes))
+        let mut faults = replication_faults(&config, self.nodes);
+        if let Err(ignored) = config.check_strict() {
+            let is_refused = |fault: &&Fault| strict || matches!(fault, Fault::UnknownKey { .. });
+            faults.extend(ignored.faults().iter().filter(is_refused).cloned());
+        }
+        config::Error::from_faults(faults).map(|()| config.ignored_warning())
     }
 }
 
@@ -79,7 +105,7 @@ fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<Fault> {
         ("mirror.topic.replication.factor", config.mirror.topic_replication_factor),
     ];
     let replicas = |factor: i32| usize::try_from(factor).unwrap_or(0);
-    let mut faults: Vec<Fault> = factors
+    factors
         .iter()
         .filter(|(_, factor)| replicas(*factor) > nodes)
         .map(|(key, factor)| {
@@ -88,17 +114,7 @@ fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<Fault> {
                  lower it"
             ))
         })
-        .collect();
-    let in_sync = DynamicConfig::at_start(config).topic_defaults.min_insync_replicas;
-    let factor = config.default_replication_factor;
-    if in_sync > replicas(factor) {
-        faults.push(Fault::Conflict(format!(
-            "'min.insync.replicas' is {in_sync}, above the 'default.replication.factor' of \
-             {factor} in a cluster of {nodes} node(s): no write with acks=all would be accepted; \
-             lower it"
-        )));
-    }
-    faults
+        .collect()
 }
 
 /// What a cluster runs on: the machine, or a simulation of it.
@@ -340,7 +356,6 @@ fn node_config(
     log_path: &std::path::Path,
 ) -> Result<BrokerConfig, config::Error> {
     let voters: Vec<NodeId> = voters(spec);
-    let port = port_of(spec, spec.port, id);
     let controller = voters.contains(&id);
     let replicas = spec.nodes.min(3).to_string();
     let listed: Vec<String> = voters.iter().map(|id| format!("{id}@127.0.0.1:0")).collect();
@@ -353,15 +368,12 @@ fn node_config(
     let broker_listener = spec.overrides.get("inter.broker.listener.name");
     let broker_listener =
         broker_listener.map_or_else(|| BROKER_LISTENER.to_owned(), |name| name.to_uppercase());
-    let mut listeners = vec![(CLIENT_LISTENER, port), (CONTROLLER_LISTENER, 0)];
-    if listeners.iter().all(|(name, _)| *name != broker_listener) {
-        listeners.insert(1, (&broker_listener, 0));
-    }
-    let per_listener = |text: &dyn Fn(&(&str, u16)) -> String| {
+    let listeners = node_listeners(spec, id, &broker_listener);
+    let per_listener = |text: fn(&DevListener<'_>) -> String| {
         listeners.iter().map(text).collect::<Vec<_>>().join(",")
     };
-    set("listeners", per_listener(&|(name, port)| format!("{name}://127.0.0.1:{port}")));
-    set("listener.security.protocol.map", per_listener(&|(name, _)| format!("{name}:PLAINTEXT")));
+    set("listeners", per_listener(|at| format!("{}://{}", at.name, at.bind)));
+    set("advertised.listeners", per_listener(|at| format!("{}://{}", at.name, at.advertised)));
     set("inter.broker.listener.name", broker_listener.clone());
     set("controller.listener.names", CONTROLLER_LISTENER.to_string());
     set("controller.quorum.voters", listed.join(","));
@@ -370,7 +382,51 @@ fn node_config(
     set("offsets.topic.replication.factor", replicas.clone());
     set("mirror.topic.replication.factor", replicas);
     settings.extend(spec.overrides.clone());
+    // A map from the user does not know our listeners: it extends ours.
+    let protocols = per_listener(|at| format!("{}:PLAINTEXT", at.name));
+    settings
+        .entry("listener.security.protocol.map".to_owned())
+        .and_modify(|given| *given = format!("{protocols},{given}"))
+        .or_insert(protocols);
     BrokerConfig::from_settings(settings, Profile::Dev)
+}
+
+struct DevListener<'a> {
+    name: &'a str,
+    bind: HostPort,
+    advertised: HostPort,
+}
+
+fn node_listeners<'a>(
+    spec: &DevSpec,
+    id: NodeId,
+    broker_listener: &'a str,
+) -> Vec<DevListener<'a>> {
+    let listener = |name, bind: &str, advertised: &str, first_port| {
+        let port = port_of(spec, first_port, id);
+        DevListener {
+            name,
+            bind: HostPort::new(bind, port),
+            advertised: HostPort::new(advertised, port),
+        }
+    };
+    let listen = spec.clients.listen.as_deref();
+    let advertised = spec.clients.advertise.as_deref().unwrap_or(match listen {
+        Some(host) if HostPort::new(host, 0).is_wildcard() => "",
+        Some(host) => host,
+        None => LOOPBACK,
+    });
+    let mut listeners =
+        vec![listener(CLIENT_LISTENER, listen.unwrap_or("localhost"), advertised, spec.port)];
+    if let Some(HostPort { host, port }) = &spec.clients.containers {
+        listeners.push(listener(CONTAINER_LISTENER, listen.unwrap_or(""), host, *port));
+    }
+    for name in [broker_listener, CONTROLLER_LISTENER] {
+        if listeners.iter().all(|at| at.name != name) {
+            listeners.push(listener(name, LOOPBACK, LOOPBACK, 0));
+        }
+    }
+    listeners
 }
 
 /// The port of a node, counting up from the first node's.
@@ -401,6 +457,7 @@ mod tests {
             first_id: NodeId(1),
             port: 0,
             http_port: 0,
+            clients: ClientAccess::default(),
             dir: PathBuf::from("/nowhere"),
             overrides: settings.collect(),
             links: LinkMode::Local,
@@ -409,8 +466,8 @@ mod tests {
     }
 
     fn faults(nodes: usize, overrides: &[(&str, &str)]) -> Vec<String> {
-        match spec(nodes, overrides).check() {
-            Ok(()) => Vec::new(),
+        match spec(nodes, overrides).check(false) {
+            Ok(_) => Vec::new(),
             Err(error) => error.faults().iter().map(ToString::to_string).collect(),
         }
     }
@@ -453,9 +510,18 @@ mod tests {
     }
 
     #[test]
-    fn more_in_sync_replicas_than_replicas_are_refused_at_the_start() {
-        assert_eq!(faults(3, &[("min.insync.replicas", "3")]), Vec::<String>::new());
-        let faults = faults(1, &[("min.insync.replicas", "2")]);
-        assert!(matches!(faults.as_slice(), [fault] if fault.contains("is 2")), "{faults:?}");
+    fn only_client_listeners_leave_loopback() {
+        let clients = ClientAccess {
+            listen: Some("0.0.0.0".to_owned()),
+            advertise: Some("laptop".to_owned()),
+            containers: Some(HostPort::new("gateway", 29092)),
+        };
+        let spec = DevSpec { clients, port: 9092, ..spec(3, &[]) };
+        let config = node_config(&spec, NodeId(2), Path::new("/nowhere")).unwrap();
+        let shown = config.listeners.iter().map(|at| format!("{} as {}", at.bind, at.advertised));
+        let private = "127.0.0.1:0 as 127.0.0.1:0";
+        let expected =
+            ["0.0.0.0:9093 as laptop:9093", "0.0.0.0:29093 as gateway:29093", private, private];
+        assert_eq!(shown.collect::<Vec<_>>(), expected);
     }
 }

@@ -72,6 +72,7 @@ async fn start_with(
         first_id: NodeId(1),
         port: 0,
         http_port: 0,
+        clients: Default::default(),
         dir: dir.to_owned(),
         overrides: overrides
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))

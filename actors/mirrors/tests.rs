@@ -48,6 +48,7 @@ async fn start(name: &str, nodes: usize, links: LinkMode, dir: &std::path::Path)
         first_id: NodeId(1),
         port: 0,
         http_port: 0,
+        clients: Default::default(),
         dir: dir.to_owned(),
         overrides: overrides.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         links,

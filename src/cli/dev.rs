@@ -9,15 +9,17 @@ mod orders;
 mod overrides;
 mod ready_file;
 
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use actors::crash_point::crash_point;
-use actors::dev::{DevCluster, DevSpec, World};
+use actors::dev::{ClientAccess, DevCluster, DevSpec, World};
 use actors::peers::LinkMode;
 use actors::process::ProcessHandle;
 use anyhow::{Context, Result, anyhow, bail};
+use config::HostPort;
 use protocol::ids::NodeId;
 
 use self::mirror::MirrorSpec;
@@ -31,6 +33,8 @@ Examples:
   heliograph dev --nodes 1 --port 0 --ready-file ready.json
   heliograph dev --dir ./cluster --override num.partitions=6 \\
       --override log.segment.bytes=1048576
+  heliograph dev --listen 0.0.0.0 --advertise my-laptop
+  heliograph dev --container-listener host.docker.internal:29092
   heliograph dev --mirror-from kafka:9092 --topics 'orders|payments-.*'
 
 Warnings are logged to standard error. Set RUST_LOG=info to see more.
@@ -39,6 +43,8 @@ Exit codes:
   0    clean shutdown by Ctrl-C, SIGTERM or a closed terminal; also --help
   1    invalid usage, or the cluster failed (the reason is on standard error)
   130  stopped immediately by a second Ctrl-C";
+
+const NODES_DEFAULT: usize = 3;
 
 /// Time limit for the cluster to become ready to create topics.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
@@ -51,13 +57,26 @@ const STOP_DEADLINE: Duration = Duration::from_secs(20);
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
-    /// Number of nodes; topics get min(3, nodes) replicas by default
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    /// Number of nodes: by default as many as --dir holds, or 3. Topics get min(3, nodes) replicas
+    /// by default
+    #[arg(long, value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=100))]
-    nodes: u16,
-    /// Port of the first node on 127.0.0.1; the others count up from it. 0 picks free ports
+    nodes: Option<u16>,
+    /// Port of the first node; the others count up from it. 0 picks free ports
     #[arg(long, value_name = "PORT", default_value_t = 9092)]
     port: u16,
+    /// Address on which to accept clients, instead of 127.0.0.1 and ::1. 0.0.0.0 is every
+    /// interface. Clients are not authenticated
+    #[arg(long, value_name = "HOST", value_parser = parse_host)]
+    listen: Option<String>,
+    /// Name or address by which clients reach this machine. By default that of --listen, or the
+    /// machine's name for 0.0.0.0
+    #[arg(long, value_name = "NAME", value_parser = parse_host)]
+    advertise: Option<String>,
+    /// Add a listener for containers, which know this machine as NAME. Ports count up from PORT,
+    /// on every interface unless --listen is given
+    #[arg(long, value_name = "NAME:PORT", value_parser = parse_container_listener)]
+    container_listener: Option<HostPort>,
     /// Port of the first node for /metrics, /healthz and /readyz; the others count up from it. By
     /// default, each node takes a free port
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
@@ -71,6 +90,9 @@ pub struct Arguments {
     /// Kafka broker setting for every node; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
+    /// Refuse settings that have no effect here, instead of ignoring them with a warning
+    #[arg(long)]
+    strict: bool,
     /// Write bootstrap, cluster_id, nodes and ready_ms to this JSON file once topics can be
     /// created
     #[arg(long, value_name = "FILE")]
@@ -96,6 +118,23 @@ enum Links {
     Tcp,
 }
 
+fn parse_host(text: &str) -> Result<String, &'static str> {
+    let host = text.trim_start_matches('[').trim_end_matches(']');
+    let is_name = host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+    match is_name || host.parse::<Ipv6Addr>().is_ok() {
+        true => Ok(host.to_owned()),
+        false => Err("write a name or an IP address, without a port"),
+    }
+}
+
+fn parse_container_listener(text: &str) -> Result<HostPort, String> {
+    let address: HostPort = text.parse()?;
+    if address.is_wildcard() || address.port == 0 {
+        return Err("write the name and the port that containers connect to".to_owned());
+    }
+    Ok(address)
+}
+
 /// Runs the cluster until it is stopped or fails, and returns the exit code.
 pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
     logging::start("warn");
@@ -115,12 +154,15 @@ pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
 }
 
 async fn run_until_interrupted(arguments: &Arguments, started: Instant) -> Result<()> {
-    check_ports(arguments)?;
     ready_file::remove(arguments.ready_file.as_deref())?;
     let folder = Folder::open(arguments.dir.as_deref(), "dev")?;
     let mirror = requested_mirror(arguments)?;
-    let spec = spec(arguments, &folder)?;
-    folder.check_nodes(usize::from(arguments.first_node_id), spec.nodes)?;
+    let first_id = usize::from(arguments.first_node_id);
+    let nodes =
+        arguments.nodes.map(usize::from).or(folder.nodes(first_id)?).unwrap_or(NODES_DEFAULT);
+    folder.check_nodes(first_id, nodes)?;
+    check_ports(arguments, nodes)?;
+    let spec = spec(arguments, &folder, nodes)?;
     let temporary = folder.temporary();
     let interrupt = Interrupt::listen(move || {
         temporary.as_deref().map(folder::remove_at_once);
@@ -155,21 +197,35 @@ async fn serve(
     folder: &Folder,
     started: Instant,
 ) -> Result<()> {
-    wait_until_ready(cluster, arguments).await?;
+    wait_until_ready(cluster).await?;
     let facts = banner::Facts::of(cluster, folder, started.elapsed());
+    // An advertised name is meant for other machines, and may not lead here from this one.
+    let is_moved = arguments.advertise.is_some() || arguments.listen.is_some();
+    let internal = inter_broker_address(cluster).filter(|_| is_moved);
+    let bootstrap = internal.unwrap_or_else(|| facts.bootstrap.clone());
     if let Some(mirror) = mirror {
         // Before the ready file: if the mirror is refused, the cluster must never have looked
         // ready.
-        mirror::create(&facts.bootstrap, mirror).await?;
+        mirror::create(&bootstrap, mirror).await?;
     }
     if let Some(file) = &arguments.ready_file {
         ready_file::write(file, &facts)?;
     }
     say(&banner::text(&facts));
+    if let Some(address) = &arguments.container_listener {
+        say(&format!("Containers connect to {address}.\n"));
+    }
     if let Some(mirror) = mirror {
-        mirror::start_topics(&facts.bootstrap, mirror).await?;
+        mirror::start_topics(&bootstrap, mirror).await?;
     }
     std::future::pending().await
+}
+
+fn inter_broker_address(cluster: &DevCluster) -> Option<String> {
+    let host = &cluster.brokers().values().next()?.host;
+    let (name, advertised) = (&host.config.inter_broker()?.name, host.advertised());
+    let listener = advertised.iter().find(|listener| listener.name == *name)?;
+    Some(HostPort::new(&listener.host, listener.port).to_string())
 }
 
 /// The mirror that --mirror-from and --topics describe.
@@ -180,7 +236,7 @@ fn requested_mirror(arguments: &Arguments) -> Result<Option<MirrorSpec>> {
     MirrorSpec::new(source, topics).map(Some)
 }
 
-async fn wait_until_ready(cluster: &DevCluster, arguments: &Arguments) -> Result<()> {
+async fn wait_until_ready(cluster: &DevCluster) -> Result<()> {
     let ready = cluster.wait_until_ready(READY_DEADLINE);
     tokio::pin!(ready);
     if let Ok(outcome) = tokio::time::timeout(QUIET_START, &mut ready).await {
@@ -188,33 +244,39 @@ async fn wait_until_ready(cluster: &DevCluster, arguments: &Arguments) -> Result
     }
     eprintln!(
         "heliograph dev: starting {} node(s) is taking longer than usual; RUST_LOG=info shows why",
-        arguments.nodes
+        cluster.brokers().len()
     );
     Ok(ready.await?)
 }
 
-fn check_ports(arguments: &Arguments) -> Result<()> {
-    let Arguments { nodes, port, http_port, .. } = *arguments;
-    for (option, first) in [("--port", port), ("--http-port", http_port)] {
-        let last = u32::from(first) + u32::from(nodes) - 1;
-        if first != 0 && last > u32::from(u16::MAX) {
+fn check_ports(arguments: &Arguments, nodes: usize) -> Result<()> {
+    let containers = arguments.container_listener.as_ref().map_or(0, |address| address.port);
+    let mut ranges = vec![
+        ("--port", arguments.port),
+        ("--http-port", arguments.http_port),
+        ("--container-listener", containers),
+    ];
+    ranges.retain(|(_, first)| *first != 0);
+    for (index, (option, first)) in ranges.iter().enumerate() {
+        let last = usize::from(*first) + nodes - 1;
+        if last > usize::from(u16::MAX) {
             bail!(
                 "{option} {first} leaves no room for {nodes} nodes: the last port would be \
                  {last}, above 65535"
             );
         }
-    }
-    if port != 0 && http_port != 0 && port.abs_diff(http_port) < nodes {
-        bail!(
-            "--port {port} and --http-port {http_port} overlap: each needs {nodes} port(s), one \
-             for each node"
-        );
+        let overlaps = |(_, port): &&(&str, u16)| usize::from(first.abs_diff(*port)) < nodes;
+        if let Some((other, port)) = ranges[..index].iter().find(overlaps) {
+            bail!(
+                "{other} {port} and {option} {first} overlap: each needs {nodes} port(s), one for \
+                 each node"
+            );
+        }
     }
     Ok(())
 }
 
-fn spec(arguments: &Arguments, folder: &Folder) -> Result<DevSpec> {
-    let nodes = usize::from(arguments.nodes);
+fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<DevSpec> {
     let overrides = overrides::parse(&arguments.overrides);
     let spec = DevSpec {
         name: "dev".to_owned(),
@@ -222,6 +284,11 @@ fn spec(arguments: &Arguments, folder: &Folder) -> Result<DevSpec> {
         first_id: NodeId(i32::from(arguments.first_node_id)),
         port: arguments.port,
         http_port: arguments.http_port,
+        clients: ClientAccess {
+            listen: arguments.listen.clone(),
+            advertise: arguments.advertise.clone(),
+            containers: arguments.container_listener.clone(),
+        },
         dir: folder.path().to_owned(),
         overrides: overrides.settings,
         links: match arguments.links {
@@ -231,8 +298,10 @@ fn spec(arguments: &Arguments, folder: &Folder) -> Result<DevSpec> {
         world: World::Machine { data_threads: super::data_threads(nodes) },
     };
     let mut faults = overrides.faults;
-    if let Err(error) = spec.check() {
-        faults.extend(error.faults().iter().map(ToString::to_string));
+    match spec.check(arguments.strict) {
+        Ok(Some(warning)) => tracing::warn!("{warning}"),
+        Ok(None) => {}
+        Err(error) => faults.extend(error.faults().iter().map(ToString::to_string)),
     }
     match faults.as_slice() {
         [] => Ok(spec),

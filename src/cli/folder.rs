@@ -3,6 +3,8 @@
 //! files.
 
 use std::collections::BTreeSet;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,7 +29,7 @@ impl Folder {
     pub fn open(named: Option<&Path>, command: &str) -> Result<Folder> {
         match named {
             Some(path) => {
-                std::fs::create_dir_all(path).with_context(|| {
+                Disk::os().create_dir(path).with_context(|| {
                     let path = path.display();
                     format!("cannot create folder {path}: choose another with --dir")
                 })?;
@@ -35,7 +37,9 @@ impl Folder {
             }
             None => {
                 let prefix = format!("heliograph-{command}-");
-                let made = TempDir::with_prefix(prefix).context(
+                let mut builder = tempfile::Builder::new();
+                builder.prefix(&prefix).permissions(Permissions::from_mode(0o700));
+                let made = builder.tempdir().context(
                     "cannot create a temporary folder: set TMPDIR to a writable folder",
                 )?;
                 Ok(Folder::Temporary(made))
@@ -57,6 +61,16 @@ impl Folder {
             Folder::Kept(_) => None,
             Folder::Temporary(made) => Some(made.path().to_owned()),
         }
+    }
+
+    /// The number of nodes that an earlier run had, counting from id `first`; `None` in a new
+    /// folder.
+    ///
+    /// # Errors
+    /// The folder cannot be read.
+    pub fn nodes(&self, first: usize) -> Result<Option<usize>> {
+        let last = node_ids(self.path())?.pop_last();
+        Ok(last.and_then(|last| last.checked_sub(first)?.checked_add(1)))
     }
 
     /// Refuses a folder made by a different set of nodes, because the cluster would wait forever

@@ -139,7 +139,8 @@ impl Disk {
         }
     }
 
-    /// Creates a directory and any missing parents.
+    /// Creates a directory and any missing parents, for their owner only: data directories hold
+    /// the passwords of sources. Existing ones keep their permissions.
     pub fn create_dir(&self, dir: &Path) -> io::Result<()> {
         match self {
             Disk::Os(disk) => disk.create_dir(dir),

@@ -95,13 +95,15 @@ def test_a_corrupt_store():
 
 
 @pytest.mark.parametrize("override", ["no.such.setting=1", "log.segment.bytes=many",
-                                      "listeners=SASL_SSL://127.0.0.1:0", "nonsense"])
+                                      "listeners=SASL_SSL://127.0.0.1:0", "nonsense",
+                                      "authorizer.class.name=a.B"])
 def test_a_setting_that_cannot_be_kept(override):
     done = dev("--nodes", "1", "--port", "0", "--override", override)
     assert_one_sentence(done, override.split("=")[0])
 
 
-@pytest.mark.parametrize("override", ["default.replication.factor=5", "min.insync.replicas=4"])
+@pytest.mark.parametrize("override", ["default.replication.factor=5",
+                                      "offsets.topic.replication.factor=4"])
 def test_more_replicas_than_nodes(override):
     key, value = override.split("=")
     done = dev("--nodes", "3", "--port", "0", "--override", override)
@@ -356,3 +358,58 @@ def test_it_ends_when_the_log_writer_of_its_only_node_fails(tmp_path):
         assert process.child.wait(30) == 1
         last = process.tail().splitlines()[-1]
         assert last.startswith("heliograph dev: all nodes have stopped: node 1 stops: "), last
+
+
+def test_settings_without_effect_get_one_warning_and_are_refused_if_strict(tmp_path):
+    settings = ["--override", "num.io.threads=2", "--override", "ssl.key.password=hunter2"]
+    with running(tmp_path, "--port", 0, *settings) as (_, process):
+        log = process.log.read_text()
+    (warning,) = [line for line in log.splitlines() if "num.io.threads" in line]
+    assert "ssl.key.password" in warning and "hunter2" not in log
+    assert_one_sentence(dev("--port", 0, "--strict", *settings[:2]), "num.io.threads")
+
+
+def advertised(address):
+    """The host and port of the only broker, as a client that connects to `address` is given."""
+    (broker,) = harness.admin(address).list_topics(timeout=10).brokers.values()
+    return broker.host, broker.port
+
+
+def test_clients_connect_over_ipv6_loopback(tmp_path):
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6")
+    (port,) = harness.free_ports(1)
+    with running(tmp_path, "--nodes", 1, "--port", port):
+        assert advertised(f"[::1]:{port}") == ("127.0.0.1", port)
+
+
+def test_listen_and_advertise_move_the_client_listener(tmp_path):
+    (port,) = harness.free_ports(1)
+    arguments = ["--nodes", 1, "--port", port, "--listen", "0.0.0.0"]
+    with running(tmp_path, *arguments, "--advertise", "127.0.0.3") as (ready, _):
+        assert advertised(f"127.0.0.2:{port}") == ("127.0.0.3", port)
+        assert ready["nodes"][0]["http"].startswith("http://127.0.0.1:")
+    with running(tmp_path, *arguments) as (ready, _):
+        assert ready["bootstrap"].startswith(socket.gethostname())
+
+
+def test_containers_get_a_listener_of_their_own(tmp_path):
+    port, second = harness.free_ports(2)
+    with running(tmp_path, "--nodes", 1, "--port", port,
+                 "--container-listener", f"127.0.0.2:{second}"):
+        assert advertised(f"127.0.0.1:{port}") == ("127.0.0.1", port)
+        assert advertised(f"127.0.0.2:{second}") == ("127.0.0.2", second)
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(("127.0.0.2", port))
+
+
+def test_a_kept_directory_is_private_and_determines_the_number_of_nodes(tmp_path):
+    kept = tmp_path / "kept"
+    for nodes in (["--nodes", 2], []):
+        with running(tmp_path, "--port", 0, "--dir", kept, *nodes) as (ready, process):
+            assert len(ready["nodes"]) == 2
+            assert process.interrupt(10) == 0
+    for directory in [kept, *kept.glob("*/"), *kept.glob("*/*/")]:
+        assert directory.stat().st_mode & 0o077 == 0, directory

@@ -95,6 +95,7 @@ pub fn spec(name: &str, nodes: usize, links: LinkMode, dir: &Path) -> DevSpec {
         first_id: NodeId(1),
         port: 0,
         http_port: 0,
+        clients: Default::default(),
         dir: dir.to_path_buf(),
         overrides: [("controller.quorum.election.timeout.ms".to_owned(), "1000".to_owned())]
             .into(),

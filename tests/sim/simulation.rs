@@ -111,6 +111,7 @@ impl Simulation {
             first_id: NodeId(1),
             port: 0,
             http_port: 0,
+            clients: Default::default(),
             dir: PathBuf::from("/simulated"),
             // Often, so that retention and compaction coincide with every kind of fault.
             overrides: [

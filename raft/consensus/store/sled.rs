@@ -59,7 +59,9 @@ impl SledStore {
     /// become [`Error::Corrupt`] too.
     pub(crate) fn open(dir: &Path, sync: bool) -> Result<SledStore, Error> {
         let snapshots = dir.join("snapshots");
-        fs::create_dir_all(&snapshots).map_err(|e| io_error(dir, "making the directory", &e))?;
+        storage::disk::Disk::os()
+            .create_dir(&snapshots)
+            .map_err(|e| io_error(dir, "making the directory", &e))?;
         remove_matching(&snapshots, |name| name.ends_with(".tmp"))
             .map_err(|e| io_error(dir, "removing an unfinished snapshot", &e))?;
         let config = ::sled::Config::new()

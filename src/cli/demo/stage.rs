@@ -160,6 +160,7 @@ async fn start(
         first_id: protocol::ids::NodeId(1),
         port: 0,
         http_port: 0,
+        clients: Default::default(),
         dir: folder.join(name),
         overrides: Properties::new(),
         links: LinkMode::Local,

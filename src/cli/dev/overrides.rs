@@ -7,7 +7,7 @@ use config::Properties;
 
 /// Settings that must differ between the nodes of a process: one value for all of them would break
 /// the cluster.
-const PER_NODE: [&str; 9] = [
+const PER_NODE: [&str; 11] = [
     "node.id",
     "broker.id",
     "process.roles",
@@ -17,6 +17,8 @@ const PER_NODE: [&str; 9] = [
     "controller.quorum.voters",
     "log.dir",
     "log.dirs",
+    "metadata.log.dir",
+    "http.listener",
 ];
 
 /// The parsed settings, and a sentence for each invalid argument.
@@ -40,8 +42,8 @@ pub fn parse(arguments: &[String]) -> Overrides {
         let (key, value) = (key.trim(), value.trim());
         if PER_NODE.contains(&key) {
             faults.push(format!(
-                "'{key}' cannot be overridden: dev gives each node its own (see --nodes, --port \
-                 and --dir)"
+                "'{key}' cannot be overridden: dev gives each node its own (see --nodes, --port, \
+                 --listen, --advertise, --http-port and --dir)"
             ));
         } else {
             settings.insert(key.to_owned(), value.to_owned());
