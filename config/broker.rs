@@ -250,7 +250,7 @@ pub fn validate_broker_change(scope: ChangeScope, name: &str, value: &str) -> Re
     check_scope(name, scope == ChangeScope::Broker)
 }
 
-/// Lets `broker.id` and `node.id` stand for each other. A `broker.id` of -1 means that it is unset.
+/// Lets `broker.id` and `node.id` stand for each other. A `broker.id` of -1 is unset.
 fn unify_ids(settings: &mut Properties, faults: &mut Vec<Fault>) {
     let id = |name: &str| settings.get(name).map(|raw| raw.trim().to_owned());
     match (id("node.id"), id("broker.id").filter(|id| id != "-1")) {

@@ -225,7 +225,8 @@ impl Bench<'_> {
             codes.push(self.produce(topic, batch.build()).await);
         }
         if extra.idle {
-            tokio::time::sleep(Duration::from_secs(65)).await;
+            // It takes two checks, a minute apart: the first only notes that they were active.
+            tokio::time::sleep(Duration::from_secs(125)).await;
         }
         if extra.expires {
             tokio::time::sleep(CLEANED).await;
