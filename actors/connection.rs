@@ -10,11 +10,15 @@ pub mod listener_purpose;
 pub mod request_totals;
 pub mod started_request;
 
+mod acls;
 pub mod admin;
 pub mod api_versions;
 mod delete_records;
+mod describe_client_quotas;
 mod describe_cluster;
 pub mod describe_configs;
+mod describe_log_dirs;
+mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod epochs;
 pub mod fetch;
@@ -61,6 +65,7 @@ use crate::admission::{
     CONNECTION_REQUESTS_MAX, REQUEST_PARTS_BYTES_COUNTED, REQUEST_PARTS_BYTES_FREE,
     REQUEST_PARTS_BYTES_MAX,
 };
+use crate::log_limit::Shortened;
 use crate::peers::PeerService;
 use crate::runtimes::RuntimeHandles;
 use broker::Broker;
@@ -287,8 +292,9 @@ async fn begin(
     let mut reader = Reader::new(bytes);
     let header = RequestHeader::decode(&mut reader).map_err(Error::Header)?;
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
-    let not_served = Error::NotServed { key, version };
-    let api = ApiKey::from_i16(key).filter(|api| apis::serves(context, *api)).ok_or(not_served)?;
+    let not_served = || report_not_served(context, key, version, client_id.as_deref());
+    let api =
+        ApiKey::from_i16(key).filter(|api| apis::serves(context, *api)).ok_or_else(not_served)?;
     if api == ApiKey::ApiVersions && !api.versions().contains(&version) {
         // A future version: respond in version 0, so that the client can downgrade.
         let started = StartedRequest::Done(api_versions::unsupported_version().into());
@@ -296,7 +302,7 @@ async fn begin(
         return Ok(InFlight { key: api, version: 0, correlation_id, started, _held: held });
     }
     if !api.versions().contains(&version) {
-        return Err(Error::NotServed { key, version });
+        return Err(not_served());
     }
     context.broker.request_totals.on_request(api, frame_bytes);
     let context = context.with_request(version, client_id);
@@ -328,6 +334,25 @@ async fn begin(
         api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
     let held = holding.hold(grant.bytes() + if is_frame_in_use { frame_bytes } else { 0 });
     Ok(InFlight { key: api, version, correlation_id, started, _held: (grant, held) })
+}
+
+/// Warns once for each API and client id, because the client sees only a closed connection.
+fn report_not_served(
+    context: &RequestContext,
+    key: i16,
+    version: i16,
+    client_id: Option<&str>,
+) -> Error {
+    let (host, error) = (&context.broker.host, Error::NotServed { key, version });
+    host.log_limits.not_served.admit((key, client_id), host.clock.now(), || {
+        tracing::warn!(
+            client_id = ?Shortened(client_id.unwrap_or_default()),
+            client_host = %context.client_host,
+            listener = %context.listener_name,
+            "closing a connection: {error}"
+        );
+    });
+    error
 }
 
 fn is_of_follower(request: &Request) -> bool {

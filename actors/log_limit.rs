@@ -1,9 +1,12 @@
 //! Limits the rate and length of log lines that clients can cause. They would otherwise fill the
 //! disk and bury what an operator has to see. It writes no line itself.
 
+use std::collections::VecDeque;
 use std::fmt;
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 
 /// Minimum interval between two lines of one kind.
@@ -11,6 +14,12 @@ const PAUSE_MS: i64 = 10_000;
 
 /// Maximum length of a client's text in a line.
 const TEXT_CHARS_MAX: usize = 100;
+
+/// How many causes a [`OncePerCause`] reports before it limits their rate.
+const CAUSES_UNLIMITED: usize = 16;
+
+/// How many causes it remembers.
+const CAUSES_MAX: usize = 1_000;
 
 /// The limits of one node, by kind of line.
 #[derive(Debug, Default)]
@@ -23,6 +32,8 @@ pub struct LogLimits {
     pub answers: LogLimit,
     /// An internal topic that a client needs could not be created.
     pub internal_topics: LogLimit,
+    /// A client sent a request that is not served.
+    pub not_served: OncePerCause,
 }
 
 /// The limit for one kind of line.
@@ -53,6 +64,37 @@ impl LogLimit {
     }
 }
 
+/// The limit for a kind of line that is worth writing once for each cause.
+#[derive(Debug, Default)]
+pub struct OncePerCause {
+    hasher: RandomState,
+    /// Hashes of the reported causes, oldest first.
+    reported: Mutex<VecDeque<u64>>,
+    rate: LogLimit,
+}
+
+impl OncePerCause {
+    /// Calls `write` unless `cause` has been reported. Clients can invent causes, so all but the
+    /// first few are subject to a [`LogLimit`]; a suppressed one is reported when it recurs.
+    pub fn admit(&self, cause: impl Hash, now: TimestampMs, write: impl FnOnce()) {
+        let cause = self.hasher.hash_one(cause);
+        let mut reported = self.reported.lock();
+        if reported.contains(&cause) {
+            return;
+        }
+        let is_unlimited = reported.len() < CAUSES_UNLIMITED;
+        let report = move || {
+            if reported.len() == CAUSES_MAX {
+                reported.pop_front();
+            }
+            reported.push_back(cause);
+            drop(reported);
+            write();
+        };
+        if is_unlimited { report() } else { self.rate.admit(now, |_suppressed| report()) }
+    }
+}
+
 /// A client's text, quoted, on one line and truncated.
 pub struct Shortened<'a>(pub &'a str);
 
@@ -77,6 +119,18 @@ mod tests {
             limit.admit(TimestampMs(now), |suppressed| written.push((now, suppressed)));
         }
         assert_eq!(written, [(0, 0), (10_000, 2), (30_000, 1)]);
+    }
+
+    #[test]
+    fn each_cause_is_reported_once_and_a_flood_of_causes_is_limited() {
+        let limit = OncePerCause::default();
+        let mut written = Vec::new();
+        for now in [0, 1, PAUSE_MS] {
+            for cause in 0..100_usize {
+                limit.admit(cause, TimestampMs(now), || written.push(cause));
+            }
+        }
+        assert_eq!(written, Vec::from_iter(0..CAUSES_UNLIMITED + 2));
     }
 
     #[test]

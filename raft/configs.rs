@@ -10,7 +10,8 @@ use config::schema::{Key, Kind, split_list};
 use mirror::patterns::PatternSet;
 use protocol::ids::NodeId;
 use protocol::messages::{
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, alter_configs_request, alter_configs_response,
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
     incremental_alter_configs_response::AlterConfigsResourceResponse,
 };
@@ -26,10 +27,10 @@ use crate::topics::Authority;
 /// An operation on a key (KIP-339).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
-    Set,
-    Delete,
-    Append,
-    Subtract,
+    Set = 0,
+    Delete = 1,
+    Append = 2,
+    Subtract = 3,
 }
 
 impl Operation {
@@ -46,11 +47,71 @@ impl Operation {
 
 impl MetadataImage {
     /// Changes configuration key by key; each resource changes completely or not at all. A change
-    /// that allows unclean elections also elects leaders for leaderless partitions.
+    /// that allows unclean elections also elects leaders for leaderless partitions. The `voters`
+    /// have settings like brokers, even if they are not registered as such.
     pub fn decide_incremental_alter_configs(
         &self,
         request: &IncrementalAlterConfigsRequest,
         authority: Authority,
+        voters: &[NodeId],
+    ) -> Decision<IncrementalAlterConfigsResponse> {
+        self.alter_each(request, |resource| self.alter_resource(resource, authority, voters))
+    }
+
+    /// Replaces all explicit settings of each resource (KIP-133), by the rules of
+    /// [`Self::decide_incremental_alter_configs`]. Mirrors are refused (42): a client cannot read
+    /// their passwords, and would delete them.
+    pub fn decide_alter_configs(
+        &self,
+        request: &AlterConfigsRequest,
+        voters: &[NodeId],
+    ) -> Decision<AlterConfigsResponse> {
+        let changes = IncrementalAlterConfigsRequest {
+            resources: request.resources.iter().map(as_set_operations).collect(),
+            validate_only: request.validate_only,
+        };
+        let result = |one: AlterConfigsResourceResponse| {
+            alter_configs_response::AlterConfigsResourceResponse {
+                error_code: one.error_code,
+                error_message: one.error_message,
+                resource_type: one.resource_type,
+                resource_name: one.resource_name,
+            }
+        };
+        let decision = self.alter_each(&changes, |one| self.replace_resource(one, voters));
+        decision.map(|response| AlterConfigsResponse {
+            responses: response.responses.into_iter().map(result).collect(),
+            ..AlterConfigsResponse::default()
+        })
+    }
+
+    /// Sets the keys that `resource` names, and deletes all others.
+    fn replace_resource(
+        &self,
+        resource: &AlterConfigsResource,
+        voters: &[NodeId],
+    ) -> Result<Vec<MetadataRecord>, Error> {
+        if resource.resource_type == ResourceKind::Mirror.code() {
+            let reason = "Use IncrementalAlterConfigs to change a mirror.".to_owned();
+            return Err(Error::InvalidRequest { reason });
+        }
+        let name = resource.resource_name.as_str();
+        let kind = self.existing_resource(resource.resource_type, name, voters)?;
+        let named: BTreeSet<&String> = resource.configs.iter().map(|entry| &entry.name).collect();
+        let others = self.configs.settings(kind, name).keys().filter(|key| !named.contains(key));
+        let mut changes = resource.clone();
+        changes.configs.extend(others.map(|key| AlterableConfig {
+            name: key.clone(),
+            config_operation: Operation::Delete as i8,
+            value: None,
+        }));
+        self.alter_resource(&changes, Authority::Client, voters)
+    }
+
+    fn alter_each(
+        &self,
+        request: &IncrementalAlterConfigsRequest,
+        alter: impl Fn(&AlterConfigsResource) -> Result<Vec<MetadataRecord>, Error>,
     ) -> Decision<IncrementalAlterConfigsResponse> {
         let key = |resource: &AlterConfigsResource| {
             (resource.resource_type, resource.resource_name.clone())
@@ -61,7 +122,7 @@ impl MetadataImage {
         let mut response = IncrementalAlterConfigsResponse::default();
         for resource in &request.resources {
             let outcome = if counts[&key(resource)] == 1 {
-                self.alter_resource(resource, authority)
+                alter(resource)
             } else {
                 let reason = "Each resource must appear at most once.".to_owned();
                 Err(Error::InvalidRequest { reason })
@@ -91,6 +152,7 @@ impl MetadataImage {
         &self,
         resource: &AlterConfigsResource,
         authority: Authority,
+        voters: &[NodeId],
     ) -> Result<Vec<MetadataRecord>, Error> {
         // Kafka checks this before any name or value.
         let mut keys: BTreeSet<&str> = BTreeSet::new();
@@ -99,7 +161,7 @@ impl MetadataImage {
             return Err(Error::InvalidRequest { reason });
         }
         let name = resource.resource_name.as_str();
-        let kind = self.existing_resource(resource.resource_type, name)?;
+        let kind = self.existing_resource(resource.resource_type, name, voters)?;
         if (kind, authority) == (ResourceKind::Topic, Authority::Mirror) {
             self.check_copied(name)?;
         }
@@ -164,7 +226,12 @@ impl MetadataImage {
         })
     }
 
-    fn existing_resource(&self, code: i8, name: &str) -> Result<ResourceKind, Error> {
+    fn existing_resource(
+        &self,
+        code: i8,
+        name: &str,
+        voters: &[NodeId],
+    ) -> Result<ResourceKind, Error> {
         let Some(kind) = ResourceKind::from_code(code) else {
             let reason = format!("Configuration of resource type {code} is not served.");
             return Err(Error::InvalidRequest { reason });
@@ -183,6 +250,7 @@ impl MetadataImage {
                 })?;
                 match self.cluster.broker(broker) {
                     Some(_) => Ok(kind),
+                    None if voters.contains(&broker) => Ok(kind),
                     None => Err(Error::UnknownBroker { broker }),
                 }
             }
@@ -192,6 +260,21 @@ impl MetadataImage {
             }),
             ResourceKind::Topic | ResourceKind::Broker | ResourceKind::Mirror => Ok(kind),
         }
+    }
+}
+
+fn as_set_operations(
+    resource: &alter_configs_request::AlterConfigsResource,
+) -> AlterConfigsResource {
+    let configs = resource.configs.iter().map(|entry| AlterableConfig {
+        name: entry.name.clone(),
+        config_operation: Operation::Set as i8,
+        value: entry.value.clone(),
+    });
+    AlterConfigsResource {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        configs: configs.collect(),
     }
 }
 
@@ -360,14 +443,36 @@ mod tests {
                 resources,
                 ..IncrementalAlterConfigsRequest::default()
             };
-            let decision = MetadataImage::default()
-                .decide_incremental_alter_configs(&request, Authority::Client);
+            let decision = MetadataImage::default().decide_incremental_alter_configs(
+                &request,
+                Authority::Client,
+                &[],
+            );
             let codes: Vec<i16> =
                 decision.response.responses.iter().map(|one| one.error_code).collect();
             (codes, decision.records.len())
         };
         assert_eq!(decide(vec![flush("1")]), (vec![0], 1));
         assert_eq!(decide(vec![flush("1"), flush("2")]), (vec![42, 42], 0));
+    }
+
+    #[test]
+    fn voter_has_settings_without_a_broker_registration() {
+        let resources = ["7", "8"].map(|id| AlterConfigsResource {
+            resource_type: ResourceKind::Broker.code(),
+            resource_name: id.to_owned(),
+            configs: Vec::new(),
+        });
+        let request =
+            IncrementalAlterConfigsRequest { resources: resources.into(), validate_only: false };
+        let decision = MetadataImage::default().decide_incremental_alter_configs(
+            &request,
+            Authority::Client,
+            &[NodeId(7)],
+        );
+        let codes: Vec<i16> =
+            decision.response.responses.iter().map(|one| one.error_code).collect();
+        assert_eq!(codes, [0, Error::UnknownBroker { broker: NodeId(8) }.code()]);
     }
 
     #[test]
@@ -396,7 +501,7 @@ mod tests {
                 }],
                 ..IncrementalAlterConfigsRequest::default()
             };
-            image.decide_incremental_alter_configs(&request, Authority::Client)
+            image.decide_incremental_alter_configs(&request, Authority::Client, &[])
         };
         let first = append(&image, "first");
         assert_eq!(first.response.responses[0].error_code, 0);

@@ -30,6 +30,7 @@ mod options;
 mod raft_id;
 mod transport;
 
+mod followers;
 mod leadership;
 mod metrics;
 mod progress;
@@ -47,6 +48,7 @@ mod store;
 mod type_config;
 
 pub use error::{Error, ProposeError};
+pub use followers::FollowerProgress;
 pub use leadership::Leadership;
 pub use metrics::Metrics;
 pub use options::{ConsensusOptions, QuorumTiming, Store};
@@ -84,6 +86,7 @@ struct Shared {
     publisher: Arc<Publisher>,
     proposals: mpsc::UnboundedSender<Proposal>,
     leadership: watch::Receiver<Leadership>,
+    followers: watch::Receiver<followers::Followers>,
     abort: Abort,
     guard: StoreGuard,
     /// Stops openraft when it is set, or dropped with the last handle.
@@ -162,6 +165,7 @@ impl Consensus {
         let server = Server::new(options.raft_id, raft.clone(), lost);
         let (raft_id, node_id) = (options.raft_id, options.node_id);
         let shared = Shared {
+            followers: followers::track(&raft),
             raft_id,
             node_id,
             raft,
@@ -262,6 +266,12 @@ impl Consensus {
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.shared.leadership.clone()
+    }
+
+    /// The other voters' progress while this node leads; empty otherwise.
+    #[must_use]
+    pub fn followers(&self) -> BTreeMap<NodeId, FollowerProgress> {
+        self.shared.followers.borrow().clone()
     }
 
     /// The image as of the last applied entry.

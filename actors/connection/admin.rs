@@ -1,5 +1,5 @@
-//! Admin requests for the controller, which clients send to any broker: topics, partitions,
-//! configs, features. The broker forwards them and responds once its own image shows the change,
+//! Admin requests for the controller, which clients send to any node: topics, partitions,
+//! configs, features. The node forwards them and responds once its own image shows the change,
 //! so that the client's next request sees it. It decides nothing.
 
 use std::collections::BTreeSet;
@@ -14,9 +14,10 @@ use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use protocol::messages::update_features_response::UpdatableFeatureResult;
 use protocol::messages::{
-    CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest, ElectLeadersResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, UnregisterBrokerRequest,
+    AlterConfigsRequest, AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse,
+    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, UnregisterBrokerRequest,
     UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use raft::{ExplicitSettings, MetadataImage, ResourceKind};
@@ -243,6 +244,38 @@ pub async fn update_features(
         };
         response.results = updates.into_iter().map(done).collect();
     }
+    response
+}
+
+/// Handles a ListPartitionReassignments request. Partitions cannot be reassigned, so none is in
+/// progress.
+pub fn list_partition_reassignments() -> ListPartitionReassignmentsResponse {
+    ListPartitionReassignmentsResponse { error_message: None, ..Default::default() }
+}
+
+/// Handles an AlterConfigs request.
+pub async fn alter_configs(
+    context: RequestContext,
+    request: AlterConfigsRequest,
+) -> AlterConfigsResponse {
+    let response: AlterConfigsResponse = forward(&context, request.clone()).await;
+    if request.validate_only {
+        return response;
+    }
+    // The results are in the order of the request.
+    let results = request.resources.into_iter().zip(&response.responses);
+    let replaced: Vec<(ResourceKind, String, ExplicitSettings)> = results
+        .filter(|(_, result)| result.error_code == 0)
+        .filter_map(|(resource, _)| {
+            let kind = ResourceKind::from_code(resource.resource_type)?;
+            let set = resource.configs.into_iter().filter_map(|one| Some((one.name, one.value?)));
+            Some((kind, resource.resource_name, set.collect()))
+        })
+        .collect();
+    wait_until_seen(&context.broker.host, |image| {
+        replaced.iter().all(|(kind, name, set)| image.configs.settings(*kind, name) == set)
+    })
+    .await;
     response
 }
 

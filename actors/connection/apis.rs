@@ -9,16 +9,17 @@ use super::link;
 use super::listener_purpose::ListenerPurpose;
 use super::started_request::{Answer, StartedRequest};
 use super::{
-    admin, api_versions, delete_records, describe_cluster, describe_configs,
-    describe_topic_partitions, epochs, fetch, find_coordinator, groups, init_producer_id,
-    list_config_resources, list_offsets, locate_offsets, metadata, mirrors, produce, quorum, sasl,
+    acls, admin, api_versions, delete_records, describe_client_quotas, describe_cluster,
+    describe_configs, describe_log_dirs, describe_quorum, describe_topic_partitions, epochs,
+    fetch, find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
+    locate_offsets, metadata, mirrors, produce, quorum, sasl,
 };
 use crate::coordinators::{lower_offsets, served_states};
 
 /// Who may call an API, and so which listeners serve it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Callers {
-    /// Everyone, over any listener.
+    /// Everyone, over any listener: admin tools may use a controller's, too (KIP-919).
     Everybody,
     /// Clients, and brokers as clients of each other.
     Clients,
@@ -92,16 +93,18 @@ apis! {
 
     run in turn {
         ApiVersions, Everybody: api_versions::answer(&context, &request, &advertised(&context));
-        SaslHandshake, Clients: sasl::handshake();
-        SaslAuthenticate, Clients: sasl::authenticate();
+        SaslHandshake, Everybody: sasl::handshake();
+        SaslAuthenticate, Everybody: sasl::authenticate();
 
         Fetch, Clients: fetch::fetch(context, request).await;
         InitProducerId, Clients: init_producer_id::init_producer_id(context, request).await;
         ListOffsets, Clients: list_offsets::list_offsets(context, request).await;
         OffsetForLeaderEpoch, Clients: epochs::offset_for_leader_epoch(&context, &request);
 
-        DescribeCluster, Clients: describe_cluster::describe_cluster(&context, &request);
-        DescribeConfigs, Clients: describe_configs::describe_configs(&context, request);
+        DescribeCluster, Everybody: describe_cluster::describe_cluster(&context, &request);
+        DescribeConfigs, Everybody: describe_configs::describe_configs(&context, request);
+        DescribeLogDirs, Clients: describe_log_dirs::describe_log_dirs(&context, request).await;
+        DescribeQuorum, Everybody: describe_quorum::describe_quorum(&context, request).await;
         ListConfigResources, Clients:
             list_config_resources::list_config_resources(&context, &request);
         DescribeTopicPartitions, Clients:
@@ -110,13 +113,21 @@ apis! {
 
         DeleteRecords, Clients: delete_records::delete_records(&context, request).await;
 
-        CreatePartitions, Clients: admin::create_partitions(context, request).await;
-        CreateTopics, Clients: admin::create_topics(context, request).await;
-        DeleteTopics, Clients: admin::delete_topics(context, request).await;
-        ElectLeaders, Clients: admin::elect_leaders(context, request).await;
-        UnregisterBroker, Clients: admin::unregister_broker(context, request).await;
-        UpdateFeatures, Clients: admin::update_features(context, request).await;
-        IncrementalAlterConfigs, Clients: admin::incremental_alter_configs(context, request).await;
+        CreatePartitions, Everybody: admin::create_partitions(context, request).await;
+        CreateTopics, Everybody: admin::create_topics(context, request).await;
+        DeleteTopics, Everybody: admin::delete_topics(context, request).await;
+        ElectLeaders, Everybody: admin::elect_leaders(context, request).await;
+        UnregisterBroker, Everybody: admin::unregister_broker(context, request).await;
+        UpdateFeatures, Everybody: admin::update_features(context, request).await;
+        AlterConfigs, Everybody: admin::alter_configs(context, request).await;
+        IncrementalAlterConfigs, Everybody:
+            admin::incremental_alter_configs(context, request).await;
+        ListPartitionReassignments, Everybody: admin::list_partition_reassignments();
+
+        DescribeAcls, Everybody: acls::refuse(request);
+        CreateAcls, Everybody: acls::refuse(request);
+        DeleteAcls, Everybody: acls::refuse(request);
+        DescribeClientQuotas, Clients: describe_client_quotas::describe_client_quotas(&request);
 
         FindCoordinator, Clients: find_coordinator::find_coordinator(&context, request).await;
         JoinGroup, Clients: groups::join(&context, request).await;
@@ -151,7 +162,7 @@ apis! {
 
         QuorumHello, Nodes: context.broker.controller.on_quorum_hello().await;
         RaftRpc, Nodes: context.broker.controller.on_raft_rpc(request.payload).await;
-        Forward, Nodes: quorum::submit(&context, request).await;
+        Forward, Nodes: quorum::on_forward(&context, request).await;
         AlterPartition, Nodes: quorum::submit(&context, request).await;
         BrokerRegistration, Nodes: quorum::submit(&context, request).await;
         BrokerHeartbeat, Nodes: quorum::submit(&context, request).await;

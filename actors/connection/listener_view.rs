@@ -3,11 +3,22 @@
 
 use std::collections::BTreeSet;
 
+use config::HostPort;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex};
 use raft::{AdvertisedListener, BrokerRegistration, MetadataImage, PartitionImage};
 
 use super::context::RequestContext;
+use crate::controller_client::voters;
+use crate::host::Host;
+
+/// The voters and the addresses of their controller listeners, by id.
+pub fn controller_endpoints(host: &Host) -> impl Iterator<Item = (NodeId, HostPort)> {
+    voters(host).into_iter().filter_map(|node| {
+        let address = host.peers.neighbours().addresses(node).control?;
+        Some((node, HostPort::new(address.ip().to_string(), address.port())))
+    })
+}
 
 /// The endpoints of the reachable ones among `leaders`, each once; −1 stands for none. They spare
 /// a client that came to the wrong broker a metadata request (KIP-951).

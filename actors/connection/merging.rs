@@ -14,10 +14,14 @@ pub(super) fn names(names: Vec<String>) -> Vec<String> {
     names.into_iter().filter(|name| seen.insert(name.clone())).collect()
 }
 
-/// Merges duplicate resources and their requested keys.
+/// Merges duplicate resources and their requested keys. An empty list of keys becomes null: as in
+/// Kafka, both mean every key.
 pub(super) fn resources(
-    resources: Vec<DescribeConfigsResource>,
+    mut resources: Vec<DescribeConfigsResource>,
 ) -> impl Iterator<Item = DescribeConfigsResource> {
+    for resource in &mut resources {
+        resource.configuration_keys.take_if(|keys| keys.is_empty());
+    }
     let key = |one: &DescribeConfigsResource| (one.resource_type, one.resource_name.clone());
     merge(resources, key, |first, duplicate| {
         extend(&mut first.configuration_keys, duplicate.configuration_keys);
@@ -105,7 +109,7 @@ mod tests {
         let expected = [
             resource(2, "b", Some(&["x", "y", "z"])),
             resource(2, "a", None),
-            resource(4, "b", Some(&[])),
+            resource(4, "b", None),
         ];
         assert_eq!(resources(requested).collect::<Vec<_>>(), expected);
     }

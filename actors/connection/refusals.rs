@@ -2,19 +2,23 @@
 //! each item they named, so every item gets it.
 
 use protocol::api::{Request, Response};
+use protocol::messages::create_acls_response::AclCreationResult;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use protocol::messages::create_topics_response::CreatableTopicResult;
+use protocol::messages::delete_acls_response::DeleteAclsFilterResult;
 use protocol::messages::delete_topics_response::DeletableTopicResult;
 use protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    CreatePartitionsResponse, CreateTopicsResponse, DeleteTopicsResponse, ElectLeadersResponse,
-    IncrementalAlterConfigsResponse,
+    AlterConfigsResponse, CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse,
+    DeleteAclsResponse, DeleteTopicsResponse, ElectLeadersResponse,
+    IncrementalAlterConfigsResponse, alter_configs_response,
 };
 
 use crate::error::Error;
 
 /// The response to a request that failed as a whole.
+#[expect(clippy::too_many_lines, reason = "one flat match over the APIs")]
 pub fn refused(request: &Request, error: &Error) -> Response {
     let (error_code, error_message) = (error.code().code(), Some(error.to_string()));
     match request {
@@ -75,6 +79,28 @@ pub fn refused(request: &Request, error: &Error) -> Response {
                 ..Default::default()
             }
             .into()
+        }
+        Request::AlterConfigs(request) => {
+            let resources = request.resources.iter().map(|resource| {
+                alter_configs_response::AlterConfigsResourceResponse {
+                    error_code,
+                    error_message: error_message.clone(),
+                    resource_type: resource.resource_type,
+                    resource_name: resource.resource_name.clone(),
+                }
+            });
+            AlterConfigsResponse { responses: resources.collect(), ..Default::default() }.into()
+        }
+        Request::CreateAcls(request) => {
+            let result = AclCreationResult { error_code, error_message };
+            let results = vec![result; request.creations.len()];
+            CreateAclsResponse { results, ..Default::default() }.into()
+        }
+        Request::DeleteAcls(request) => {
+            let result =
+                DeleteAclsFilterResult { error_code, error_message, ..Default::default() };
+            let filter_results = vec![result; request.filters.len()];
+            DeleteAclsResponse { filter_results, ..Default::default() }.into()
         }
         other => Response::refusal(other.api_key(), error_code, &error.to_string()),
     }

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use config::BrokerConfig;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, Response};
-use protocol::ids::{BrokerEpoch, DirectoryId, TopicId, TopicName};
+use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, TopicId, TopicName};
 use protocol::messages::forward_request::TopicConfigs;
 use protocol::messages::{
     BrokerRegistrationRequest, BrokerRegistrationResponse, ForwardRequest, ForwardResponse,
@@ -109,6 +109,7 @@ pub fn decide(
     Ok(Decision::new(records, response.into()))
 }
 
+#[expect(clippy::too_many_lines, reason = "one flat match over all requests")]
 fn decide_request(
     image: &MetadataImage,
     request: &Request,
@@ -117,6 +118,7 @@ fn decide_request(
 ) -> Result<Decision<Response>, Error> {
     let key = request.api_key();
     let authority = if forward.for_mirror { Authority::Mirror } else { Authority::Client };
+    let voters = || Vec::from_iter(inputs.config.voters.iter().map(|voter| NodeId(voter.node_id)));
     Ok(match request {
         Request::BrokerRegistration(request) => answer(key, register(image, request, inputs)),
         Request::BrokerHeartbeat(request) => answer(key, image.decide_heartbeat(request)),
@@ -147,7 +149,10 @@ fn decide_request(
             image.decide_create_partitions(request, authority, inputs.seed).map(Response::from)
         }
         Request::IncrementalAlterConfigs(request) => {
-            image.decide_incremental_alter_configs(request, authority).map(Response::from)
+            image.decide_incremental_alter_configs(request, authority, &voters()).map(Into::into)
+        }
+        Request::AlterConfigs(request) => {
+            image.decide_alter_configs(request, &voters()).map(Response::from)
         }
         Request::ElectLeaders(request) => answer(key, image.decide_elect_leaders(request)),
         Request::UnregisterBroker(request) => answer(key, image.decide_unregister_broker(request)),
@@ -325,7 +330,7 @@ mod tests {
                 ..BrokerHeartbeatRequest::default()
             };
             controller.answer(heartbeat.into());
-            assert!(controller.image.cluster.is_active(protocol::ids::NodeId(1)));
+            assert!(controller.image.cluster.is_active(NodeId(1)));
             controller
         }
 

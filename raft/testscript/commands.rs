@@ -483,7 +483,7 @@ fn alter(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         }],
         validate_only: false,
     };
-    let decision = script.image.decide_incremental_alter_configs(&request, authority(args));
+    let decision = script.image.decide_incremental_alter_configs(&request, authority(args), &[]);
     finish(script, Ok(decision), |response| {
         let result = |r: &incremental_alter_configs_response::AlterConfigsResourceResponse| {
             outcome(&r.resource_name, r.error_code, r.error_message.as_deref())

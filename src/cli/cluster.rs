@@ -8,22 +8,58 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use config::schema::split_list;
-use net::{Client, ClientOptions};
+use net::{Client, ClientOptions, EndpointType};
 use protocol::api::{Request, Response};
 
 /// Time limit for finding a server that responds at all.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
+/// The addresses of a tool that works with brokers or with controllers.
+#[derive(Debug, PartialEq)]
+pub struct Bootstrap {
+    addresses: Vec<String>,
+    endpoint_type: EndpointType,
+}
+
+impl Bootstrap {
+    /// From `--bootstrap-server` and `--bootstrap-controller`, of which exactly one is needed.
+    pub fn parse(servers: Option<&str>, controllers: Option<&str>) -> Result<Bootstrap> {
+        let (addresses, endpoint_type) = match (servers, controllers) {
+            (Some(servers), None) => (bootstrap_servers(servers), EndpointType::Brokers),
+            (None, Some(controllers)) => {
+                (addresses("--bootstrap-controller", controllers), EndpointType::Controllers)
+            }
+            (None, None) => {
+                bail!("--bootstrap-server or --bootstrap-controller must be specified")
+            }
+            (Some(_), Some(_)) => {
+                bail!("Give --bootstrap-server or --bootstrap-controller, not both")
+            }
+        };
+        Ok(Bootstrap { addresses: addresses.map_err(anyhow::Error::msg)?, endpoint_type })
+    }
+
+    /// A client for these addresses. Does not connect yet.
+    pub fn client(self, client_id: &str) -> Client {
+        let options = ClientOptions::new(self.addresses, client_id, u64::from(std::process::id()));
+        Client::new(ClientOptions { endpoint_type: self.endpoint_type, ..options })
+    }
+}
+
 /// Splits `--bootstrap-server`. The error is a message for the user.
 pub fn bootstrap_servers(servers: &str) -> std::result::Result<Vec<String>, String> {
+    addresses("--bootstrap-server", servers)
+}
+
+fn addresses(option: &str, servers: &str) -> std::result::Result<Vec<String>, String> {
     let has_port = |server: &String| {
         server.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok())
     };
     let servers = split_list(servers);
     match servers.iter().find(|server| !has_port(server)) {
         None if !servers.is_empty() => Ok(servers),
-        None => Err("--bootstrap-server must be specified".to_owned()),
-        Some(server) => Err(format!("--bootstrap-server {server} has no port: give HOST:PORT")),
+        None => Err(format!("{option} must be specified")),
+        Some(server) => Err(format!("{option} {server} has no port: give HOST:PORT")),
     }
 }
 
@@ -55,11 +91,11 @@ pub fn client_id(command_config: Option<&Path>, tool: &str) -> Result<String> {
 
 /// A client for the cluster. Does not connect yet.
 pub fn client(bootstrap: &[String], client_id: &str) -> Client {
-    let seed = u64::from(std::process::id());
-    Client::new(ClientOptions::new(bootstrap.to_vec(), client_id, seed))
+    Bootstrap { addresses: bootstrap.to_vec(), endpoint_type: EndpointType::Brokers }
+        .client(client_id)
 }
 
-/// Tries the brokers in turn until the request may have reached one of them.
+/// Tries the brokers, or the controllers, in turn until the request may have reached one of them.
 pub async fn send_to_a_broker(
     client: &Client,
     request: Request,
@@ -71,9 +107,14 @@ pub async fn send_to_a_broker(
         peer: "The cluster".to_owned(),
         reason: "it lists no brokers".to_owned(),
     };
-    for node_id in view.brokers.keys() {
+    let mut nodes: Vec<i32> = view.brokers.into_keys().collect();
+    if client.endpoint_type() == EndpointType::Controllers {
+        // Kafka's standby controllers do not forward requests.
+        nodes.sort_by_key(|node| Some(*node) != view.controller_id);
+    }
+    for node_id in nodes {
         let left = until.saturating_duration_since(Instant::now());
-        match client.call(*node_id, request.clone(), left).await {
+        match client.call(node_id, request.clone(), left).await {
             Ok(answer) => return Ok(answer),
             Err(error) if error.had_no_effect() => last = error,
             Err(error) => return Err(error),

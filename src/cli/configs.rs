@@ -39,9 +39,12 @@ Exit codes:
 #[command(after_help = EXAMPLES, override_usage = "heliograph kafka-configs [OPTIONS]")]
 #[command(arg_required_else_help = true)]
 pub struct Arguments {
-    /// Bootstrap servers of the cluster, HOST:PORT[,HOST:PORT…] (required)
+    /// Bootstrap servers of the cluster, HOST:PORT[,HOST:PORT…]
     #[arg(long, value_name = "SERVERS")]
     bootstrap_server: Option<String>,
+    /// Controller listeners to use instead, which work while no broker runs
+    #[arg(long, value_name = "CONTROLLERS")]
+    bootstrap_controller: Option<String>,
     /// Client properties for the connection to the cluster
     #[arg(long, value_name = "FILE")]
     command_config: Option<PathBuf>,
@@ -108,7 +111,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn execute(arguments: &Arguments, plan: Plan) -> Result<()> {
     let client_id = cluster::client_id(arguments.command_config.as_deref(), "kafka-configs")?;
-    let admin = ConfigAdmin::new(&plan.bootstrap, &client_id);
+    let admin = ConfigAdmin::new(plan.bootstrap.client(&client_id));
     match plan.action {
         Action::Alter { entity, add, delete } => {
             admin.alter(&entity, add, delete).await?;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use net::Client;
 use protocol::error_code::ErrorCode;
 use protocol::messages::update_features_request::FeatureUpdateKey;
@@ -65,9 +65,12 @@ const METADATA_LEVEL_MAX: i16 = 34;
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
 pub struct Arguments {
-    /// Bootstrap servers of the cluster, HOST:PORT[,HOST:PORT…] (required)
+    /// Bootstrap servers of the cluster, HOST:PORT[,HOST:PORT…]
     #[arg(long, value_name = "SERVERS", global = true)]
     bootstrap_server: Option<String>,
+    /// Controller listeners to use instead, which work while no broker runs
+    #[arg(long, value_name = "CONTROLLERS", global = true)]
+    bootstrap_controller: Option<String>,
     /// Client properties for the connection to the cluster
     #[arg(long, value_name = "FILE", global = true)]
     command_config: Option<PathBuf>,
@@ -157,12 +160,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 async fn execute(arguments: &Arguments) -> Result<()> {
-    let Some(servers) = &arguments.bootstrap_server else {
-        bail!("--bootstrap-server must be specified");
-    };
-    let bootstrap = cluster::bootstrap_servers(servers).map_err(|message| anyhow!(message))?;
+    let bootstrap = cluster::Bootstrap::parse(
+        arguments.bootstrap_server.as_deref(),
+        arguments.bootstrap_controller.as_deref(),
+    )?;
     let client_id = cluster::client_id(arguments.command_config.as_deref(), "kafka-features")?;
-    let client = cluster::client(&bootstrap, &client_id);
+    let client = bootstrap.client(&client_id);
     let change = match &arguments.action {
         Action::Describe => {
             let features = describe(&client).await?;

@@ -12,7 +12,8 @@ use config::SourceSecurity;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use protocol::api::{Request, Response};
-use protocol::messages::{MetadataRequest, MetadataResponse};
+use protocol::error_code::ErrorCode;
+use protocol::messages::{DescribeClusterRequest, MetadataRequest};
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::ConnectionOptions;
@@ -29,11 +30,22 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// How long a connected broker may take to answer before another is asked, too.
 const ANSWER_PAUSE: Duration = Duration::from_secs(2);
 
+/// The listeners that a client talks to, with their numbers on the wire (KIP-919).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EndpointType {
+    /// Those of the brokers.
+    Brokers = 1,
+    /// Those of the controllers, which then take the brokers' place in a [`ClusterView`].
+    Controllers = 2,
+}
+
 /// How a client reaches its cluster.
 #[derive(Clone)]
 pub struct ClientOptions {
     /// Each is `host:port`; one that answers is enough.
     pub bootstrap: Vec<String>,
+    /// What listens at those addresses.
+    pub endpoint_type: EndpointType,
     /// For each connection.
     pub connection: ConnectionOptions,
     /// Between attempts to connect to a broker.
@@ -49,6 +61,7 @@ impl ClientOptions {
     pub fn new(bootstrap: Vec<String>, client_id: impl Into<String>, seed: u64) -> ClientOptions {
         ClientOptions {
             bootstrap,
+            endpoint_type: EndpointType::Brokers,
             connection: ConnectionOptions {
                 client_id: client_id.into(),
                 ..ConnectionOptions::default()
@@ -220,6 +233,9 @@ impl Client {
 
     /// Fetches the cluster's id and brokers.
     pub async fn refresh(&self, deadline: Duration) -> Result<ClusterView, Error> {
+        if self.endpoint_type() == EndpointType::Controllers {
+            return self.refresh_controllers(deadline).await;
+        }
         let request = MetadataRequest {
             topics: Some(Vec::new()),
             allow_auto_topic_creation: false,
@@ -227,6 +243,34 @@ impl Client {
         };
         self.call_any(request, deadline).await?;
         Ok(self.view())
+    }
+
+    /// Controllers do not serve Metadata.
+    async fn refresh_controllers(&self, deadline: Duration) -> Result<ClusterView, Error> {
+        let endpoint_type = EndpointType::Controllers as i8;
+        let request = DescribeClusterRequest { endpoint_type, ..Default::default() };
+        if let Response::DescribeCluster(cluster) = self.call_any(request, deadline).await? {
+            if cluster.error_code != 0 {
+                let code = ErrorCode::from_code(cluster.error_code);
+                return Err(Error::Unreachable {
+                    peer: "The controller quorum".to_owned(),
+                    reason: cluster.error_message.unwrap_or_else(|| code.message().to_owned()),
+                });
+            }
+            let controllers = cluster.brokers.into_iter().map(|node| BrokerAddress {
+                node_id: node.broker_id,
+                host: node.host,
+                port: node.port,
+                rack: node.rack,
+            });
+            self.learn(controllers, Some(cluster.cluster_id), cluster.controller_id);
+        }
+        Ok(self.view())
+    }
+
+    /// Whether this client talks to brokers or to controllers.
+    pub fn endpoint_type(&self) -> EndpointType {
+        self.inner.options.endpoint_type
     }
 
     /// The cluster as it last described itself.
@@ -282,24 +326,24 @@ impl Client {
 
     fn learn_from(&self, response: &Response) {
         if let Response::Metadata(metadata) = response {
-            self.learn(metadata);
+            let brokers = metadata.brokers.iter().map(|broker| BrokerAddress {
+                node_id: broker.node_id,
+                host: broker.host.clone(),
+                port: broker.port,
+                rack: broker.rack.clone(),
+            });
+            self.learn(brokers, metadata.cluster_id.clone(), metadata.controller_id);
         }
     }
 
-    fn learn(&self, metadata: &MetadataResponse) {
-        let brokers: BTreeMap<i32, BrokerAddress> = metadata
-            .brokers
-            .iter()
-            .map(|broker| {
-                let known = BrokerAddress {
-                    node_id: broker.node_id,
-                    host: broker.host.clone(),
-                    port: broker.port,
-                    rack: broker.rack.clone(),
-                };
-                (broker.node_id, known)
-            })
-            .collect();
+    fn learn(
+        &self,
+        brokers: impl Iterator<Item = BrokerAddress>,
+        cluster_id: Option<String>,
+        controller_id: i32,
+    ) {
+        let brokers: BTreeMap<i32, BrokerAddress> =
+            brokers.map(|broker| (broker.node_id, broker)).collect();
         if brokers.is_empty() {
             return;
         }
@@ -311,8 +355,8 @@ impl Client {
             .map(|(id, _)| *id)
             .collect();
         view.brokers = brokers;
-        view.cluster_id = metadata.cluster_id.clone().or(view.cluster_id.take());
-        view.controller_id = Some(metadata.controller_id).filter(|id| *id >= 0);
+        view.cluster_id = cluster_id.or(view.cluster_id.take());
+        view.controller_id = Some(controller_id).filter(|id| *id >= 0);
         drop(view);
         // Disconnect from brokers that have moved or left.
         let connections = lock(&self.inner.connections);

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::api::ApiKey;
+use protocol::messages::MetadataResponse;
 use protocol::messages::metadata_response::MetadataResponseBroker;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -136,7 +137,7 @@ async fn a_broker_that_moves_is_followed() {
     let after = broker("after", 0, vec![]).await;
     let one = broker("one", 0, vec![(2, after.port)]).await;
     let client = client(&[one.port]);
-    client.learn(&metadata(&[(2, before.port)]));
+    client.learn_from(&metadata(&[(2, before.port)]).into());
     assert_eq!(name_of(client.call(2, request(), SECOND).await.unwrap()), "before");
     let request_any = MetadataRequest::default();
     // Only the bootstrap server knows the new address; broker 2 would return no brokers.
@@ -154,7 +155,7 @@ async fn a_distant_cluster_of_many_brokers_is_reached_again() {
     let distant = distant_broker("distant", 0, vec![], Duration::from_millis(300)).await;
     let client = client(&[distant.port]);
     let brokers: Vec<_> = (1..=24).map(|id| (id, distant.port)).collect();
-    client.learn(&metadata(&brokers));
+    client.learn_from(&metadata(&brokers).into());
     for _ in 0..2 {
         let answer = client.call_any(request(), 3 * SECOND).await.unwrap();
         assert_eq!(name_of(answer), "distant");

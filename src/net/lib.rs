@@ -29,7 +29,7 @@ mod versions;
 
 pub use budget::{ByteBudget, Grant};
 pub use chunks::write_chunks;
-pub use client::{BrokerAddress, Client, ClientOptions, ClusterView};
+pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType};
 pub use connection::{Connection, ConnectionOptions};
 pub use error::Error;
 pub use faulty_link::{Faults, FaultyLink};

@@ -139,6 +139,15 @@ impl Disk {
         }
     }
 
+    /// Size in bytes of the file system of `path`, which must exist. An in-memory disk has no
+    /// limit.
+    pub fn total_bytes(&self, path: &Path) -> io::Result<u64> {
+        match self {
+            Disk::Os(disk) => disk.total_bytes(path),
+            Disk::Memory(_) => Ok(u64::MAX),
+        }
+    }
+
     /// Creates a directory and any missing parents, for their owner only: data directories hold
     /// the passwords of sources. Existing ones keep their permissions.
     pub fn create_dir(&self, dir: &Path) -> io::Result<()> {

@@ -98,6 +98,7 @@ pub struct LogDir {
 }
 
 struct Shared {
+    disk: Disk,
     path: PathBuf,
     queue: Arc<Queue>,
     broker_epoch: Arc<AtomicI64>,
@@ -126,6 +127,12 @@ impl LogDir {
     /// [`Error::CorruptFile`] if it cannot be read.
     pub fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<LogDir, Error> {
         open::open(disk, path, options).map(|shared| LogDir { shared: Arc::new(shared) })
+    }
+
+    /// The disk that holds the directory.
+    #[must_use]
+    pub fn disk(&self) -> &Disk {
+        &self.shared.disk
     }
 
     /// The directory's path.

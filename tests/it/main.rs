@@ -10,6 +10,7 @@ mod cluster;
 mod fixture;
 mod mirror_commands;
 
+mod admin_apis;
 mod among_brokers;
 mod damaged_replica;
 mod data_folders;

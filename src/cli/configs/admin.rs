@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use net::Client;
+use net::{Client, EndpointType};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -35,12 +35,26 @@ pub struct ConfigAdmin {
 
 impl ConfigAdmin {
     /// Does not connect yet.
-    pub fn new(bootstrap: &[String], client_id: &str) -> ConfigAdmin {
-        ConfigAdmin { client: cluster::client(bootstrap, client_id) }
+    pub fn new(client: Client) -> ConfigAdmin {
+        ConfigAdmin { client }
     }
 
     /// All entities of a type, sorted by name; for brokers, their default comes last.
     pub async fn list(&self, kind: EntityType) -> Result<Vec<Entity>> {
+        let mut names = self.names(kind).await?;
+        names.sort_by_key(|name| (name.parse::<i32>().ok(), name.clone()));
+        if kind == EntityType::Brokers {
+            names.push(String::new());
+        }
+        Ok(names.into_iter().map(|name| Entity { kind, name }).collect())
+    }
+
+    async fn names(&self, kind: EntityType) -> Result<Vec<String>> {
+        if (kind, self.client.endpoint_type()) == (EntityType::Brokers, EndpointType::Controllers)
+        {
+            let controllers = self.client.refresh(DEADLINE).await?.brokers;
+            return Ok(controllers.keys().map(i32::to_string).collect());
+        }
         let request = ListConfigResourcesRequest { resource_types: vec![kind.code()] };
         let response = cluster::send_to_a_broker(&self.client, request.into(), DEADLINE).await;
         let response = ListConfigResourcesResponse::try_from(response.map_err(|error| {
@@ -48,12 +62,7 @@ impl ConfigAdmin {
         })?)?;
         check(response.error_code, None)?;
         let listed = response.config_resources.into_iter();
-        let mut names: Vec<String> = listed.map(|resource| resource.resource_name).collect();
-        names.sort_by_key(|name| (name.parse::<i32>().ok(), name.clone()));
-        if kind == EntityType::Brokers {
-            names.push(String::new());
-        }
-        Ok(names.into_iter().map(|name| Entity { kind, name }).collect())
+        Ok(listed.map(|resource| resource.resource_name).collect())
     }
 
     /// All settings of an entity; `None` if there is no such topic or broker.
@@ -109,7 +118,13 @@ impl ConfigAdmin {
             }],
             ..IncrementalAlterConfigsRequest::default()
         };
-        let response = self.send(entity, request.into()).await?;
+        let response = match self.client.endpoint_type() {
+            EndpointType::Brokers => self.send(entity, request.into()).await?,
+            // The active controller changes any node's settings, even while that node is down.
+            EndpointType::Controllers => {
+                cluster::send_to_a_broker(&self.client, request.into(), DEADLINE).await?
+            }
+        };
         let response = IncrementalAlterConfigsResponse::try_from(response)?;
         for result in &response.responses {
             check(result.error_code, result.error_message.as_deref())?;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use config::schema::split_list;
 
 use super::Arguments;
@@ -13,7 +13,7 @@ use crate::cli::cluster;
 #[derive(Debug, PartialEq)]
 pub struct Plan {
     /// The cluster's servers.
-    pub bootstrap: Vec<String>,
+    pub bootstrap: cluster::Bootstrap,
     /// What to do there.
     pub action: Action,
 }
@@ -100,16 +100,16 @@ pub fn plan(arguments: &Arguments) -> Result<Plan> {
     if arguments.alter == arguments.describe {
         bail!("Command must include exactly one action: --describe, --alter (see --help)");
     }
-    let Some(servers) = &arguments.bootstrap_server else {
-        bail!("--bootstrap-server must be specified");
-    };
+    let bootstrap = cluster::Bootstrap::parse(
+        arguments.bootstrap_server.as_deref(),
+        arguments.bootstrap_controller.as_deref(),
+    )?;
     let (kind, name) = entity(arguments)?;
     let action = if arguments.alter {
         alter(arguments, kind, name)?
     } else {
         describe(arguments, kind, name)?
     };
-    let bootstrap = cluster::bootstrap_servers(servers).map_err(|message| anyhow!(message))?;
     Ok(Plan { bootstrap, action })
 }
 

@@ -83,6 +83,11 @@ impl OsDisk {
         Ok(entries)
     }
 
+    pub(super) fn total_bytes(&self, path: &Path) -> io::Result<u64> {
+        let system = rustix::fs::statvfs(path)?;
+        Ok(system.f_blocks.saturating_mul(system.f_frsize))
+    }
+
     pub(super) fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let system = rustix::fs::statvfs(path)?;
         Ok(system.f_bavail.saturating_mul(system.f_frsize))

@@ -31,7 +31,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     // From here on, every stop is unclean unless the writer records a clean one.
     let previous_broker_epoch = take_clean_shutdown(&disk, path)?;
     let checkpoints = Checkpoints::read(&disk, path)?;
-    let files = Files::new(disk, options.open_files);
+    let files = Files::new(disk.clone(), options.open_files);
     let stop = match previous_broker_epoch {
         Some(_) => Stop::Clean,
         None if last_use != LastUse::OtherBoot => Stop::Killed,
@@ -83,6 +83,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         }
     };
     Ok(Shared {
+        disk,
         path: path.to_owned(),
         queue,
         broker_epoch,

@@ -1,0 +1,138 @@
+//! DescribeQuorum: who leads the metadata log, and how far voters and observers have followed it.
+//! Any node forwards the request to the leader. Offsets count Raft entries, and the epoch is the
+//! term.
+
+use config::ListenerKind;
+use protocol::Message;
+use protocol::error_code::ErrorCode;
+use protocol::messages::describe_quorum_response::{
+    Listener, Node, PartitionData, ReplicaState, TopicData,
+};
+use protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse, ForwardResponse};
+use raft::consensus::{Consensus, LogIndex};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use super::admin;
+use super::context::RequestContext;
+use super::listener_view::controller_endpoints;
+use crate::clock::millis;
+use crate::host::Host;
+
+/// The name of the metadata log, whose only partition is 0.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+
+/// First version with directory ids and the voters' addresses (KIP-853).
+const NODES_FROM: i16 = 2;
+
+/// Most partitions that get an error each. A result takes far more memory than its request.
+const PARTITIONS_MAX: usize = 1_000;
+
+/// Handles a client's DescribeQuorum request.
+pub async fn describe_quorum(
+    context: &RequestContext,
+    request: DescribeQuorumRequest,
+) -> DescribeQuorumResponse {
+    if !names_metadata_log(&request) {
+        return unknown_partitions(request);
+    }
+    let mut response: DescribeQuorumResponse = admin::forward(context, request).await;
+    if context.version < NODES_FROM {
+        response.nodes.clear();
+        let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        for observer in partitions.flat_map(|partition| &mut partition.observers) {
+            observer.replica_directory_id = Uuid::nil();
+        }
+    }
+    response
+}
+
+fn names_metadata_log(request: &DescribeQuorumRequest) -> bool {
+    let [topic] = &request.topics[..] else { return false };
+    topic.topic_name == METADATA_TOPIC
+        && matches!(&topic.partitions[..], [only] if only.partition_index == 0)
+}
+
+fn unknown_partitions(request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if request.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > PARTITIONS_MAX {
+        let error_code = ErrorCode::UnknownTopicOrPartition.code();
+        return DescribeQuorumResponse { error_code, ..DescribeQuorumResponse::default() };
+    }
+    let topics = request.topics.into_iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| PartitionData {
+            partition_index: partition.partition_index,
+            error_code: ErrorCode::UnknownTopicOrPartition.code(),
+            error_message: None,
+            ..PartitionData::default()
+        });
+        TopicData { topic_name: topic.topic_name, partitions: partitions.collect() }
+    });
+    DescribeQuorumResponse { topics: topics.collect(), ..DescribeQuorumResponse::default() }
+}
+
+/// Responds to a forwarded request in `version`; NOT_CONTROLLER unless this node leads.
+pub fn on_forwarded(host: &Host, version: i16) -> ForwardResponse {
+    let refused =
+        |code: ErrorCode| ForwardResponse { error_code: code.code(), ..Default::default() };
+    let Some(consensus) = host.consensus().filter(|own| own.leadership().borrow().ready) else {
+        return refused(ErrorCode::NotController);
+    };
+    let partitions = vec![metadata_log(host, &consensus)];
+    let response = DescribeQuorumResponse {
+        topics: vec![TopicData { topic_name: METADATA_TOPIC.to_owned(), partitions }],
+        nodes: nodes(host),
+        ..DescribeQuorumResponse::default()
+    };
+    match response.to_bytes(version) {
+        Ok(body) => ForwardResponse { error_code: 0, body },
+        Err(_) => refused(ErrorCode::UnsupportedVersion),
+    }
+}
+
+fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
+    // Read the leader's position last, so that no replica seems to be ahead of it.
+    let followers = consensus.followers();
+    let metrics = consensus.metrics();
+    let (now, wall_time) = (Instant::now(), host.clock.now().0);
+    let timestamp = |at: Option<Instant>| at.map_or(-1, |at| wall_time - millis(now - at));
+    // As in Kafka, the voters of a static quorum are shown without a directory id.
+    let replica = |replica_id, last, contact, caught_up| ReplicaState {
+        replica_id,
+        replica_directory_id: Uuid::nil(),
+        log_end_offset: offset_after(last),
+        last_fetch_timestamp: timestamp(contact),
+        last_caught_up_timestamp: timestamp(caught_up),
+    };
+    let mut current_voters = vec![replica(host.node_id().0, metrics.last, Some(now), Some(now))];
+    current_voters.extend(followers.iter().map(|(node, progress)| {
+        replica(node.0, progress.matched, progress.last_contact, progress.last_caught_up)
+    }));
+    current_voters.sort_by_key(|voter| voter.replica_id);
+    let learners = metrics.members.iter().filter(|(member, _)| !metrics.voters.contains(member));
+    let observers = learners.map(|(member, node)| {
+        replica(node.0, metrics.matched.get(member).copied().flatten(), None, None)
+    });
+    PartitionData {
+        leader_id: host.node_id().0,
+        leader_epoch: i32::try_from(metrics.term).unwrap_or(i32::MAX),
+        high_watermark: offset_after(metrics.committed),
+        current_voters,
+        observers: observers.collect(),
+        ..PartitionData::default()
+    }
+}
+
+/// The offset that follows an entry; −1 if the entry is unknown.
+fn offset_after(entry: Option<LogIndex>) -> i64 {
+    entry.map_or(-1, |index| 1_i64.saturating_add_unsigned(index.0))
+}
+
+fn nodes(host: &Host) -> Vec<Node> {
+    let own = host.config.listeners.iter().find(|one| one.kind == ListenerKind::Controller);
+    let nodes = controller_endpoints(host).filter_map(|(node, address)| {
+        let listener =
+            Listener { name: own?.name.clone(), host: address.host, port: address.port };
+        Some(Node { node_id: node.0, listeners: vec![listener] })
+    });
+    nodes.collect()
+}
