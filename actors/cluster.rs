@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use protocol::ids::NodeId;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use raft::MetadataImage;
@@ -16,6 +17,9 @@ use crate::mailbox::{self, respond};
 use crate::node::{Node, NodeArgs, NodeHandle, StopScope};
 use crate::peers::Neighbours;
 use crate::supervision::Ending;
+
+/// Interval for checking whether a node has ended.
+const ENDED_POLL: Duration = Duration::from_millis(500);
 
 /// Why a node was not started.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -133,6 +137,7 @@ impl ClusterHandle {
 
     /// Describes a node, so that it can be started any number of times.
     pub fn describe(&self, args: NodeArgs) {
+        self.neighbours.host(NodeId(args.config.node_id));
         if self.actor.cast(ClusterMsg::Describe(Box::new(args))).is_err() {
             tracing::debug!("the cluster has ended");
         }
@@ -146,6 +151,22 @@ impl ClusterHandle {
         self.ask(|reply| ClusterMsg::Start { node, reply }).await.unwrap_or(Err(Error::Gone))
     }
 
+    /// Starts several nodes concurrently.
+    ///
+    /// # Errors
+    /// The first failure, see [`ClusterHandle::start_node`]. The other nodes are stopped again.
+    pub async fn start_nodes(
+        &self,
+        nodes: &[NodeId],
+    ) -> Result<BTreeMap<NodeId, Arc<Broker>>, Error> {
+        let starts = nodes.iter().map(|id| async move { Ok((*id, self.start_node(*id).await?)) });
+        let started: Result<_, Error> = join_all(starts).await.into_iter().collect();
+        if started.is_err() {
+            self.stop_nodes(nodes, StopScope::Cluster).await;
+        }
+        started
+    }
+
     /// Ends a node abruptly, like a killed process. Returns when it can be started again.
     pub async fn crash_node(&self, node: NodeId) {
         if let Some(node) = self.take(node).await {
@@ -155,8 +176,29 @@ impl ClusterHandle {
 
     /// Stops a node cleanly. Returns when it can be started again.
     pub async fn stop_node(&self, node: NodeId, scope: StopScope) {
-        if let Some(node) = self.take(node).await {
-            node.stop(scope).await;
+        self.stop_nodes(&[node], scope).await;
+    }
+
+    /// Stops several nodes cleanly. All hand over their partitions before any ends, because that
+    /// may need their votes.
+    pub async fn stop_nodes(&self, nodes: &[NodeId], scope: StopScope) {
+        let running = join_all(nodes.iter().map(|node| self.take(*node))).await;
+        let running: Vec<NodeHandle> = running.into_iter().flatten().collect();
+        if scope == StopScope::Node {
+            join_all(running.iter().map(NodeHandle::hand_over)).await;
+        }
+        join_all(running.iter().map(|node| node.stop(nodes.to_vec()))).await;
+    }
+
+    /// Waits until one of `nodes` has ended by itself, and returns the reason.
+    pub async fn any_ended(&self, nodes: &[NodeId]) -> String {
+        loop {
+            tokio::time::sleep(ENDED_POLL).await;
+            for node in nodes {
+                if let Some(why) = self.why_ended(*node).await {
+                    return why;
+                }
+            }
         }
     }
 
@@ -305,8 +347,8 @@ impl ClusterState {
     ) {
         match result {
             // Its supervision event came first, and was ignored because it did not run yet.
-            Ok((handle, _)) if handle.has_ended() => {
-                let why = "the node ended right after its start";
+            Ok((handle, broker)) if handle.has_ended() => {
+                let why = broker.host.failure().unwrap_or("the node ended right after its start");
                 self.ended.insert(node, why.to_owned());
                 respond(reply, Err(Error::Failed(why.to_owned())));
             }

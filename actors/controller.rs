@@ -10,24 +10,28 @@ pub mod metadata_publisher;
 pub mod returning;
 pub mod sessions;
 pub mod transport;
+pub mod voters;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::ids::DirectoryId;
-use protocol::messages::{QuorumHelloResponse, RaftRpcResponse};
+use protocol::ids::{DirectoryId, NodeId};
+use protocol::messages::{
+    FetchMetadataRequest, FetchMetadataResponse, QuorumHelloRequest, QuorumHelloResponse,
+    RaftRpcResponse,
+};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use raft::consensus::{
-    Consensus, ConsensusOptions, Leadership, ProgressPath, QuorumTiming, RaftId, Store,
+    Consensus, ConsensusOptions, FetchError, Leadership, ProgressPath, QuorumTiming, RaftId, Store,
 };
 
 use crate::children::{Change, ChildMsg, Children};
 use crate::controller_client::voters;
 use crate::error::{Error, Refusal};
+use crate::folder::Folder;
 use crate::host::Host;
 use crate::runtimes::AbortOnDrop;
 use crate::supervision::RestartPolicy;
@@ -37,6 +41,9 @@ use transport::LinkTransport;
 
 /// How long a request may wait for the leader's commit.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
+
+/// How long a leader that stops waits for the election of its successor.
+const RESIGN_DEADLINE: Duration = Duration::from_secs(1);
 
 /// How the rest of the node reaches the controller part. Survives restarts of the actor.
 #[derive(Debug, Clone)]
@@ -72,19 +79,48 @@ impl ControllerHandle {
         }
     }
 
-    /// Reports whether this node's metadata directory is empty. Until Raft has started here it
-    /// reports "not empty", which delays the first start of the cluster.
-    pub async fn on_quorum_hello(&self) -> QuorumHelloResponse {
+    /// Serves committed metadata to a node that does not vote.
+    pub async fn on_fetch_metadata(&self, request: FetchMetadataRequest) -> FetchMetadataResponse {
+        let me = Some(self.host.node_id());
+        let fetched = match self.host.consensus().filter(|_| self.leader.load().is_some()) {
+            Some(own) => tokio::select! {
+                biased;
+                fetched = own.fetch(&request) => fetched,
+                () = self.host.wait_for_quorum_leader(|leader| leader != me) => {
+                    Err(FetchError::NotLeader)
+                }
+            },
+            None => Err(FetchError::NotLeader),
+        };
+        fetched.unwrap_or_else(|error| {
+            let code = match error {
+                FetchError::NotLeader => ErrorCode::NotController,
+                FetchError::OtherCluster => ErrorCode::InconsistentClusterId,
+                FetchError::Encoding(_) => {
+                    tracing::error!(broker = request.node_id, "{error}");
+                    ErrorCode::UnknownServerError
+                }
+            };
+            FetchMetadataResponse { error_code: code.code(), ..FetchMetadataResponse::default() }
+        })
+    }
+
+    /// Reports this voter's state. Until Raft has started here it reports "not empty", which
+    /// delays the first start of the cluster.
+    pub async fn on_quorum_hello(&self, request: QuorumHelloRequest) -> QuorumHelloResponse {
         let host = &self.host;
-        let is_new = match host.consensus() {
-            Some(own) => !own.is_initialised().await.unwrap_or(true),
-            None => false,
+        let (is_new, members) = match host.consensus() {
+            Some(own) => (!own.is_initialised().await.unwrap_or(true), own.metrics().members),
+            None => Default::default(),
         };
         QuorumHelloResponse {
             directory_id: host.identity.directory_id.0,
             node_id: host.node_id().0,
-            cluster_id: host.image().cluster.id().map(str::to_string),
-            empty: is_new && !host.identity.had_logs,
+            cluster_id: host.identity.cluster_id.clone(),
+            voters: bootstrap::ids(&voters(host)),
+            empty: is_new && !host.identity.had_cluster,
+            stranger: !members.is_empty() && !members.contains_key(&raft_id(request.directory_id)),
+            leads: self.leader.load().is_some(),
         }
     }
 }
@@ -105,7 +141,7 @@ pub enum ControllerMsg {
     LeadershipChanged(Leadership),
     /// A child's start has finished, or its restart is due.
     Child(ChildMsg<ControllerChild>),
-    /// No other node supplies what the metadata store lost: end this node with the given reason.
+    /// This node cannot take part in the quorum: end it with the given reason.
     GiveUp(String),
 }
 
@@ -120,6 +156,8 @@ pub struct ControllerArgs {
     pub store: Store,
     /// The file that records how far that store got, to detect lost entries.
     pub progress: ProgressPath,
+    /// The node's directory.
+    pub folder: Folder,
 }
 
 /// The actor; everything mutable is in [`ControllerState`].
@@ -132,11 +170,12 @@ pub struct ControllerState {
     host: Arc<Host>,
     handle: ControllerHandle,
     consensus: Consensus,
+    folder: Folder,
     children: Children<ControllerChild>,
     leadership: Leadership,
     /// The term in which the leader actor decides or is about to.
     deciding: Option<u64>,
-    _tasks: [AbortOnDrop; 3],
+    _tasks: [AbortOnDrop; 2],
 }
 
 impl Actor for Controller {
@@ -149,7 +188,7 @@ impl Actor for Controller {
         myself: ActorRef<Self::Msg>,
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let ControllerArgs { host, handle, store, progress } = args;
+        let ControllerArgs { host, handle, store, progress, folder } = args;
         let (store_path, progress_path) = (location(&store), progress.path.clone());
         // The Raft core is not a child: it survives a killed owner, and the successor takes it
         // over.
@@ -160,8 +199,18 @@ impl Actor for Controller {
         host.set_consensus(Some(consensus.clone()));
         handle.leader.store(None);
         let follow = AbortOnDrop::new(tokio::spawn(follow(consensus.clone(), myself.clone())));
-        let complete = catch_up(consensus.clone(), store_path, progress_path, myself.clone());
-        let first_start = bootstrap::run(Arc::clone(&host), consensus.clone());
+        let (node, member, actor) = (Arc::clone(&host), consensus.clone(), myself.clone());
+        let join = tokio::spawn(async move {
+            let joined = async {
+                catch_up::run(&member, &store_path, &progress_path).await?;
+                bootstrap::run(&node, &member).await
+            };
+            if let Err(why) = joined.await
+                && actor.cast(ControllerMsg::GiveUp(why)).is_err()
+            {
+                tracing::debug!("the controller part is gone");
+            }
+        });
         let children = Children::new(
             &myself,
             host.stopped.clone(),
@@ -175,11 +224,8 @@ impl Actor for Controller {
             children,
             leadership: Leadership::default(),
             deciding: None,
-            _tasks: [
-                follow,
-                AbortOnDrop::new(tokio::spawn(complete)),
-                AbortOnDrop::new(tokio::spawn(first_start)),
-            ],
+            folder,
+            _tasks: [follow, AbortOnDrop::new(join)],
         };
         let (publisher, args) = (ControllerChild::Publisher, state.publisher_args());
         state.children.spawn_required(publisher, MetadataPublisher, args).await?;
@@ -194,6 +240,7 @@ impl Actor for Controller {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ControllerMsg::LeadershipChanged(leadership) => {
+                state.host.set_quorum_leader(leadership.leader);
                 state.leadership = leadership;
                 state.follow_leadership();
             }
@@ -246,20 +293,6 @@ fn location(store: &Store) -> String {
     }
 }
 
-/// Ends the node if no other node supplies what its metadata store lost.
-async fn catch_up(
-    consensus: Consensus,
-    store: String,
-    progress: PathBuf,
-    myself: ActorRef<ControllerMsg>,
-) {
-    if let Err(why) = catch_up::run(&consensus, &store, &progress).await
-        && myself.cast(ControllerMsg::GiveUp(why)).is_err()
-    {
-        tracing::debug!("the controller part is gone");
-    }
-}
-
 /// Forwards every leadership change until the owner is gone.
 async fn follow(consensus: Consensus, myself: ActorRef<ControllerMsg>) {
     let mut leadership = consensus.leadership();
@@ -307,7 +340,11 @@ impl ControllerState {
     }
 
     fn publisher_args(&self) -> MetadataPublisherArgs {
-        MetadataPublisherArgs { host: Arc::clone(&self.host), consensus: self.consensus.clone() }
+        MetadataPublisherArgs {
+            host: Arc::clone(&self.host),
+            consensus: self.consensus.clone(),
+            folder: self.folder.clone(),
+        }
     }
 
     fn on_change(&mut self, change: Change<ControllerChild>) -> Result<(), ActorProcessingErr> {
@@ -320,6 +357,9 @@ impl ControllerState {
             }
             Change::Running(ControllerChild::Publisher, _cell) => {}
             Change::Ended(ended) => {
+                if let Some(why) = self.host.failure() {
+                    return Err(why.into());
+                }
                 if ended.key == ControllerChild::Leader {
                     self.handle.leader.store(None);
                     self.deciding = None;
@@ -336,7 +376,18 @@ impl ControllerState {
     }
 }
 
-/// A broker's Raft id, derived from the directory id in its registration.
+/// If this node leads the quorum, hands that over to a voter that is not `leaving`.
+pub async fn resign(host: &Host, leaving: &[NodeId]) {
+    let (Some(own), node) = (host.consensus(), host.node_id()) else { return };
+    let Some(successor) = own.resign(leaving).await else { return };
+    let elected = host.wait_for_quorum_leader(|leader| leader.is_some_and(|id| id != node));
+    match tokio::time::timeout(RESIGN_DEADLINE, elected).await {
+        Ok(()) => tracing::info!(%node, %successor, "handed over the leadership of the quorum"),
+        Err(_) => tracing::info!(%node, %successor, "no successor was elected in time"),
+    }
+}
+
+/// A voter's Raft id, derived from the id of its directory.
 pub fn raft_id(directory_id: uuid::Uuid) -> RaftId {
     RaftId::of_directory(DirectoryId(directory_id))
 }

@@ -16,10 +16,11 @@ use crate::error::{Error, Refusal};
 use crate::host::Host;
 use crate::peers::Plane;
 
-/// Pause before looking for the leader again.
-const RETRY: Duration = Duration::from_millis(20);
+/// The first pause between retries, and the longest.
+const RETRY_MIN: Duration = Duration::from_millis(2);
+const RETRY_MAX: Duration = Duration::from_millis(100);
 
-/// Sends `request` to the leader of the quorum.
+/// Sends `request` to the leader of the quorum, and again to each new leader until one responds.
 ///
 /// # Errors
 /// No leader responded within `deadline`.
@@ -29,32 +30,43 @@ pub async fn call(
     deadline: Duration,
 ) -> Result<Response, Error> {
     let end = Instant::now() + deadline;
-    let mut next_voter = voters_in_turn(host);
     loop {
-        let remaining = end.saturating_duration_since(Instant::now());
-        if remaining.is_zero() || host.stopped.is_cancelled() {
-            return Err(Error::ControllerSilent);
+        let leader = host.quorum_leader();
+        tokio::select! {
+            biased;
+            () = host.stopped.cancelled() => return Err(Error::ControllerSilent),
+            Some(response) = call_leader(host, leader, &request, end) => return Ok(response),
+            () = tokio::time::sleep_until(end) => return Err(Error::ControllerSilent),
+            () = host.wait_for_quorum_leader(|new| new.is_some() && new != leader) => {}
         }
-        let leader = host.quorum_leader().or_else(&mut next_voter);
-        if let Some(leader) = leader {
-            let link = host.peers.link(leader, Plane::Control);
-            match link.call(request.clone(), remaining).await {
-                Ok(response) if response.error_code() == ErrorCode::NotController.code() => {}
-                Ok(response) => return Ok(response),
-                Err(error) => tracing::debug!(%leader, %error, "the controller did not answer"),
-            }
-        }
-        tokio::time::sleep(RETRY.min(remaining)).await;
     }
 }
 
-/// Voters to try in turn while the leader is unknown. Only brokers that do not vote need them:
-/// they learn of leaders only once their registration has made them members of the quorum.
-fn voters_in_turn(host: &Host) -> impl FnMut() -> Option<NodeId> + use<> {
-    let voters = voters(host);
-    let is_voter = voters.contains(&host.node_id());
-    let mut turns = voters.into_iter().cycle();
-    move || if is_voter { None } else { turns.next() }
+/// Retries until `leader` responds as the controller. `None` without a leader, or after `end`.
+async fn call_leader(
+    host: &Host,
+    leader: Option<NodeId>,
+    request: &Request,
+    end: Instant,
+) -> Option<Response> {
+    let link = host.peers.link(leader?, Plane::Control);
+    let mut pauses = retry_pauses();
+    loop {
+        match link.call(request.clone(), end.checked_duration_since(Instant::now())?).await {
+            Ok(response) if response.error_code() == ErrorCode::NotController.code() => {}
+            Ok(response) => return Some(response),
+            Err(error) => tracing::debug!(?leader, %error, "the controller did not respond"),
+        }
+        tokio::time::sleep(pauses()).await;
+        // A node that returns at that address may belong to another cluster.
+        host.wait_for_quorum_leader(|known| known == leader).await;
+    }
+}
+
+/// Growing pauses between retries of a call to a voter.
+pub fn retry_pauses() -> impl FnMut() -> Duration {
+    let started = Instant::now();
+    move || (started.elapsed() / 4).clamp(RETRY_MIN, RETRY_MAX)
 }
 
 /// Maximum size of a forwarded request. The controller handles one at a time, and no legitimate

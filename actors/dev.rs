@@ -2,7 +2,6 @@
 //! they talk. It knows defaults for development; everything else is the node's.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use crate::node::{NodeArgs, StopScope};
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
 
-/// Maximum number of nodes that vote on metadata; the others are learners.
+/// Maximum number of nodes that vote on metadata; the others only fetch it.
 const VOTERS_MAX: usize = 3;
 
 /// The listener for clients.
@@ -37,9 +36,6 @@ const BROKER_LISTENER: &str = "INTERNAL";
 
 /// The listener for the quorum.
 const CONTROLLER_LISTENER: &str = "CONTROLLER";
-
-/// Interval for checking whether a node has ended while the cluster gets ready.
-const ENDED_POLL: Duration = Duration::from_millis(500);
 
 /// Options of a development cluster.
 #[derive(Debug, Clone)]
@@ -169,28 +165,8 @@ impl DevCluster {
     pub async fn start(process: &ProcessHandle, spec: &DevSpec) -> Result<DevCluster, Error> {
         let mut cluster = DevCluster::describe(process, spec).await?;
         let ids: Vec<NodeId> = node_ids(spec).collect();
-        let starts = ids.iter().map(|id| {
-            let handle = cluster.cluster.clone();
-            let id = *id;
-            tokio::spawn(async move { (id, handle.start_node(id).await) })
-        });
-        let mut failed = None;
-        for start in starts.collect::<Vec<_>>() {
-            match start.await {
-                Ok((id, Ok(broker))) => {
-                    cluster.brokers.insert(id, broker);
-                }
-                Ok((_, Err(error))) => failed = failed.or(Some(error)),
-                Err(error) => failed = failed.or(Some(cluster::Error::Failed(error.to_string()))),
-            }
-        }
-        match failed {
-            None => Ok(cluster),
-            Some(error) => {
-                cluster.stop().await;
-                Err(error.into())
-            }
-        }
+        cluster.brokers = cluster.cluster.start_nodes(&ids).await?;
+        Ok(cluster)
     }
 
     /// Describes all nodes and starts none.
@@ -212,25 +188,14 @@ impl DevCluster {
     /// The deadline has passed, or a node has ended.
     pub async fn wait_until_ready(&self, deadline: Duration) -> Result<(), Error> {
         let brokers: Vec<_> = self.brokers.values().cloned().collect();
+        let ids: Vec<NodeId> = self.brokers.keys().copied().collect();
         tokio::select! {
             biased;
             ready = cluster::wait_until_ready(&brokers, deadline) => match ready {
                 true => Ok(()),
                 false => Err(Error::NotReady(deadline)),
             },
-            why = self.any_ended() => Err(cluster::Error::Failed(why).into()),
-        }
-    }
-
-    /// Waits until a node has ended by itself, and returns the reason.
-    async fn any_ended(&self) -> String {
-        loop {
-            tokio::time::sleep(ENDED_POLL).await;
-            for id in self.brokers.keys() {
-                if let Some(why) = self.cluster.why_ended(*id).await {
-                    return why;
-                }
-            }
+            why = self.cluster.any_ended(&ids) => Err(cluster::Error::Failed(why).into()),
         }
     }
 
@@ -282,26 +247,14 @@ impl DevCluster {
 
     /// Ends all nodes abruptly, like killed processes.
     pub async fn crash(&mut self) {
-        self.end_all(|cluster, id| async move { cluster.crash_node(id).await }).await;
+        let ids = std::mem::take(&mut self.brokers).into_keys();
+        futures_util::future::join_all(ids.map(|id| self.cluster.crash_node(id))).await;
     }
 
     /// Stops all nodes cleanly.
     pub async fn stop(&mut self) {
-        self.end_all(|cluster, id| async move { cluster.stop_node(id, StopScope::Cluster).await })
-            .await;
-    }
-
-    async fn end_all<F>(&mut self, end: impl Fn(ClusterHandle, NodeId) -> F)
-    where
-        F: Future<Output = ()> + Send + 'static,
-    {
-        let ids = std::mem::take(&mut self.brokers).into_keys();
-        let ends: Vec<_> = ids.map(|id| tokio::spawn(end(self.cluster.clone(), id))).collect();
-        for ended in ends {
-            if let Err(error) = ended.await {
-                tracing::error!(%error, "a node did not end");
-            }
-        }
+        let ids: Vec<NodeId> = std::mem::take(&mut self.brokers).into_keys().collect();
+        self.cluster.stop_nodes(&ids, StopScope::Cluster).await;
     }
 }
 
@@ -337,13 +290,13 @@ fn node_args(spec: &DevSpec, id: NodeId, cluster: &ClusterHandle) -> Result<Node
     Ok(NodeArgs {
         cluster: spec.name.clone(),
         config,
-        log_path,
+        cluster_id: None,
         disk,
         driver,
         store,
         links: spec.links,
         neighbours: Arc::clone(cluster.neighbours()),
-        http: SocketAddr::from((Ipv4Addr::LOCALHOST, port_of(spec, spec.http_port, id))),
+        http: Some(config::HostPort::new("127.0.0.1", port_of(spec, spec.http_port, id))),
         clock,
         entropy,
         data_threads,

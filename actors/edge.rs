@@ -8,7 +8,6 @@ pub mod http;
 pub mod listener;
 pub mod sockets;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
@@ -35,7 +34,7 @@ pub struct EdgeArgs {
     /// Where its sockets are kept.
     pub sockets: Arc<SocketSlot>,
     /// Where to serve metrics and health checks; port 0 picks a free one.
-    pub http: SocketAddr,
+    pub http: Option<config::HostPort>,
 }
 
 /// The actor; everything mutable is in [`EdgeState`].

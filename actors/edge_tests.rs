@@ -35,8 +35,8 @@ fn broker(idle_ms: i64) -> Arc<Broker> {
     let settings = config::BrokerConfig::from_settings(properties, config::Profile::Dev).unwrap();
     let host = Host::new(HostParts {
         identity: Identity {
-            had_logs: false,
-            cluster: "edge".to_owned(),
+            had_cluster: false,
+            cluster_id: None,
             node_id: NodeId(1),
             directory_id: DirectoryId(uuid::Uuid::from_u128(1)),
         },
@@ -53,7 +53,7 @@ async fn edge(broker: &Arc<Broker>, sockets: &Arc<SocketSlot>) -> ActorRef<EdgeM
     let args = EdgeArgs {
         broker: Arc::clone(broker),
         sockets: Arc::clone(sockets),
-        http: SocketAddr::from(([127, 0, 0, 1], 0)),
+        http: Some(config::HostPort::new("127.0.0.1", 0)),
     };
     Actor::spawn(None, Edge, args).await.unwrap().0
 }

@@ -3,19 +3,25 @@
 //! folder is refused before anything in it changes.
 //!
 //! The keys are Kafka's plus `written.by`, which marks folders as ours: Apache Kafka's logs have
-//! the same format, but a node would not find their topics in its metadata.
+//! the same format, but a node would not find their topics in its metadata. `instance.id` is the
+//! cluster's random id: people copy `cluster.id` from examples, so it does not identify a cluster.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use config::BrokerConfig;
+use parking_lot::Mutex;
 use protocol::ids::DirectoryId;
 use storage::disk::Disk;
+use uuid::Uuid;
 
 use crate::entropy::Entropy;
 
 const FILE: &str = "meta.properties";
 const WRITER: &str = "heliograph";
+
+/// The value of `directory.format`: the layout of everything in the directory.
+const FORMAT: &str = "1";
 
 /// The file that records how far the metadata store got, see `raft::consensus::ProgressPath`.
 pub const PROGRESS_FILE: &str = "metadata-progress";
@@ -24,12 +30,12 @@ pub const PROGRESS_FILE: &str = "metadata-progress";
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The folder cannot be read or written.
-    #[error("{path}: {source}. Check the folder and its permissions")]
+    #[error("{path}: {cause}. Check the folder and its permissions")]
     Io {
         /// The file.
         path: String,
         /// The operating system's error.
-        source: std::io::Error,
+        cause: std::io::Error,
     },
     /// The file exists but cannot be parsed.
     #[error("{path} is not valid: {why}. Restore it, or start with an empty folder")]
@@ -67,6 +73,38 @@ pub enum Error {
         /// The file.
         path: String,
     },
+    /// A directory in a format that this release does not read.
+    #[error(
+        "{path} was written by another version of Heliograph, whose format this one cannot read: \
+         start with an empty directory"
+    )]
+    OtherFormat {
+        /// The file.
+        path: String,
+    },
+    /// The directory of an earlier cluster with the same id.
+    #[error(
+        "{path} belongs to another cluster with the same id, {cluster_id}: the controllers have \
+         created a new one. The logs are left unchanged. Restore the controllers' directories, or \
+         start this node with an empty one"
+    )]
+    OtherInstance {
+        /// The file.
+        path: String,
+        /// The id that both clusters have.
+        cluster_id: String,
+    },
+    /// The node was given another id than that of its cluster.
+    #[error(
+        "the cluster id is set to {given}, but this node's cluster is {actual}: correct \
+         CLUSTER_ID (or --cluster-id), or the node's directory and controllers"
+    )]
+    WrongClusterId {
+        /// The id from the environment or the command line.
+        given: String,
+        /// The id in the directory, or that of the controllers.
+        actual: String,
+    },
     /// Another cluster's folder.
     #[error(
         "{path} belongs to cluster {found}, but this node's cluster is {expected}: its logs are \
@@ -82,102 +120,206 @@ pub enum Error {
     },
 }
 
-/// A node's log directory, and the content of its file.
+/// The directory that identifies a node: that of its logs or, if it has none, of its metadata.
+pub fn path_of(config: &BrokerConfig) -> &Path {
+    if config.roles.broker { &config.log_dir } else { &config.metadata_log_dir }
+}
+
+/// An id for a new cluster, in Kafka's form. It never looks like an option on a command line.
+pub fn random_cluster_id(entropy: &Entropy) -> String {
+    loop {
+        let id = DirectoryId(entropy.next_uuid()).to_string();
+        if !id.starts_with('-') {
+            return id;
+        }
+    }
+}
+
+/// The content of the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MetaProperties {
+    /// `node.id`.
+    pub node_id: i32,
+    /// Random, chosen when the directory is formatted.
+    pub directory_id: DirectoryId,
+    /// Set by `kafka-storage format`, or when the node finds its cluster.
+    pub cluster_id: Option<String>,
+    /// The cluster's random id; `None` until the node has found its cluster.
+    pub instance_id: Option<Uuid>,
+}
+
+impl MetaProperties {
+    /// Reads and checks a node's file; `None` if its directory is unused. Changes nothing.
+    ///
+    /// # Errors
+    /// A directory of the node is another node's, Apache Kafka's, or not of the cluster
+    /// `cluster_id`; it has lost its file; or it cannot be read.
+    pub fn of_node(
+        disk: &Disk,
+        config: &BrokerConfig,
+        cluster_id: Option<&str>,
+    ) -> Result<Option<MetaProperties>, Error> {
+        if config.metadata_log_dir != path_of(config) {
+            read(disk, &config.metadata_log_dir, config.node_id)?;
+        }
+        let found = read(disk, path_of(config), config.node_id)?;
+        if let Some(actual) = found.as_ref().and_then(|found| found.cluster_id.as_deref()) {
+            check_cluster_id(cluster_id, actual)?;
+        }
+        Ok(found)
+    }
+
+    /// Creates the file of a node for which [`MetaProperties::of_node`] found none.
+    ///
+    /// # Errors
+    /// The directory or the file cannot be created.
+    pub fn format(
+        disk: &Disk,
+        config: &BrokerConfig,
+        cluster_id: Option<&str>,
+        entropy: &Entropy,
+    ) -> Result<MetaProperties, Error> {
+        let meta = MetaProperties {
+            node_id: config.node_id,
+            directory_id: DirectoryId(entropy.next_uuid()),
+            cluster_id: cluster_id.map(str::to_owned),
+            instance_id: None,
+        };
+        let path = path_of(config);
+        create_durably(disk, path).map_err(|source| io_error(path, source))?;
+        meta.write(disk, &path.join(FILE))?;
+        Ok(meta)
+    }
+
+    /// The file's keys and values.
+    pub fn entries(&self) -> Vec<(&'static str, String)> {
+        let entries = [
+            ("cluster.id", self.cluster_id.clone()),
+            ("directory.format", Some(FORMAT.to_owned())),
+            ("directory.id", Some(self.directory_id.to_string())),
+            ("instance.id", self.instance_id.map(|id| id.to_string())),
+            ("node.id", Some(self.node_id.to_string())),
+            ("version", Some("1".to_owned())),
+            ("written.by", Some(WRITER.to_owned())),
+        ];
+        entries.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
+    fn write(&self, disk: &Disk, file: &Path) -> Result<(), Error> {
+        let line = |(key, value): &(&str, String)| format!("{key}={}\n", escaped(value));
+        let text: String = self.entries().iter().map(line).collect();
+        disk.write_atomically(file, text.as_bytes()).map_err(|source| io_error(file, source))
+    }
+}
+
+/// The directory of a running node.
 #[derive(Debug, Clone)]
 pub struct Folder {
     disk: Disk,
-    path: PathBuf,
-    node_id: i32,
-    directory_id: DirectoryId,
-    /// Empty until the node has found its cluster.
-    cluster_id: Arc<OnceLock<String>>,
+    file: PathBuf,
+    stored: Arc<Mutex<MetaProperties>>,
+    /// Stored only once the cluster has it, so that a typo can be corrected.
+    given_cluster_id: Option<String>,
 }
 
 impl Folder {
-    /// Reads the file, or creates it in an empty folder.
+    /// Reads the file, or creates it in an unused directory.
     ///
     /// # Errors
-    /// The folder is another node's or Apache Kafka's, lost its file, or cannot be used.
+    /// See [`MetaProperties::of_node`] and [`MetaProperties::format`].
     pub fn open(
         disk: &Disk,
-        path: &Path,
         config: &BrokerConfig,
+        cluster_id: Option<&str>,
         entropy: &Entropy,
     ) -> Result<Folder, Error> {
-        let file = path.join(FILE);
-        let shown = file.display().to_string();
-        let failed = |source| Error::Io { path: shown.clone(), source };
-        create_durably(disk, path).map_err(failed)?;
-        let folder = |directory_id, cluster_id: Option<String>| Folder {
-            disk: disk.clone(),
-            path: path.to_owned(),
-            node_id: config.node_id,
-            directory_id,
-            cluster_id: Arc::new(cluster_id.map_or_else(OnceLock::new, OnceLock::from)),
+        let stored = match MetaProperties::of_node(disk, config, cluster_id)? {
+            Some(found) => found,
+            None => MetaProperties::format(disk, config, None, entropy)?,
         };
-        if disk.exists(&file).map_err(failed)? {
-            let bytes = disk.read(&file).map_err(failed)?;
-            let (directory_id, cluster_id) = parse(&shown, &bytes, config.node_id)?;
-            return Ok(folder(directory_id, cluster_id));
+        Ok(Folder {
+            disk: disk.clone(),
+            file: path_of(config).join(FILE),
+            stored: Arc::new(Mutex::new(stored)),
+            given_cluster_id: cluster_id.map(str::to_owned),
+        })
+    }
+
+    /// The content of the file, with the given cluster id if it has none.
+    pub fn meta(&self) -> MetaProperties {
+        let stored = self.stored.lock().clone();
+        MetaProperties {
+            cluster_id: stored.cluster_id.or(self.given_cluster_id.clone()),
+            ..stored
         }
-        let used = disk.exists(&path.join(PROGRESS_FILE)).map_err(failed)?
-            || storage::log_dir::holds_logs(disk, path).map_err(failed)?;
-        if used {
-            return Err(Error::Missing { path: shown });
-        }
-        let folder = folder(DirectoryId(entropy.next_uuid()), None);
-        folder.write(None)?;
-        Ok(folder)
     }
 
-    /// The directory's id.
-    pub fn directory_id(&self) -> DirectoryId {
-        self.directory_id
-    }
-
-    /// Whether the folder is known to belong to `cluster_id`.
-    pub fn is_bound_to(&self, cluster_id: &str) -> bool {
-        self.cluster_id.get().is_some_and(|bound| bound == cluster_id)
-    }
-
-    /// Whether [`Folder::bind`] may block on disk I/O.
+    /// Whether its disk is a real one.
     pub fn may_block(&self) -> bool {
         self.disk.may_block()
     }
 
-    /// Binds the folder to a cluster if it has none yet, like folders of earlier releases. Blocks
-    /// on disk I/O.
+    /// Binds the directory to a cluster if it has none yet.
     ///
     /// # Errors
     /// It belongs to another cluster, or cannot be written.
-    pub fn bind(&self, cluster_id: &str) -> Result<(), Error> {
-        if self.cluster_id.get().is_none() {
-            self.write(Some(cluster_id))?;
-        }
-        let bound = self.cluster_id.get_or_init(|| cluster_id.to_owned());
-        if bound == cluster_id {
+    pub async fn bind(&self, cluster_id: &str, instance_id: Uuid) -> Result<(), Error> {
+        let stored = self.stored.lock().clone();
+        if stored.instance_id == Some(instance_id) {
             return Ok(());
         }
-        Err(Error::OtherCluster {
-            path: self.path.join(FILE).display().to_string(),
-            found: bound.clone(),
-            expected: cluster_id.to_owned(),
-        })
-    }
-
-    fn write(&self, cluster_id: Option<&str>) -> Result<(), Error> {
-        let mut text = format!(
-            "version=1\nnode.id={}\ndirectory.id={}\nwritten.by={WRITER}\n",
-            self.node_id, self.directory_id
-        );
-        if let Some(cluster_id) = cluster_id {
-            text.push_str(&format!("cluster.id={cluster_id}\n"));
+        let (path, cluster_id) = (self.file.display().to_string(), cluster_id.to_owned());
+        if let Some(found) = stored.cluster_id.filter(|found| *found != cluster_id) {
+            return Err(Error::OtherCluster { path, found, expected: cluster_id });
         }
-        let file = self.path.join(FILE);
-        self.disk
-            .write_atomically(&file, text.as_bytes())
-            .map_err(|source| Error::Io { path: file.display().to_string(), source })
+        if stored.instance_id.is_some() {
+            return Err(Error::OtherInstance { path, cluster_id });
+        }
+        check_cluster_id(self.given_cluster_id.as_deref(), &cluster_id)?;
+        let (cluster_id, instance_id) = (Some(cluster_id), Some(instance_id));
+        let (bound, folder) = (MetaProperties { cluster_id, instance_id, ..stored }, self.clone());
+        let write = move || {
+            bound.write(&folder.disk, &folder.file)?;
+            *folder.stored.lock() = bound;
+            Ok(())
+        };
+        if !self.may_block() {
+            return write();
+        }
+        let written = tokio::task::spawn_blocking(write).await;
+        written.map_err(|error| io_error(&self.file, error.into()))?
     }
+}
+
+fn check_cluster_id(given: Option<&str>, actual: &str) -> Result<(), Error> {
+    match given.filter(|given| *given != actual) {
+        Some(given) => Err(Error::WrongClusterId { given: given.into(), actual: actual.into() }),
+        None => Ok(()),
+    }
+}
+
+fn io_error(path: &Path, source: std::io::Error) -> Error {
+    Error::Io { path: path.display().to_string(), cause: source }
+}
+
+/// A value as a properties file has it: a cluster id may be any text.
+fn escaped(value: &str) -> String {
+    let escape = |c: char| match c == '\\' || c.is_whitespace() || c.is_control() {
+        true => format!("\\u{:04x}", u32::from(c)),
+        false => c.to_string(),
+    };
+    value.chars().map(escape).collect()
+}
+
+fn read(disk: &Disk, path: &Path, node_id: i32) -> Result<Option<MetaProperties>, Error> {
+    let file = path.join(FILE);
+    let (shown, failed) = (file.display().to_string(), |source| io_error(&file, source));
+    if disk.exists(&file).map_err(failed)? {
+        return parse(&shown, &disk.read(&file).map_err(failed)?, node_id).map(Some);
+    }
+    let used = disk.exists(&path.join(PROGRESS_FILE)).map_err(failed)?
+        || storage::log_dir::holds_logs(disk, path).map_err(failed)?;
+    if used { Err(Error::Missing { path: shown }) } else { Ok(None) }
 }
 
 /// Creates a folder that survives a power loss, like the files synced in it.
@@ -197,13 +339,13 @@ fn create_durably(disk: &Disk, folder: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<(DirectoryId, Option<String>), Error> {
+fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error> {
     let invalid = |why: String| Error::Invalid { path: path.to_string(), why };
     let text = std::str::from_utf8(bytes).map_err(|error| invalid(error.to_string()))?;
     let entries = config::parse_properties(text).map_err(|error| invalid(error.to_string()))?;
     let entry = |key: &str| entries.get(key).ok_or_else(|| invalid(format!("'{key}' is missing")));
     let cluster_id = entries.get("cluster.id").cloned();
-    // Before node.id, Kafka had broker.id. Our earlier releases wrote no cluster.id.
+    // Before node.id, Kafka had broker.id.
     let foreign = cluster_id.is_some() || entries.contains_key("broker.id");
     if foreign && entries.get("written.by").is_none_or(|writer| writer != WRITER) {
         return Err(Error::ApacheKafka { path: path.to_string() });
@@ -216,7 +358,12 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<(DirectoryId, Option<
     let directory_id = entry("directory.id")?
         .parse()
         .map_err(|_| invalid("directory.id is not a 22-character id".to_string()))?;
-    Ok((directory_id, cluster_id))
+    if entries.get("directory.format").is_none_or(|format| format != FORMAT) {
+        return Err(Error::OtherFormat { path: path.to_string() });
+    }
+    let instance_id = entries.get("instance.id").map(|id| id.parse()).transpose();
+    let instance_id = instance_id.map_err(|_| invalid("instance.id is not a UUID".to_string()))?;
+    Ok(MetaProperties { node_id, directory_id, cluster_id, instance_id })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ fn config(node_id: i32) -> BrokerConfig {
 }
 
 fn open(disk: &Disk) -> Result<Folder, Error> {
-    Folder::open(disk, Path::new(FOLDER), &config(1), &Entropy::seeded(1))
+    Folder::open(disk, &config(1), None, &Entropy::seeded(1))
 }
 
 fn written(text: &str) -> Disk {
@@ -25,28 +25,39 @@ fn written(text: &str) -> Disk {
     disk
 }
 
-#[test]
-fn a_folder_is_bound_to_its_first_cluster() {
+const INSTANCE: Uuid = Uuid::from_u128(1);
+
+#[tokio::test]
+async fn directory_is_bound_to_its_first_cluster_even_if_another_has_the_same_id() {
     let disk = Disk::memory();
     let folder = open(&disk).unwrap();
-    folder.bind("here").unwrap();
-    folder.bind("here").unwrap();
+    folder.bind("here", INSTANCE).await.unwrap();
     let again = open(&disk).unwrap();
-    assert_eq!(again.directory_id(), folder.directory_id());
-    assert!(again.is_bound_to("here"));
-    let refused = again.bind("elsewhere").unwrap_err().to_string();
-    assert!(refused.contains("belongs to cluster here"), "{refused}");
-    assert!(open(&disk).unwrap().is_bound_to("here"));
+    again.bind("here", INSTANCE).await.unwrap();
+    for (id, why) in [("elsewhere", "belongs to cluster here"), ("here", "with the same id")] {
+        let refused = again.bind(id, Uuid::from_u128(2)).await.unwrap_err().to_string();
+        assert!(refused.contains(why), "{refused}");
+    }
+    assert_eq!(open(&disk).unwrap().meta(), folder.meta());
+}
+
+#[tokio::test]
+async fn given_cluster_id_may_be_any_text_and_can_be_corrected_until_it_is_bound() {
+    let (disk, id) = (Disk::memory(), " my \\ clüster=#1\nnode.id=7 ");
+    let open_as = |id| Folder::open(&disk, &config(1), Some(id), &Entropy::seeded(1));
+    let refused = open_as("typo").unwrap().bind(id, INSTANCE).await;
+    assert!(matches!(refused, Err(Error::WrongClusterId { .. })));
+    open_as(id).unwrap().bind(id, INSTANCE).await.unwrap();
+    assert_eq!(open(&disk).unwrap().meta().cluster_id.as_deref(), Some(id));
+    assert!(matches!(open_as("typo"), Err(Error::WrongClusterId { .. })));
 }
 
 #[test]
-fn a_folder_of_an_earlier_release_takes_its_cluster_over() {
-    let disk = written("version=1\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAABw\n");
-    let folder = open(&disk).unwrap();
-    folder.bind("here").unwrap();
-    let again = open(&disk).unwrap();
-    assert!(again.is_bound_to("here"));
-    assert_eq!(again.directory_id().to_string(), "AAAAAAAAAAAAAAAAAAAABw");
+fn directory_in_another_format_is_refused() {
+    for rest in ["", "written.by=heliograph\ncluster.id=a\n", "directory.format=2\n"] {
+        let text = format!("version=1\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAABw\n{rest}");
+        assert!(matches!(open(&written(&text)), Err(Error::OtherFormat { .. })), "{rest}");
+    }
 }
 
 #[test]

@@ -31,15 +31,15 @@ use crate::settings::Settings;
 /// The identity of a node.
 #[derive(Debug, Clone)]
 pub struct Identity {
-    /// Name of the cluster within this process; nodes with the same name are peers.
-    pub cluster: String,
+    /// The cluster id that the node was given, or that its directory had at startup.
+    pub cluster_id: Option<String>,
     /// The node's id.
     pub node_id: NodeId,
     /// Id of its log and metadata directory, generated once.
     pub directory_id: DirectoryId,
-    /// Whether its folder held partition logs at startup. If so, the node is not new, whatever its
-    /// metadata store says.
-    pub had_logs: bool,
+    /// Whether its folder belonged to a cluster at startup. If so, the node is not new, whatever
+    /// its metadata store says.
+    pub had_cluster: bool,
 }
 
 /// Called with every change, after the host has the new image.
@@ -76,6 +76,8 @@ pub struct Host {
     image_changed: Notify,
     subscribers: RwLock<BTreeMap<Part, Subscriber>>,
     consensus: ArcSwapOption<Consensus>,
+    quorum_leader: RwLock<Option<NodeId>>,
+    quorum_leader_changed: Notify,
     log_dir: ArcSwapOption<LogDir>,
     broker_epoch: AtomicI64,
     advertised: ArcSwap<Vec<raft::AdvertisedListener>>,
@@ -109,6 +111,9 @@ impl Host {
     /// A host without metadata and without logs yet.
     pub fn new(parts: HostParts) -> Host {
         let settings = Settings::fixed(Arc::clone(&parts.config));
+        for voter in &parts.config.voters {
+            parts.peers.set_controller_address(NodeId(voter.node_id), voter.address.clone());
+        }
         Host {
             identity: parts.identity,
             config: parts.config,
@@ -127,6 +132,8 @@ impl Host {
             image_changed: Notify::new(),
             subscribers: RwLock::default(),
             consensus: ArcSwapOption::empty(),
+            quorum_leader: RwLock::default(),
+            quorum_leader_changed: Notify::new(),
             log_dir: ArcSwapOption::empty(),
             broker_epoch: AtomicI64::new(-1),
             advertised: ArcSwap::default(),
@@ -161,11 +168,29 @@ impl Host {
             let settings = self.settings.load().after(&image, self.node_id(), &delta.configs);
             self.settings.store(Arc::new(settings));
         }
-        // Store the settings first: tasks woken by the new image must see them.
+        delta.brokers.iter().for_each(|broker| self.update_address(&image, *broker));
+        // Store settings and addresses first: tasks woken by the new image must see them.
         self.image.store(image);
         self.image_version.store(version, Ordering::Release);
         self.image_changed.notify_waiters();
         self.notify_subscribers(delta);
+    }
+
+    /// Passes a broker's registered address on to the links.
+    fn update_address(&self, image: &MetadataImage, broker: NodeId) {
+        let Some(own) = self.config.inter_broker() else { return };
+        let registered = image.cluster.broker(broker);
+        let listener = registered.and_then(|registered| registered.listener(&own.name));
+        if listener.is_none() && registered.is_some_and(|registered| registered.is_active()) {
+            tracing::error!(
+                node = %self.node_id(),
+                "broker {broker} is unreachable, because it has no listener named {}: give all \
+                 brokers the same 'inter.broker.listener.name'",
+                own.name
+            );
+        }
+        let address = listener.map(|at| config::HostPort::new(at.host.clone(), at.port));
+        self.peers.set_broker_address(broker, address);
     }
 
     /// Calls `on_change` for every change of the image. A part subscribes before it first reads
@@ -195,22 +220,11 @@ impl Host {
         deadline: Duration,
         wanted: impl Fn(&MetadataImage) -> bool,
     ) -> bool {
-        let wait = async {
-            loop {
-                let changed = self.image_changed.notified();
-                tokio::pin!(changed);
-                // From here on no change is missed.
-                changed.as_mut().enable();
-                if wanted(&self.image()) {
-                    return true;
-                }
-                changed.await;
-            }
-        };
-        tokio::time::timeout(deadline, wait).await.unwrap_or(false)
+        let wait = wait_until(&self.image_changed, || wanted(&self.image()));
+        tokio::time::timeout(deadline, wait).await.is_ok()
     }
 
-    /// This node's member of the quorum; `None` before it has started.
+    /// This node's member of the quorum; `None` before it has started, and if it does not vote.
     pub fn consensus(&self) -> Option<Arc<Consensus>> {
         self.consensus.load_full()
     }
@@ -222,7 +236,19 @@ impl Host {
 
     /// The node that leads the quorum, as far as this one knows.
     pub fn quorum_leader(&self) -> Option<NodeId> {
-        self.consensus()?.leadership().borrow().leader
+        *self.quorum_leader.read()
+    }
+
+    /// Sets the leader of the quorum.
+    pub fn set_quorum_leader(&self, leader: Option<NodeId>) {
+        if std::mem::replace(&mut *self.quorum_leader.write(), leader) != leader {
+            self.quorum_leader_changed.notify_waiters();
+        }
+    }
+
+    /// Waits until [`Host::quorum_leader`] satisfies `wanted`.
+    pub async fn wait_for_quorum_leader(&self, wanted: impl Fn(Option<NodeId>) -> bool) {
+        wait_until(&self.quorum_leader_changed, || wanted(self.quorum_leader())).await;
     }
 
     /// The log directory.
@@ -247,6 +273,7 @@ impl Host {
     /// response arrived here, so all parts are notified to check the image again.
     pub fn set_broker_epoch(&self, epoch: BrokerEpoch) {
         self.broker_epoch.store(epoch.0, Ordering::Release);
+        self.image_changed.notify_waiters();
         self.notify_subscribers(&Arc::default());
     }
 
@@ -261,7 +288,7 @@ impl Host {
         self.advertised.store(Arc::new(listeners));
     }
 
-    /// Where this node serves metrics and health checks; `None` in a simulation.
+    /// Where this node serves metrics and health checks; `None` if it serves none.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http_address.get().copied()
     }
@@ -275,5 +302,16 @@ impl Host {
     /// topic's.
     pub fn settings(&self) -> Arc<Settings> {
         self.settings.load_full()
+    }
+}
+
+async fn wait_until(changes: &Notify, holds: impl Fn() -> bool) {
+    loop {
+        // From here on no change is missed.
+        let changed = changes.notified();
+        if holds() {
+            return;
+        }
+        changed.await;
     }
 }

@@ -14,6 +14,8 @@
 
 pub mod dev;
 
+pub mod server;
+
 pub mod process;
 
 pub mod cluster;
@@ -33,6 +35,8 @@ pub mod mirrors;
 pub mod coordinators;
 
 pub mod replicas;
+
+pub mod metadata_fetcher;
 
 pub mod controller;
 

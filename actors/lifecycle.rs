@@ -18,13 +18,13 @@ use storage::LogDir;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::controller::bootstrap;
+use crate::controller::voters;
 use crate::controller_client;
 use crate::edge::sockets::{SocketSlot, Sockets};
 use crate::error::Error;
-use crate::folder::Folder;
 use crate::host::Host;
 use crate::replicas::strays;
+use crate::runtimes::AbortOnDrop;
 
 /// How long one registration may look for a controller before it starts over.
 const REGISTRATION_DEADLINE: Duration = Duration::from_secs(10);
@@ -60,8 +60,6 @@ pub enum LifecycleMsg {
 pub struct LifecycleArgs {
     /// The node.
     pub host: Arc<Host>,
-    /// Its log directory, which is bound to the cluster it registers with.
-    pub folder: Folder,
     /// The ports it opens before it asks to be unfenced.
     pub sockets: Arc<SocketSlot>,
 }
@@ -83,11 +81,15 @@ enum Registration {
 #[derive(Debug)]
 pub struct LifecycleState {
     host: Arc<Host>,
-    folder: Folder,
     sockets: Arc<SocketSlot>,
     myself: ActorRef<LifecycleMsg>,
     incarnation_id: Uuid,
     registration: Registration,
+    /// The request in flight. It ends with this actor: a heartbeat that is retried after a
+    /// controlled shutdown would unfence the broker again.
+    request: Option<AbortOnDrop>,
+    /// Why the last registration failed; the same reason is logged once.
+    last_failure: Option<String>,
 }
 
 impl Actor for Lifecycle {
@@ -100,14 +102,22 @@ impl Actor for Lifecycle {
         myself: ActorRef<Self::Msg>,
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let LifecycleArgs { host, folder, sockets } = args;
+        let LifecycleArgs { host, sockets } = args;
         // If only this actor was restarted, the node is still registered under its old epoch.
         let registration = match host.broker_epoch() {
             BrokerEpoch(-1) => Registration::Unregistered,
             epoch => Registration::Registered { epoch, fenced: true },
         };
         let incarnation_id = host.entropy.next_uuid();
-        let state = LifecycleState { host, folder, sockets, myself, incarnation_id, registration };
+        let mut state = LifecycleState {
+            host,
+            sockets,
+            myself,
+            incarnation_id,
+            registration,
+            request: None,
+            last_failure: None,
+        };
         state.step();
         Ok(state)
     }
@@ -128,19 +138,19 @@ impl Actor for Lifecycle {
 }
 
 impl LifecycleState {
-    fn step(&self) {
+    fn step(&mut self) {
         if self.host.stopped.is_cancelled() {
             return;
         }
         let host = Arc::clone(&self.host);
-        let (folder, sockets) = (self.folder.clone(), self.sockets.get());
+        let sockets = self.sockets.get();
         let myself = self.myself.clone();
         let incarnation_id = self.incarnation_id;
         let registration = self.registration;
-        self.host.runtimes.spawn_control(async move {
+        let request = self.host.runtimes.spawn_control(async move {
             let message = match registration {
                 Registration::Unregistered => {
-                    LifecycleMsg::Registered(register(&host, &folder, incarnation_id).await)
+                    LifecycleMsg::Registered(register(&host, incarnation_id).await)
                 }
                 Registration::Registered { epoch, .. } => {
                     let answer = heartbeat(&host, epoch, sockets.as_deref(), false).await;
@@ -151,6 +161,7 @@ impl LifecycleState {
                 tracing::trace!("the lifecycle actor is gone");
             }
         });
+        self.request = Some(AbortOnDrop::new(request));
     }
 
     fn step_after(&self, pause: Duration) {
@@ -167,6 +178,7 @@ impl LifecycleState {
         match result {
             Ok(epoch) => {
                 tracing::info!(node = %self.host.node_id(), %epoch, "unregistered → fenced");
+                self.last_failure = None;
                 self.host.set_broker_epoch(epoch);
                 if let Ok(log_dir) = self.host.log_dir() {
                     log_dir.set_broker_epoch(epoch);
@@ -175,7 +187,9 @@ impl LifecycleState {
                 self.step();
             }
             Err(error) => {
-                tracing::warn!(node = %self.host.node_id(), %error, "not registered yet");
+                if self.last_failure.replace(error.to_string()) != self.last_failure {
+                    tracing::warn!(node = %self.host.node_id(), %error, "not registered yet");
+                }
                 let refused = error.code() == ErrorCode::InvalidRegistration;
                 self.step_after(if refused { REFUSED_RETRY } else { REGISTRATION_RETRY });
             }
@@ -221,14 +235,9 @@ impl LifecycleState {
 /// Pause between heartbeats while fenced.
 const FENCED_RETRY: Duration = Duration::from_millis(10);
 
-async fn register(
-    host: &Arc<Host>,
-    folder: &Folder,
-    incarnation_id: Uuid,
-) -> Result<BrokerEpoch, Error> {
-    let cluster_id = bootstrap::cluster_id(host, REGISTRATION_DEADLINE).await;
-    let cluster_id = cluster_id.ok_or(Error::ControllerSilent)?;
-    bind(host, folder, &cluster_id).await?;
+async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch, Error> {
+    host.wait_for_image(REGISTRATION_DEADLINE, |image| image.cluster.id().is_some()).await;
+    let cluster_id = host.image().cluster.id().ok_or(Error::ControllerSilent)?.to_owned();
     let previous = previous_stop(host, &*host.log_dir()?).await;
     let advertised = host.advertised();
     let listeners = advertised.iter().map(|listener| Listener {
@@ -260,6 +269,10 @@ async fn register(
                     let why = "the controller refused this broker; the controller's log says why";
                     Err(Error::answer_with(code, why))
                 }
+                code @ ErrorCode::DuplicateBrokerRegistration => {
+                    let why = "a live broker with another directory has this 'node.id'";
+                    Err(Error::answer_with(code, why))
+                }
                 code => Err(Error::answer(code)),
             }
         }
@@ -275,8 +288,10 @@ async fn previous_stop(host: &Host, log_dir: &LogDir) -> i64 {
     if known.contains(&previous) || log_dir.found().is_empty() {
         return previous;
     }
-    let Some(consensus) = host.consensus() else { return previous };
-    let image = replayed(&consensus).await;
+    let image = match host.consensus() {
+        Some(consensus) => replayed(&consensus).await,
+        None => host.image(),
+    };
     match strays::misplaced(log_dir.found(), &image, host.node_id()) {
         None => previous,
         Some(log) => {
@@ -310,26 +325,6 @@ fn previous_epoch(log_dir: &LogDir) -> i64 {
     } else {
         clean.map_or(LastStop::Intact.previous_epoch(), |epoch| epoch.0)
     }
-}
-
-/// Binds the log directory to the cluster before the node compares its logs with the metadata. A
-/// folder of another cluster ends the node.
-async fn bind(host: &Host, folder: &Folder, cluster_id: &str) -> Result<(), Error> {
-    if folder.is_bound_to(cluster_id) {
-        return Ok(());
-    }
-    let (folder, cluster_id) = (folder.clone(), cluster_id.to_owned());
-    let bound = if folder.may_block() {
-        tokio::task::spawn_blocking(move || folder.bind(&cluster_id)).await
-    } else {
-        Ok(folder.bind(&cluster_id))
-    };
-    let why = match bound {
-        Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) => error.to_string(),
-        Err(error) => error.to_string(),
-    };
-    Err(Error::answer_with(ErrorCode::InconsistentClusterId, host.fail(why)))
 }
 
 async fn heartbeat(
@@ -379,7 +374,15 @@ pub async fn controlled_shutdown(host: &Arc<Host>) {
             }
         }
     };
-    if tokio::time::timeout(SHUTDOWN_DEADLINE, moved).await.is_err() {
-        tracing::warn!(node = %host.node_id(), "not all leaderships moved away in time");
+    let node = host.node_id();
+    tokio::select! {
+        biased;
+        () = moved => {}
+        () = voters::majority_lost(host) => {
+            tracing::info!(%node, "no quorum is left to move leaderships away");
+        }
+        () = tokio::time::sleep(SHUTDOWN_DEADLINE) => {
+            tracing::warn!(%node, "not all leaderships moved away in time");
+        }
     }
 }

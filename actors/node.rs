@@ -4,8 +4,6 @@
 mod wiring;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +22,7 @@ use crate::entropy::Entropy;
 use crate::folder::Folder;
 use crate::host::{Host, HostParts, Identity};
 use crate::mailbox::{self, respond};
-use crate::part::{Part, PartRuntime, STOP_ORDER};
+use crate::part::{CONTROLLER_PARTS, Part, PartRuntime, STOP_ORDER};
 use crate::partition::PartitionHandle;
 use crate::peers::{LinkMode, Neighbours, PeerService, Peers};
 use crate::runtimes::NodeRuntimes;
@@ -41,9 +39,9 @@ pub struct NodeArgs {
     pub cluster: String,
     /// Its settings.
     pub config: Arc<config::BrokerConfig>,
-    /// The folder of its logs.
-    pub log_path: PathBuf,
-    /// The disk they are on.
+    /// The id of its cluster; `None` accepts any, and gives a new cluster a random one.
+    pub cluster_id: Option<String>,
+    /// The disk of its logs.
     pub disk: Disk,
     /// How the log writer runs: on a thread, or inline in a simulation.
     pub driver: Driver,
@@ -58,7 +56,7 @@ pub struct NodeArgs {
     /// Its random numbers.
     pub entropy: Entropy,
     /// Where it serves metrics and health checks; port 0 picks a free one.
-    pub http: SocketAddr,
+    pub http: Option<config::HostPort>,
     /// Data threads; `None` runs everything on the current runtime (simulation).
     pub data_threads: Option<usize>,
 }
@@ -87,10 +85,15 @@ pub enum NodeMsg {
         /// Sent when the directories can be opened again.
         reply: RpcReplyPort<()>,
     },
-    /// Write checkpoints and end.
+    /// Leave the cluster as a broker: move the leaderships of partitions to other nodes.
+    HandOver {
+        /// Sent when they have moved, or cannot.
+        reply: RpcReplyPort<()>,
+    },
+    /// Write checkpoints and end, after handing over the leadership of the quorum.
     Stop {
-        /// Whether other nodes remain to take over the leaderships.
-        scope: StopScope,
+        /// All nodes that stop now, and so cannot take over.
+        leaving: Vec<NodeId>,
         /// Sent when the directories can be opened again.
         reply: RpcReplyPort<()>,
     },
@@ -179,9 +182,14 @@ impl NodeHandle {
         self.ask(|reply| NodeMsg::Crash { reply }).await.unwrap_or_default();
     }
 
-    /// Stops the node cleanly. Returns when it can be started again.
-    pub async fn stop(&self, scope: StopScope) {
-        self.ask(|reply| NodeMsg::Stop { scope, reply }).await.unwrap_or_default();
+    /// Moves the leaderships of partitions to other nodes. The node is to be stopped next.
+    pub async fn hand_over(&self) {
+        self.ask(|reply| NodeMsg::HandOver { reply }).await.unwrap_or_default();
+    }
+
+    /// Stops the node cleanly, as one of the `leaving` ones. Returns when it can be started again.
+    pub async fn stop(&self, leaving: Vec<NodeId>) {
+        self.ask(|reply| NodeMsg::Stop { leaving, reply }).await.unwrap_or_default();
     }
 }
 
@@ -195,8 +203,9 @@ impl Actor for Node {
         myself: ActorRef<Self::Msg>,
         (args, ready): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let folder = Folder::open(&args.disk, &args.log_path, &args.config, &args.entropy)?;
-        let had_logs = storage::log_dir::holds_logs(&args.disk, &args.log_path)?;
+        let cluster_id = args.cluster_id.as_deref();
+        let folder = Folder::open(&args.disk, &args.config, cluster_id, &args.entropy)?;
+        let meta = folder.meta();
         let node_id = NodeId(args.config.node_id);
         let runtimes = Arc::new(match args.data_threads {
             Some(threads) => {
@@ -206,10 +215,10 @@ impl Actor for Node {
         });
         let host = Arc::new(Host::new(HostParts {
             identity: Identity {
-                cluster: args.cluster.clone(),
+                cluster_id: meta.cluster_id,
                 node_id,
-                directory_id: folder.directory_id(),
-                had_logs,
+                directory_id: meta.directory_id,
+                had_cluster: meta.instance_id.is_some(),
             },
             config: Arc::clone(&args.config),
             clock: args.clock.clone(),
@@ -272,8 +281,13 @@ impl Actor for Node {
                 respond(reply, ());
                 myself.stop(None);
             }
-            NodeMsg::Stop { scope, reply } => {
-                state.end_in_order(scope).await;
+            NodeMsg::HandOver { reply } => {
+                state.stop_part(Part::Lifecycle).await;
+                crate::lifecycle::controlled_shutdown(&state.host).await;
+                respond(reply, ());
+            }
+            NodeMsg::Stop { leaving, reply } => {
+                state.end_in_order(&leaving).await;
                 respond(reply, ());
                 myself.stop(None);
             }
@@ -306,8 +320,9 @@ impl NodeState {
     /// The parts this node starts. A simulated node opens no sockets: it gets its requests over
     /// links.
     fn parts(&self) -> Vec<Part> {
+        let parts = if self.host.config.roles.broker { Part::ALL } else { &CONTROLLER_PARTS };
         if self.args.data_threads.is_some() {
-            return Part::ALL.to_vec();
+            return parts.to_vec();
         }
         let listeners = self.host.config.listeners.iter();
         let simulated = listeners
@@ -319,7 +334,7 @@ impl NodeState {
                 security_protocol: 0,
             });
         self.host.set_advertised(simulated.collect());
-        Part::ALL.iter().copied().filter(|part| *part != Part::Edge).collect()
+        parts.iter().copied().filter(|part| *part != Part::Edge).collect()
     }
 
     /// Starts one part on its runtime, linked to this actor.
@@ -400,12 +415,23 @@ impl NodeState {
     async fn end_failed(&self) {
         if self.host.broker_epoch() == BrokerEpoch::NONE
             && let Ok(log_dir) = self.host.log_dir()
+            && log_dir.previous_broker_epoch().is_some()
+        {
+            self.close_logs(&log_dir).await;
+        }
+        self.end_at_once().await;
+    }
+
+    /// Closes the logs cleanly. A node that never registered keeps the epoch of its last clean
+    /// stop, unless it has found that records are missing.
+    async fn close_logs(&self, log_dir: &LogDir) {
+        if self.host.broker_epoch() == BrokerEpoch::NONE
+            && !log_dir.lost_records()
             && let Some(epoch) = log_dir.previous_broker_epoch()
         {
             log_dir.set_broker_epoch(epoch);
-            close_cleanly(&log_dir).await;
         }
-        self.end_at_once().await;
+        close_cleanly(log_dir).await;
     }
 
     fn kill(&self, victim: Victim) -> usize {
@@ -463,21 +489,23 @@ impl NodeState {
         }
     }
 
-    /// Moves leaderships away, then closes the logs cleanly.
-    async fn end_in_order(&mut self, scope: StopScope) {
+    async fn stop_part(&mut self, part: Part) {
+        if let Some(cell) = self.children.forget(&part)
+            && let Err(error) = cell.stop_and_wait(None, None).await
+        {
+            tracing::debug!(?part, %error, "the part had ended already");
+        }
+    }
+
+    /// Hands over the leadership of the quorum, then closes the logs cleanly.
+    async fn end_in_order(&mut self, leaving: &[NodeId]) {
         let ordered = async {
-            if scope == StopScope::Node {
-                crate::lifecycle::controlled_shutdown(&self.host).await;
-            }
+            crate::controller::resign(&self.host, leaving).await;
             for part in STOP_ORDER {
-                if let Some(cell) = self.children.forget(&part)
-                    && let Err(error) = cell.stop_and_wait(None, None).await
-                {
-                    tracing::debug!(?part, %error, "the part had ended already");
-                }
+                self.stop_part(part).await;
             }
             if let Ok(log_dir) = self.host.log_dir() {
-                close_cleanly(&log_dir).await;
+                self.close_logs(&log_dir).await;
             }
         };
         if tokio::time::timeout(STOP_DEADLINE, ordered).await.is_err() {

@@ -36,7 +36,8 @@ pub enum PartRuntime {
 parts! {
     /// The log directory's owner.
     LogManager on Data;
-    /// The owner of Raft, and the controller where this node leads the quorum.
+    /// The owner of Raft, and the controller where this node leads the quorum. On a node that does
+    /// not vote, the metadata fetcher.
     Controller on Control;
     /// Supervisor of partitions and replica fetchers.
     Replicas on Data;
@@ -49,6 +50,9 @@ parts! {
     /// Registration and heartbeats.
     Lifecycle on Control;
 }
+
+/// The parts of a node that is only a controller.
+pub const CONTROLLER_PARTS: [Part; 2] = [Part::Controller, Part::Edge];
 
 /// What a clean stop ends one by one, in this order. The other parts have nothing to finish.
 pub const STOP_ORDER: [Part; 4] = [Part::Edge, Part::Lifecycle, Part::Replicas, Part::LogManager];

@@ -2,12 +2,13 @@
 //! processes (or within one, if so configured). Faults can be injected into each. It serves
 //! nothing itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use config::HostPort;
 use net::{
     AddressBook, BoxFuture, Faults, FaultyLink, LinkError, PeerLink, TcpLink, TcpLinkOptions,
 };
@@ -71,6 +72,8 @@ pub trait PeerService: Send + Sync {
 /// at every connect, and never keep them.
 #[derive(Default)]
 pub struct Neighbours {
+    /// The nodes that belong to this process, whether or not they run.
+    hosted: Mutex<BTreeSet<NodeId>>,
     nodes: Mutex<BTreeMap<NodeId, Weak<dyn PeerService>>>,
     addresses: Mutex<BTreeMap<NodeId, NodeAddresses>>,
     faults: Mutex<BTreeMap<(NodeId, NodeId), Faults>>,
@@ -83,8 +86,14 @@ impl fmt::Debug for Neighbours {
 }
 
 impl Neighbours {
+    /// Declares that a node belongs to this process. Must precede the first link to it.
+    pub fn host(&self, node: NodeId) {
+        self.hosted.lock().insert(node);
+    }
+
     /// Makes a node reachable; it stays so until it is dropped or leaves.
     pub fn join(&self, node: NodeId, service: Weak<dyn PeerService>) {
+        self.host(node);
         self.nodes.lock().insert(node, service);
     }
 
@@ -125,6 +134,21 @@ impl Neighbours {
     }
 }
 
+/// Where nodes are reached from other processes. Names are resolved at every dial.
+#[derive(Default)]
+struct PublicAddresses {
+    /// From `controller.quorum.voters`.
+    controllers: BTreeMap<NodeId, HostPort>,
+    /// The inter-broker listeners, from the brokers' registrations.
+    brokers: BTreeMap<NodeId, HostPort>,
+}
+
+impl PublicAddresses {
+    fn get(&self, node: NodeId, plane: Plane) -> Option<&HostPort> {
+        if plane == Plane::Control { self.controllers.get(&node) } else { self.brokers.get(&node) }
+    }
+}
+
 /// One node's links.
 pub struct Peers {
     from: NodeId,
@@ -132,6 +156,7 @@ pub struct Peers {
     /// How long opening a connection may take.
     connect_timeout: Duration,
     neighbours: Arc<Neighbours>,
+    addresses: Arc<Mutex<PublicAddresses>>,
     links: Mutex<BTreeMap<(NodeId, Plane), Arc<dyn PeerLink>>>,
 }
 
@@ -149,7 +174,14 @@ impl Peers {
         connect_timeout: Duration,
         neighbours: Arc<Neighbours>,
     ) -> Peers {
-        Peers { from, mode, connect_timeout, neighbours, links: Mutex::default() }
+        Peers {
+            from,
+            mode,
+            connect_timeout,
+            neighbours,
+            addresses: Arc::default(),
+            links: Mutex::default(),
+        }
     }
 
     /// The link to a node, which may be this one.
@@ -163,17 +195,46 @@ impl Peers {
         &self.neighbours
     }
 
+    /// The address of a voter's controller listener. Port 0 in the settings stands for the port
+    /// that a voter of this process has bound.
+    pub fn controller_address(&self, voter: NodeId) -> Option<HostPort> {
+        let mut address = self.addresses.lock().controllers.get(&voter)?.clone();
+        if address.port == 0 {
+            address.port = self.neighbours.addresses(voter).control?.port();
+        }
+        Some(address)
+    }
+
+    /// Sets the address of a voter's controller listener.
+    pub fn set_controller_address(&self, voter: NodeId, address: HostPort) {
+        self.addresses.lock().controllers.insert(voter, address);
+    }
+
+    /// Sets or clears the address of a broker's inter-broker listener.
+    pub fn set_broker_address(&self, broker: NodeId, address: Option<HostPort>) {
+        let brokers = &mut self.addresses.lock().brokers;
+        match address {
+            Some(address) => brokers.insert(broker, address),
+            None => brokers.remove(&broker),
+        };
+    }
+
     fn connect(&self, to: NodeId, plane: Plane) -> Arc<dyn PeerLink> {
         let neighbours = Arc::clone(&self.neighbours);
-        let link: Arc<dyn PeerLink> = if to == self.from || self.mode == LinkMode::Local {
+        let is_hosted = neighbours.hosted.lock().contains(&to);
+        let is_local = to == self.from || is_hosted && self.mode == LinkMode::Local;
+        let link: Arc<dyn PeerLink> = if is_local {
             let last_fetch = Mutex::default();
             Arc::new(LocalLink { from: self.from, to, plane, neighbours, last_fetch })
         } else {
             let client_id = format!("broker-{}", self.from);
             let options =
                 TcpLinkOptions::new(client_id, self.connect_timeout, fault_seed(self.from, to));
-            let book: AddressBook =
-                Arc::new(move || neighbours.address(to, plane).map(|address| address.to_string()));
+            let addresses = Arc::clone(&self.addresses);
+            let book: AddressBook = Arc::new(move || match is_hosted {
+                true => neighbours.address(to, plane).map(|address| address.to_string()),
+                false => addresses.lock().get(to, plane).map(ToString::to_string),
+            });
             Arc::new(TcpLink::new(to, &book, &options))
         };
         Arc::new(FaultyLink::new(link, self.neighbours.faults(self.from, to)))

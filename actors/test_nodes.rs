@@ -72,8 +72,8 @@ impl TestNodes {
             let peers = Peers::new(id, LinkMode::Local, PATIENCE, Arc::clone(&neighbours));
             let host = Arc::new(Host::new(HostParts {
                 identity: Identity {
-                    had_logs: false,
-                    cluster: "lone".to_owned(),
+                    had_cluster: false,
+                    cluster_id: None,
                     node_id: id,
                     directory_id: DirectoryId(Uuid::from_u128(1)),
                 },

@@ -6,7 +6,7 @@
 //! propose ──► proposer ──► openraft ──► log_storage ──► store (sled thread | in place)
 //!                             │  ▲
 //!            network ◄────────┤  └─────────── server ◄── on_rpc
-//!          (Transport)        └──► state_machine ──► published, image
+//!          (Transport)        └──► state_machine ──► published, image, feed ──► Observer
 //! ```
 //!
 //! Everything but a store on disk runs as tasks on the tokio runtime that called
@@ -16,12 +16,14 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use protocol::ids::NodeId;
+use protocol::messages::{FetchMetadataRequest, FetchMetadataResponse};
 use tokio::sync::{mpsc, watch};
 use uuid::Uuid;
 
@@ -30,9 +32,11 @@ mod options;
 mod raft_id;
 mod transport;
 
+mod feed;
 mod followers;
 mod leadership;
 mod metrics;
+mod observer;
 mod progress;
 mod proposer;
 mod published;
@@ -48,9 +52,11 @@ mod store;
 mod type_config;
 
 pub use error::{Error, ProposeError};
+pub use feed::{FetchError, ObserverProgress};
 pub use followers::FollowerProgress;
 pub use leadership::Leadership;
 pub use metrics::Metrics;
+pub use observer::Observer;
 pub use options::{ConsensusOptions, QuorumTiming, Store};
 pub use progress::ProgressPath;
 pub use proposer::{LogIndex, fits_one_entry, into_entries};
@@ -84,6 +90,8 @@ struct Shared {
     raft: Raft,
     server: Server,
     publisher: Arc<Publisher>,
+    feed: Arc<feed::Feed>,
+    election_max: Duration,
     proposals: mpsc::UnboundedSender<Proposal>,
     leadership: watch::Receiver<Leadership>,
     followers: watch::Receiver<followers::Followers>,
@@ -143,6 +151,7 @@ impl Consensus {
         config.enable_elect = !was_outdated;
         let publisher = Arc::new(Publisher::new());
         let state_machine = StateMachine::new(Arc::clone(&publisher), store);
+        let feed = state_machine.feed();
         let network =
             Network { own: options.raft_id, transport, call_timeout: options.timing.call_timeout };
         let config = Arc::new(config);
@@ -171,6 +180,8 @@ impl Consensus {
             raft,
             server,
             publisher,
+            feed,
+            election_max,
             proposals,
             leadership,
             abort,
@@ -199,10 +210,43 @@ impl Consensus {
         self.shared.server.is_outdated()
     }
 
-    /// The number of calls from leaders so far: it grows as long as there is a leader.
+    /// Whether this member leads with a quorum, or a leader has called it recently.
     #[must_use]
-    pub fn leader_calls(&self) -> u64 {
-        self.shared.server.leader_calls()
+    pub fn has_leader(&self) -> bool {
+        let Shared { leadership, server, election_max, .. } = &*self.shared;
+        leadership.borrow().ready
+            || server.last_leader_call().is_some_and(|at| at.elapsed() <= *election_max)
+    }
+
+    /// Serves the request of an [`Observer`]. Only a leader does, so that a node never starts from
+    /// metadata of long ago.
+    ///
+    /// # Errors
+    /// See [`FetchError`].
+    pub async fn fetch(
+        &self,
+        request: &FetchMetadataRequest,
+    ) -> Result<FetchMetadataResponse, FetchError> {
+        if !self.shared.leadership.borrow().ready {
+            return Err(FetchError::NotLeader);
+        }
+        self.shared.feed.fetch(request).await
+    }
+
+    /// The observers that have fetched from this member in the last five minutes.
+    #[must_use]
+    pub fn observers(&self) -> Vec<ObserverProgress> {
+        self.shared.feed.observers()
+    }
+
+    /// If this member leads, asks the live voter with the longest log to take over, other than
+    /// those on the `leaving` nodes. Returns the successor, without waiting for its election.
+    pub async fn resign(&self, leaving: &[NodeId]) -> Option<NodeId> {
+        let Shared { raft, election_max, .. } = &*self.shared;
+        let metrics = raft.metrics().borrow_watched().clone();
+        let (member, node) = leadership::successor(&metrics, leaving, *election_max)?;
+        let asked = self.unless_crashed(raft.trigger().transfer_leader(member)).await;
+        matches!(asked, Ok(Ok(()))).then_some(node)
     }
 
     /// Forms the cluster of `members`, which include this node, and stands for election at once.
@@ -305,6 +349,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Membership`], [`Error::Stopped`].
+    #[cfg(test)]
     pub async fn add_learner(&self, member: RaftId, node: NodeId) -> Result<(), Error> {
         let added = self.unless_crashed(self.shared.raft.add_learner(member, node, false));
         Box::pin(added).await?.map(|_response| ()).map_err(membership_error)
@@ -397,7 +442,11 @@ fn stopped(fatal: &openraft::errors::Fatal<TypeConfig>) -> Error {
     Error::Stopped { reason: fatal.to_string() }
 }
 
-fn membership_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
+#[cfg(test)]
+fn membership_error(
+    error: RaftError<TypeConfig, openraft::errors::ClientWriteError<TypeConfig>>,
+) -> Error {
+    use openraft::errors::ClientWriteError;
     match error {
         RaftError::APIError(
             ClientWriteError::ForwardToLeader(forward)

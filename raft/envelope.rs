@@ -49,6 +49,8 @@ pub enum Kind {
     Response,
     /// How far a member's store has progressed.
     Progress,
+    /// Committed records, for a node that does not vote.
+    Records,
 }
 
 impl Kind {
@@ -64,6 +66,7 @@ impl Kind {
             Kind::Request => 7,
             Kind::Response => 8,
             Kind::Progress => 9,
+            Kind::Records => 10,
         }
     }
 }

@@ -44,8 +44,8 @@ const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
 /// The records a new cluster begins with.
-pub fn bootstrap_records(cluster_id: &str) -> Vec<MetadataRecord> {
-    let created = ClusterCreated { cluster_id: cluster_id.to_owned() };
+pub fn bootstrap_records(cluster_id: &str, instance_id: uuid::Uuid) -> Vec<MetadataRecord> {
+    let created = ClusterCreated { cluster_id: cluster_id.to_owned(), instance_id };
     let levels = FIRST_LEVELS.iter().map(|(name, level)| {
         MetadataRecord::FeatureLevel(FeatureLevel { name: (*name).to_owned(), level: *level })
     });

@@ -165,8 +165,9 @@ impl MetadataImage {
             return Ok(());
         }
         let reason = format!(
-            "The source is this cluster itself ({cluster_id}): 'bootstrap.servers' must name \
-             another one."
+            "The source is this cluster itself, or has the same cluster id ({cluster_id}). Name \
+             another cluster in 'bootstrap.servers', or create this one again, on empty \
+             directories, with another CLUSTER_ID or none."
         );
         Err(Error::InvalidConfig { reason })
     }

@@ -76,8 +76,10 @@ pub enum MetadataRecord {
 /// The identity of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterCreated {
-    /// The 22-character cluster id clients see.
+    /// The id that clients see. An operator may have chosen it, and used it before.
     pub cluster_id: String,
+    /// Random, so that it distinguishes clusters with the same `cluster_id`.
+    pub instance_id: Uuid,
 }
 
 /// The level of one finalized feature.

@@ -63,7 +63,7 @@ mod tests {
     fn proposals_show_before_they_are_committed_and_go_with_the_working_image() {
         let applied = MetadataImage::default();
         let mut working = WorkingImage::new(applied.clone());
-        working.propose(&bootstrap_records("c")).unwrap();
+        working.propose(&bootstrap_records("c", uuid::Uuid::from_u128(1))).unwrap();
         assert_eq!(working.image().cluster.id(), Some("c"));
         assert_eq!(working.in_flight(), 1);
         assert_eq!(applied.cluster.id(), None, "what is applied stays as it was");

@@ -6,14 +6,19 @@ mod demo;
 mod dev;
 mod dump_log;
 mod features;
+mod guide;
 mod mirrors;
+mod server;
+mod storage_tool;
 
 mod cluster;
 mod columns;
 mod folder;
 mod interrupt;
 mod logging;
+mod node_settings;
 mod progress;
+mod ready_file;
 mod topic;
 
 use std::ffi::OsString;
@@ -26,7 +31,8 @@ use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
 
 /// Called by one of these names, or with `.sh` after it, the binary is that tool alone.
-const TOOLS: [&str; 4] = ["kafka-configs", "kafka-dump-log", "kafka-features", "kafka-mirrors"];
+const TOOLS: [&str; 5] =
+    ["kafka-configs", "kafka-dump-log", "kafka-features", "kafka-mirrors", "kafka-storage"];
 
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
 #[derive(Parser)]
@@ -40,6 +46,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Dev(dev::Arguments),
+    Server(server::Arguments),
     Demo(demo::Arguments),
     #[command(name = "kafka-mirrors", version)]
     KafkaMirrors(mirrors::Arguments),
@@ -49,6 +56,9 @@ enum Command {
     KafkaFeatures(features::Arguments),
     #[command(name = "kafka-dump-log", version)]
     KafkaDumpLog(dump_log::Arguments),
+    #[command(name = "kafka-storage", version)]
+    KafkaStorage(storage_tool::Arguments),
+    Guide(guide::Arguments),
 }
 
 /// Runs the subcommand in the arguments; the first argument is the binary's name.
@@ -64,6 +74,11 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::KafkaConfigs(arguments) }) => configs::run(&arguments),
         Ok(Arguments { command: Command::KafkaFeatures(arguments) }) => features::run(&arguments),
         Ok(Arguments { command: Command::KafkaDumpLog(arguments) }) => dump_log::run(&arguments),
+        Ok(Arguments { command: Command::KafkaStorage(arguments) }) => {
+            storage_tool::run(&arguments)
+        }
+        Ok(Arguments { command: Command::Server(arguments) }) => server::run(&arguments, started),
+        Ok(Arguments { command: Command::Guide(arguments) }) => guide::run(&arguments),
         Err(error) => {
             // Help and version go to standard output, usage errors to standard error.
             let failed = error.use_stderr();

@@ -160,7 +160,8 @@ apis! {
         ReadMirrorStates, Brokers: served_states::read(&context.broker.shards, request).await;
         WriteMirrorStates, Brokers: served_states::write(&context.broker.shards, request).await;
 
-        QuorumHello, Nodes: context.broker.controller.on_quorum_hello().await;
+        QuorumHello, Nodes: context.broker.controller.on_quorum_hello(request).await;
+        FetchMetadata, Nodes: context.broker.controller.on_fetch_metadata(request).await;
         RaftRpc, Nodes: context.broker.controller.on_raft_rpc(request.payload).await;
         Forward, Nodes: quorum::on_forward(&context, request).await;
         AlterPartition, Nodes: quorum::submit(&context, request).await;

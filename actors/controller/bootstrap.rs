@@ -1,148 +1,109 @@
-//! The first start of a cluster: the voter with the lowest id asks all others whether they are
-//! empty and, when all are, initialises the quorum with them. Once a cluster exists, it only finds
-//! the cluster id for brokers that are not voters.
+//! Makes a voter a member of its quorum. At the first start of a cluster, the voter with the
+//! lowest id initialises the quorum once all voters are up, empty, and agree on their settings.
+//! The members never change after that.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::api::{Request, Response};
 use protocol::ids::NodeId;
-use protocol::messages::{QuorumHelloRequest, QuorumHelloResponse};
+use protocol::messages::QuorumHelloResponse;
 use raft::consensus::{self, Consensus, RaftId};
 use tokio::time::Instant;
 
 use super::raft_id;
-use crate::controller_client::voters;
+use super::voters::survey;
+use crate::controller_client::{retry_pauses, voters};
 use crate::host::Host;
-use crate::peers::Plane;
 
-/// Pause between two rounds of requests.
-const RETRY: Duration = Duration::from_millis(20);
-
-/// Deadline for a voter's response.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(1);
-
-/// How often to log which voters are missing.
+/// How often to log what prevents the first start.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until the cluster is initialised, by this node or another.
-pub async fn run(host: Arc<Host>, consensus: Consensus) {
-    let voters = voters(&host);
-    let me = host.node_id();
-    let is_first = voters.first() == Some(&me);
-    let mut last_warning = Instant::now();
-    loop {
-        match consensus.is_initialised().await {
-            Ok(false) => {}
-            Ok(true) | Err(_) => return,
+/// Runs until this node is a member of an initialised quorum.
+///
+/// # Errors
+/// It can never become one, or its settings list other voters than the quorum has. The message
+/// tells the operator what to do.
+pub async fn run(host: &Host, consensus: &Consensus) -> Result<(), String> {
+    let is_first = voters(host).first() == Some(&host.node_id());
+    let (mut pauses, mut next_warning) = (retry_pauses(), Instant::now() + WARNING_INTERVAL / 5);
+    while let Ok(false) = consensus.is_initialised().await {
+        let states = survey(host).await;
+        let up: Vec<_> = states.values().flatten().collect();
+        if let Some(state) = up.iter().find(|state| state.stranger) {
+            return Err(not_a_member(host.node_id(), state.node_id));
         }
-        let missing = if is_first {
-            match gather(&host, &voters).await {
-                Ok(members) => return initialise(&consensus, members).await,
-                Err(missing) => missing,
-            }
-        } else {
-            voters.iter().take(1).copied().filter(|voter| *voter != me).collect()
-        };
-        if last_warning.elapsed() >= WARNING_INTERVAL {
-            last_warning = Instant::now();
-            warn_missing(me, &missing, is_first);
+        let obstacle = up.iter().find_map(|state| obstacle(host, state));
+        if is_first && obstacle.is_none() && up.len() == states.len() {
+            let members = up.iter().map(|one| (raft_id(one.directory_id), NodeId(one.node_id)));
+            initialise(consensus, members.collect()).await;
+        } else if let Some(why) = obstacle
+            && Instant::now() >= next_warning
+            && let Ok(false) = consensus.is_initialised().await
+        {
+            next_warning = Instant::now() + WARNING_INTERVAL;
+            tracing::warn!(node = %host.node_id(), "no new cluster is created: {why}");
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(pauses()).await;
     }
+    // A member that has only voted so far does not know the others yet.
+    while consensus.metrics().members.is_empty() {
+        tokio::time::sleep(pauses()).await;
+    }
+    let mut members: Vec<NodeId> = consensus.metrics().members.into_values().collect();
+    members.sort_unstable();
+    if members == voters(host) {
+        return Ok(());
+    }
+    Err(format!(
+        "'controller.quorum.voters' lists the nodes {:?}, but the cluster was created with {:?}, \
+         and its voters cannot change yet: list those again. Further nodes can join with \
+         'process.roles=broker'",
+        ids(&voters(host)),
+        ids(&members)
+    ))
 }
 
-/// Waits for the cluster's id. A broker that is not a voter needs it to register, and follows the
-/// log only after that, so it asks the voters.
-pub async fn cluster_id(host: &Arc<Host>, deadline: Duration) -> Option<String> {
-    let voters = voters(host);
-    let known = |image: &raft::MetadataImage| image.cluster.id().is_some();
-    if voters.contains(&host.node_id()) {
-        host.wait_for_image(deadline, known).await;
-        return host.image().cluster.id().map(str::to_owned);
-    }
-    let end = Instant::now() + deadline;
-    while Instant::now() < end && !host.stopped.is_cancelled() {
-        if let Some(id) = host.image().cluster.id() {
-            return Some(id.to_owned());
-        }
-        for voter in &voters {
-            let answer = hello(host, *voter).await;
-            if let Some(id) = answer.and_then(|answer| answer.cluster_id) {
-                return Some(id);
-            }
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-    None
+/// Node ids as the wire format and messages have them.
+pub fn ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
 }
 
-fn warn_missing(me: NodeId, missing: &[NodeId], is_first: bool) {
-    let missing: Vec<String> = missing.iter().map(NodeId::to_string).collect();
-    let missing = missing.join(", ");
-    if is_first {
-        tracing::warn!(node = %me, missing, "waiting for voters before the first start");
-    } else {
-        tracing::warn!(node = %me, missing, "waiting for the first voter to start the cluster");
-    }
+fn not_a_member(me: NodeId, voter: i32) -> String {
+    format!(
+        "controller {voter} belongs to a cluster that was created without this directory of node \
+         {me}, and a controller cannot be added or replaced yet. Restore the node's directory, or \
+         run it as a broker only: in its file, set 'process.roles=broker', and remove its \
+         controller listener and its entry in 'controller.quorum.voters'"
+    )
 }
 
-/// Asks every voter. Returns the members if all are empty, else the voters still missing.
-async fn gather(
-    host: &Arc<Host>,
-    voters: &[NodeId],
-) -> Result<BTreeMap<RaftId, NodeId>, Vec<NodeId>> {
-    let mut members = BTreeMap::new();
-    let mut missing = Vec::new();
-    for voter in voters {
-        match hello(host, *voter).await {
-            Some(answer) if answer.empty && answer.node_id == voter.0 => {
-                members.insert(raft_id(answer.directory_id), *voter);
-            }
-            Some(answer) if answer.node_id != voter.0 => {
-                tracing::error!(
-                    voter = %voter, answered = answer.node_id,
-                    "another node answers at the voter's address: check the listeners"
-                );
-                missing.push(*voter);
-            }
-            Some(answer) => {
-                tracing::error!(
-                    voter = %voter, cluster = ?answer.cluster_id,
-                    "the voter's folder is not empty, and a new cluster would delete its \
-                     contents: restore the metadata it belongs to, or empty it"
-                );
-                missing.push(*voter);
-            }
-            None => missing.push(*voter),
-        }
+/// Why no new cluster may be created with this voter.
+fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
+    let (voter, own_voters) = (state.node_id, ids(&voters(host)));
+    if state.voters != own_voters {
+        return Some(format!(
+            "'controller.quorum.voters' lists the nodes {:?} on controller {voter}, and \
+             {own_voters:?} here: make it the same on all nodes",
+            state.voters
+        ));
     }
-    if missing.is_empty() { Ok(members) } else { Err(missing) }
+    if !state.empty {
+        return Some(format!(
+            "the directory of controller {voter} already belongs to a cluster: restore the \
+             metadata of that cluster, or empty the directory"
+        ));
+    }
+    (state.cluster_id != host.identity.cluster_id).then(|| {
+        format!(
+            "the cluster id is {} on controller {voter}, and {} here: give all controllers the \
+             same CLUSTER_ID, or none",
+            state.cluster_id.as_deref().unwrap_or("not set"),
+            host.identity.cluster_id.as_deref().unwrap_or("not set")
+        )
+    })
 }
 
-async fn hello(host: &Arc<Host>, voter: NodeId) -> Option<QuorumHelloResponse> {
-    let request = QuorumHelloRequest {
-        cluster: host.identity.cluster.clone(),
-        node_id: host.node_id().0,
-        directory_id: host.identity.directory_id.0,
-        has_cluster_id: false,
-    };
-    let link = host.peers.link(voter, Plane::Control);
-    match link.call(Request::from(request), ANSWER_DEADLINE).await {
-        Ok(Response::QuorumHello(response)) => Some(response),
-        Ok(other) => {
-            tracing::debug!(%voter, key = ?other.api_key(), "an unexpected response type");
-            None
-        }
-        Err(error) => {
-            tracing::debug!(%voter, %error, "the voter does not answer yet");
-            None
-        }
-    }
-}
-
-/// Initialises the quorum, whose first leader creates the cluster id.
+/// Initialises the quorum, whose first leader creates the cluster.
 async fn initialise(consensus: &Consensus, members: BTreeMap<RaftId, NodeId>) {
     match consensus.initialise(members).await {
         Ok(()) => {}

@@ -18,7 +18,6 @@ const POLL: Duration = Duration::from_millis(200);
 /// # Errors
 /// No leader has called for 30 s. The message tells the operator what to do.
 pub async fn run(consensus: &Consensus, store: &str, progress: &Path) -> Result<(), String> {
-    let mut calls = consensus.leader_calls();
     let mut last_call = Instant::now();
     while consensus.is_outdated() {
         if last_call.elapsed() >= DEADLINE {
@@ -33,9 +32,8 @@ pub async fn run(consensus: &Consensus, store: &str, progress: &Path) -> Result<
             ));
         }
         tokio::time::sleep(POLL).await;
-        let now = consensus.leader_calls();
-        if now != calls {
-            (calls, last_call) = (now, Instant::now());
+        if consensus.has_leader() {
+            last_call = Instant::now();
         }
     }
     Ok(())

@@ -313,7 +313,9 @@ mod tests {
     impl Controller {
         fn start() -> Controller {
             let mut image = MetadataImage::default();
-            image.replay_batch(&raft::bootstrap_records("here")).unwrap();
+            image
+                .replay_batch(&raft::bootstrap_records("here", uuid::Uuid::from_u128(1)))
+                .unwrap();
             let mut controller = Controller { image, ids: 100 };
             let listeners = vec![broker_registration_request::Listener::default()];
             let registration = BrokerRegistrationRequest {

@@ -11,16 +11,16 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
-use raft::consensus::{self, Consensus, LogIndex, ProposeError, RaftId};
+use raft::consensus::{self, Consensus, LogIndex, ProposeError};
 use raft::{BrokerRegistration, Decision, ELECTIONS_MAX, MetadataRecord, WorkingImage};
 use tokio::time::Instant;
 
 use super::decide::{self, IncomingRequest, Inputs};
-use super::raft_id;
 use super::returning::Returning;
 use super::sessions::Sessions;
 use crate::children::NotReady;
 use crate::error::{Error, Refusal};
+use crate::folder::random_cluster_id;
 use crate::host::Host;
 use crate::mailbox::{self, NoReply, respond};
 
@@ -98,8 +98,6 @@ impl ControllerLeaderHandle {
 struct PendingResponse {
     sequence: u64,
     answer: Option<(Response, Reply)>,
-    /// The broker that this commit registers, with its Raft id.
-    learner: Option<(RaftId, NodeId)>,
 }
 
 /// The state of one term as controller.
@@ -119,8 +117,6 @@ pub struct ControllerLeaderState {
     balanced_at: Instant,
     /// Whether none was needed then and nothing has changed since.
     balanced: bool,
-    /// The last task that adds a learner.
-    adding: Option<tokio::task::JoinHandle<()>>,
     /// The last broker epoch assigned. Each is above all earlier ones.
     last_broker_epoch: BrokerEpoch,
     myself: ActorRef<ControllerLeaderMsg>,
@@ -150,9 +146,10 @@ impl Actor for ControllerLeader {
         let ControllerLeaderArgs { host, consensus, term } = args;
         consensus.propose_in_term(term, Vec::new()).await.map_err(not_elected)?;
         if consensus.image().cluster.id().is_none() {
-            let cluster_id = TopicId(host.entropy.next_uuid()).to_string();
-            let made = consensus.propose_in_term(term, raft::bootstrap_records(&cluster_id)).await;
-            made.map_err(not_elected)?;
+            let chosen = host.identity.cluster_id.clone();
+            let cluster_id = chosen.unwrap_or_else(|| random_cluster_id(&host.entropy));
+            let records = raft::bootstrap_records(&cluster_id, host.entropy.next_uuid());
+            consensus.propose_in_term(term, records).await.map_err(not_elected)?;
             tracing::info!(cluster_id, "created a new cluster");
         }
         let image = consensus.image();
@@ -174,7 +171,6 @@ impl Actor for ControllerLeader {
             returning: Returning::default(),
             balanced_at: now,
             balanced: false,
-            adding: None,
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
             myself,
         })
@@ -235,7 +231,6 @@ impl ControllerLeaderState {
         reply: Reply,
     ) -> Result<(), ActorProcessingErr> {
         let inputs = self.inputs(incoming);
-        let learner = learner_of(incoming.request());
         match decide::decide(self.working.image(), incoming, &inputs) {
             Ok(decision)
                 if !may_be_split(incoming.request())
@@ -245,9 +240,7 @@ impl ControllerLeaderState {
                 respond(reply, Err(Refusal::BadRequest(why.to_owned()).into()));
                 Ok(())
             }
-            Ok(Decision { records, response }) => {
-                self.propose(records, Some((response, reply)), learner)
-            }
+            Ok(Decision { records, response }) => self.propose(records, Some((response, reply))),
             Err(error) => {
                 respond(reply, Err(error));
                 Ok(())
@@ -294,12 +287,11 @@ impl ControllerLeaderState {
         &mut self,
         records: Vec<MetadataRecord>,
         answer: Option<(Response, Reply)>,
-        learner: Option<(RaftId, NodeId)>,
     ) -> Result<(), ActorProcessingErr> {
         if records.is_empty() {
             // The decision relied on records in flight, so the response waits for their commit.
             let sequence = self.proposed;
-            self.waiting.push_back(PendingResponse { sequence, answer, learner });
+            self.waiting.push_back(PendingResponse { sequence, answer });
             self.answer_up_to(self.committed);
             return Ok(());
         }
@@ -308,7 +300,7 @@ impl ControllerLeaderState {
         for entry in consensus::into_entries(records) {
             self.propose_entry(entry)?;
         }
-        self.waiting.push_back(PendingResponse { sequence: self.proposed, answer, learner });
+        self.waiting.push_back(PendingResponse { sequence: self.proposed, answer });
         Ok(())
     }
 
@@ -366,60 +358,13 @@ impl ControllerLeaderState {
             let Some(waiting) = self.waiting.pop_front() else {
                 return;
             };
-            if let Some((member, node)) = waiting.learner {
-                self.add_learner(member, node);
-            }
             if let Some((response, reply)) = waiting.answer {
                 respond(reply, Ok(response));
             }
         }
     }
 
-    /// Adds a broker outside the quorum as a learner, so that it follows the log.
-    fn add_learner(&mut self, member: RaftId, node: NodeId) {
-        if self.consensus.metrics().members.contains_key(&member) {
-            return;
-        }
-        let consensus = self.consensus.clone();
-        self.adding = Some(tokio::spawn(async move {
-            match consensus.add_learner(member, node).await {
-                Ok(()) => tracing::info!(%node, %member, "the node follows the metadata log"),
-                // Raft changes the membership one step at a time: if many nodes start at once,
-                // most of them wait for the next tick.
-                Err(
-                    error @ (consensus::Error::Membership { .. }
-                    | consensus::Error::NotLeader { .. }),
-                ) => {
-                    tracing::debug!(%node, %error, "the node was not added as a learner yet");
-                }
-                Err(error) => {
-                    tracing::warn!(%node, %error, "the node was not added as a learner yet")
-                }
-            }
-        }));
-    }
-
-    /// Adds a registered broker that does not follow the log yet, because adding it failed or the
-    /// leader that registered it was gone before. It would stay fenced forever.
-    fn add_missing_learner(&mut self) {
-        if self.adding.as_ref().is_some_and(|adding| !adding.is_finished()) {
-            return;
-        }
-        let members = self.consensus.metrics().members;
-        let image = self.consensus.image();
-        let missing = image
-            .cluster
-            .brokers
-            .values()
-            .map(|broker| (raft_id(broker.directory_id.0), broker.id))
-            .find(|(member, _)| !members.contains_key(member));
-        if let Some((member, node)) = missing {
-            self.add_learner(member, node);
-        }
-    }
-
     fn on_tick(&mut self) -> Result<(), ActorProcessingErr> {
-        self.add_missing_learner();
         let session = self.host.config.timing.broker_session;
         for (id, epoch) in self.sessions.expired(Instant::now()) {
             let image = self.working.image();
@@ -431,7 +376,7 @@ impl ControllerLeaderState {
             tracing::info!(broker = %id, after = ?session, "unfenced → fenced: no heartbeat");
             match image.decide_fence_broker(id, epoch) {
                 Ok(decision) => {
-                    self.propose(decision.records, None, None)?;
+                    self.propose(decision.records, None)?;
                 }
                 Err(error) => tracing::debug!(broker = %id, %error, "the broker was not fenced"),
             }
@@ -463,7 +408,7 @@ impl ControllerLeaderState {
         }
         let preferred = records.len() - unclean;
         tracing::info!(preferred, unclean, "electing leaders");
-        self.propose(records, None, None)
+        self.propose(records, None)
     }
 }
 
@@ -484,14 +429,6 @@ fn may_wait(request: &Request, waiting: usize) -> bool {
 /// ordered so that this is safe; a client's request applies as a whole or not at all.
 fn may_be_split(request: &Request) -> bool {
     matches!(request, Request::BrokerHeartbeat(_) | Request::BrokerRegistration(_))
-}
-
-fn learner_of(request: &Request) -> Option<(RaftId, NodeId)> {
-    let Request::BrokerRegistration(registration) = request else {
-        return None;
-    };
-    let directory = registration.log_dirs.first()?;
-    Some((raft_id(*directory), NodeId(registration.broker_id)))
 }
 
 #[cfg(test)]

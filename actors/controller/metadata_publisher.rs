@@ -5,6 +5,7 @@ use std::sync::Arc;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use raft::consensus::{Consensus, Published};
 
+use crate::folder::Folder;
 use crate::host::Host;
 use crate::runtimes::AbortOnDrop;
 
@@ -24,6 +25,8 @@ pub struct MetadataPublisherArgs {
     pub host: Arc<Host>,
     /// The Raft member.
     pub consensus: Consensus,
+    /// The node's directory, which is bound to the cluster of the first image.
+    pub folder: Folder,
 }
 
 /// The actor; everything mutable is in [`MetadataPublisherState`].
@@ -34,6 +37,7 @@ pub struct MetadataPublisher;
 #[derive(Debug)]
 pub struct MetadataPublisherState {
     host: Arc<Host>,
+    folder: Folder,
     _receiver: AbortOnDrop,
 }
 
@@ -60,7 +64,7 @@ impl Actor for MetadataPublisher {
             }
         };
         let receiver = AbortOnDrop::new(tokio::spawn(receive));
-        Ok(MetadataPublisherState { host: args.host, _receiver: receiver })
+        Ok(MetadataPublisherState { host: args.host, folder: args.folder, _receiver: receiver })
     }
 
     async fn handle(
@@ -71,12 +75,24 @@ impl Actor for MetadataPublisher {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             MetadataPublisherMsg::Published(published) => {
-                let Published { image, delta, index } = *published;
-                let version = u64::try_from(index.max(0)).unwrap_or(0);
-                state.host.publish(image, &Arc::new(delta), version);
-                Ok(())
+                let result = publish(&state.host, &state.folder, *published).await;
+                result.map_err(|why| state.host.fail(why).into())
             }
             MetadataPublisherMsg::Ended => Err("the Raft core is gone".into()),
         }
     }
+}
+
+/// Publishes an image to the node. Every image passes here, whatever the node's roles.
+///
+/// # Errors
+/// The node must not act on the image, and has to end for the reason given.
+pub async fn publish(host: &Host, folder: &Folder, published: Published) -> Result<(), String> {
+    let Published { image, delta, index } = published;
+    if let Some(cluster_id) = image.cluster.id() {
+        let bound = folder.bind(cluster_id, image.cluster.instance_id).await;
+        bound.map_err(|error| error.to_string())?;
+    }
+    host.publish(image, &Arc::new(delta), u64::try_from(index).unwrap_or(0));
+    Ok(())
 }

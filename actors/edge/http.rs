@@ -60,8 +60,13 @@ async fn page(broker: Arc<Broker>, path: String) -> Option<TextPage> {
 }
 
 /// Why clients cannot use this node now; `None` if they can.
-fn why_not_ready(host: &Host) -> Option<String> {
+pub fn why_not_ready(host: &Host) -> Option<String> {
     let image = host.image();
+    if !host.config.roles.broker {
+        let has_leader = host.consensus().is_some_and(|own| own.has_leader());
+        let is_ready = has_leader && image.cluster.id().is_some();
+        return (!is_ready).then(|| "not ready: the quorum has no leader".to_owned());
+    }
     // The image may still have the registration from before a restart.
     let registered = image.cluster.broker(host.node_id());
     let Some(broker) = registered.filter(|broker| broker.epoch == host.broker_epoch()) else {

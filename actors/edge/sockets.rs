@@ -126,7 +126,10 @@ impl Sockets {
     ///
     /// # Errors
     /// A port cannot be bound; then none stays bound.
-    pub async fn bind(config: &BrokerConfig, http: SocketAddr) -> Result<Sockets, net::Error> {
+    pub async fn bind(
+        config: &BrokerConfig,
+        http: Option<HostPort>,
+    ) -> Result<Sockets, net::Error> {
         let (held, released) = mpsc::channel(1);
         let mut sockets = Vec::new();
         for listener in &config.listeners {
@@ -148,10 +151,13 @@ impl Sockets {
                 _held: held.clone(),
             }));
         }
-        let socket = BoundSocket::bind(&http.ip().to_string(), http.port()).await?;
+        let http = match http {
+            Some(http) => Some(BoundSocket::bind(&http.host, http.port).await?),
+            None => None,
+        };
         Ok(Sockets {
             sockets: Mutex::new(sockets),
-            http: Mutex::new(Some(Arc::new(HttpSocket { socket, _held: held }))),
+            http: Mutex::new(http.map(|socket| Arc::new(HttpSocket { socket, _held: held }))),
             released: tokio::sync::Mutex::new(released),
             opened: CancellationToken::new(),
             closed: CancellationToken::new(),
@@ -284,8 +290,6 @@ fn reachable(mut address: SocketAddr) -> SocketAddr {
 mod tests {
     use super::*;
 
-    const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-
     fn config(listeners: &str) -> BrokerConfig {
         let text = format!(
             "node.id=1\nprocess.roles=broker,controller\nlog.dirs=/tmp/none\n\
@@ -299,7 +303,7 @@ mod tests {
     #[tokio::test]
     async fn the_ports_that_were_chosen_are_advertised_and_free_again_after_the_close() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
-        let sockets = Sockets::bind(&settings, ANY_PORT).await.unwrap();
+        let sockets = Sockets::bind(&settings, None).await.unwrap();
         let endpoints = sockets.endpoints();
         assert_eq!(endpoints.len(), 1, "the controller listener is only for the quorum");
         let port = endpoints[0].port;
@@ -310,17 +314,17 @@ mod tests {
         let listening = sockets.get("PLAINTEXT").unwrap();
         let listener = listening.listen(50).unwrap();
         let again = config(&format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0"));
-        let refused = Sockets::bind(&again, ANY_PORT).await.unwrap_err();
+        let refused = Sockets::bind(&again, None).await.unwrap_err();
         assert!(matches!(refused, net::Error::PortInUse { .. }), "{refused}");
         drop((listener, listening));
         sockets.close().await;
-        Sockets::bind(&again, ANY_PORT).await.unwrap();
+        Sockets::bind(&again, None).await.unwrap();
     }
 
     #[tokio::test]
     async fn the_first_listener_for_brokers_is_the_inter_broker_one() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
-        let sockets = Sockets::bind(&settings, ANY_PORT).await.unwrap();
+        let sockets = Sockets::bind(&settings, None).await.unwrap();
         assert_eq!(sockets.get("PLAINTEXT").unwrap().kind(), ListenerPurpose::InterBroker);
         assert_eq!(sockets.get("CONTROLLER").unwrap().kind(), ListenerPurpose::Controller);
     }

@@ -15,10 +15,11 @@ use crate::controller::{Controller, ControllerArgs, ControllerHandle};
 use crate::coordinators::{Coordinators, CoordinatorsArgs, ShardHandle, ShardId, Shards};
 use crate::edge::sockets::SocketSlot;
 use crate::edge::{Edge, EdgeArgs};
-use crate::folder::{Folder, PROGRESS_FILE};
+use crate::folder::{self, Folder, PROGRESS_FILE};
 use crate::host::Host;
 use crate::lifecycle::{Lifecycle, LifecycleArgs};
 use crate::log_manager::{LogManager, LogManagerArgs};
+use crate::metadata_fetcher::{MetadataFetcher, MetadataFetcherArgs};
 use crate::mirrors::services::NodeMirrorServices;
 use crate::mirrors::{MirrorHandle, Mirrors, MirrorsArgs};
 use crate::part::Part;
@@ -101,15 +102,19 @@ pub(super) async fn spawn(
                     tracing::debug!("the node ended before its log writer");
                 }
             });
-            let NodeArgs { log_path: path, disk, driver, .. } = args;
+            let (path, NodeArgs { disk, driver, .. }) = (host.config.log_dir.clone(), args);
             spawn_under(me, LogManager, LogManagerArgs { host, path, disk, driver, on_failed })
                 .await
         }
+        Part::Controller if !host.config.roles.controller => {
+            spawn_under(me, MetadataFetcher, MetadataFetcherArgs { host, folder }).await
+        }
         Part::Controller => {
-            let path = args.log_path.join(PROGRESS_FILE);
+            let path = folder::path_of(&host.config).join(PROGRESS_FILE);
             let progress = ProgressPath { disk: args.disk, path };
             let (handle, store) = (broker.controller.clone(), args.store);
-            spawn_under(me, Controller, ControllerArgs { host, handle, store, progress }).await
+            spawn_under(me, Controller, ControllerArgs { host, handle, store, progress, folder })
+                .await
         }
         Part::Replicas => spawn_under(me, Replicas, wiring.replicas()).await,
         Part::Coordinators => {
@@ -126,7 +131,7 @@ pub(super) async fn spawn(
         }
         Part::Lifecycle => {
             let sockets = wiring.sockets;
-            spawn_under(me, Lifecycle, LifecycleArgs { host, folder, sockets }).await
+            spawn_under(me, Lifecycle, LifecycleArgs { host, sockets }).await
         }
     }
 }

@@ -8,6 +8,7 @@ use openraft::{Instant, ServerState};
 use protocol::ids::NodeId;
 use tokio::sync::watch;
 
+use super::raft_id::RaftId;
 use super::type_config::{Raft, TypeConfig};
 
 type RaftMetrics = openraft::RaftMetrics<TypeConfig>;
@@ -58,7 +59,25 @@ fn quorum_is_silent(metrics: &RaftMetrics, election_max: Duration) -> bool {
     metrics.state == ServerState::Leader && !alone && silent
 }
 
-/// Whether this member leads and there are no others, not even learners.
+/// The voter that should lead after this leader; `None` unless a live majority remains.
+pub(crate) fn successor(
+    metrics: &RaftMetrics,
+    leaving: &[NodeId],
+    election_max: Duration,
+) -> Option<(RaftId, NodeId)> {
+    let (heartbeats, matched) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
+    let membership = metrics.membership_config.membership();
+    let remaining = membership.voter_ids().filter_map(|member| {
+        let node = *membership.get_node(&member)?;
+        let is_live = heartbeats.get(&member)?.as_ref()?.elapsed() <= election_max;
+        (is_live && member != metrics.id && !leaving.contains(&node)).then_some((member, node))
+    });
+    let remaining: Vec<_> = remaining.collect();
+    let is_majority = remaining.len() * 2 > membership.voter_ids().count();
+    remaining.into_iter().max_by_key(|(member, _)| matched.get(member)).filter(|_| is_majority)
+}
+
+/// Whether this member leads and there are no others.
 fn leads_alone(metrics: &RaftMetrics) -> bool {
     let mut members = metrics.membership_config.membership().nodes();
     metrics.state == ServerState::Leader && members.all(|(member, _)| *member == metrics.id)
@@ -141,11 +160,12 @@ fn publish(sender: &watch::Sender<Leadership>, leadership: Leadership) {
         if (present.leader, present.term, present.am_leader)
             != (leadership.leader, leadership.term, leadership.am_leader)
         {
+            let name = |leader: Option<NodeId>| leader.map_or("none".into(), |id| id.to_string());
             tracing::info!(
-                "leader {:?} in term {} → leader {:?} in term {}{}",
-                present.leader,
+                "quorum leader {} in term {} → {} in term {}{}",
+                name(present.leader),
                 present.term,
-                leadership.leader,
+                name(leadership.leader),
                 leadership.term,
                 if leadership.am_leader { ", this node" } else { "" }
             );

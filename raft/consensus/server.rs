@@ -2,11 +2,10 @@
 //! being received. Refuses calls for another member, and votes for candidates without the entries
 //! this member lost.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::raft_id::RaftId;
@@ -20,7 +19,7 @@ pub(crate) struct Server {
     /// The last entry that this member acknowledged but has lost.
     lost: watch::Receiver<Option<LogId>>,
     incoming: Mutex<Option<IncomingSnapshot>>,
-    leader_calls: AtomicU64,
+    last_leader_call: Mutex<Option<Instant>>,
 }
 
 /// A snapshot that is partly received.
@@ -33,7 +32,7 @@ struct IncomingSnapshot {
 
 impl Server {
     pub(crate) fn new(own: RaftId, raft: Raft, lost: watch::Receiver<Option<LogId>>) -> Server {
-        Server { own, raft, lost, incoming: Mutex::new(None), leader_calls: AtomicU64::new(0) }
+        Server { own, raft, lost, incoming: Mutex::new(None), last_leader_call: Mutex::new(None) }
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
@@ -52,9 +51,9 @@ impl Server {
         }
     }
 
-    /// The number of calls that only a leader makes.
-    pub(crate) fn leader_calls(&self) -> u64 {
-        self.leader_calls.load(Ordering::Relaxed)
+    /// When a call last arrived that only a leader makes.
+    pub(crate) fn last_leader_call(&self) -> Option<Instant> {
+        *self.last_leader_call.lock()
     }
 
     /// Answers one call. If it cannot be handled, the response says why.
@@ -82,11 +81,11 @@ impl Server {
             Call::Vote(call) => response(self.raft.vote(call).await, Response::Vote),
             Call::PreVote(call) => response(self.raft.pre_vote(call).await, Response::Vote),
             Call::Append(call) => {
-                self.leader_calls.fetch_add(1, Ordering::Relaxed);
+                *self.last_leader_call.lock() = Some(Instant::now());
                 response(self.raft.append_entries(call).await, Response::Append)
             }
             Call::Snapshot(chunk) => {
-                self.leader_calls.fetch_add(1, Ordering::Relaxed);
+                *self.last_leader_call.lock() = Some(Instant::now());
                 self.on_snapshot_chunk(request.from, chunk).await
             }
             Call::TransferLeader(call) => {

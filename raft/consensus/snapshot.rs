@@ -72,7 +72,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             let file = FileRef { meta: &meta, image: &image };
             envelope::encode(Kind::Snapshot, VERSION, &file, SNAPSHOT_BYTES_MAX)
         };
-        let bytes = off_thread(&self.store, encode).await?.map_err(io::Error::other)?;
+        let bytes =
+            off_thread(self.store.is_in_place(), encode).await?.map_err(io::Error::other)?;
         let bytes = Bytes::from(bytes);
         save(&self.store, &self.meta, bytes.clone()).await?;
         tracing::info!(meta = %self.meta, bytes = bytes.len(), "built a metadata snapshot");
@@ -88,7 +89,7 @@ pub(crate) async fn decode(
 ) -> io::Result<MetadataImage> {
     let decode =
         move || envelope::decode::<File>(Kind::Snapshot, VERSION, &bytes, SNAPSHOT_BYTES_MAX);
-    let file = off_thread(store, decode).await?.map_err(io::Error::other)?;
+    let file = off_thread(store.is_in_place(), decode).await?.map_err(io::Error::other)?;
     if file.meta == *meta {
         Ok(file.image)
     } else {
@@ -161,11 +162,11 @@ fn checksum(bytes: &[u8]) -> u32 {
 
 /// Encoding a large image takes milliseconds: keep it off a thread that must answer heartbeats,
 /// unless everything runs in place.
-async fn off_thread<T: Send + 'static>(
-    store: &StoreHandle,
+pub(super) async fn off_thread<T: Send + 'static>(
+    in_place: bool,
     act: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    if store.is_in_place() {
+    if in_place {
         Ok(act())
     } else {
         tokio::task::spawn_blocking(act).await.map_err(io::Error::other)

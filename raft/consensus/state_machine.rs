@@ -9,6 +9,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 
+use super::feed::{Feed, Position};
 use super::published::Publisher;
 use super::snapshot::{self, SnapshotBuilder};
 use super::store::handle::StoreHandle;
@@ -20,6 +21,7 @@ use crate::{MetadataDelta, MetadataImage};
 /// The replicated state of one member.
 pub(crate) struct StateMachine {
     publisher: Arc<Publisher>,
+    feed: Arc<Feed>,
     store: StoreHandle,
     last_applied: Option<LogId>,
     membership: StoredMembership,
@@ -29,10 +31,16 @@ impl StateMachine {
     pub(crate) fn new(publisher: Arc<Publisher>, store: StoreHandle) -> StateMachine {
         StateMachine {
             publisher,
+            feed: Arc::new(Feed::new(store.is_in_place())),
             store,
             last_applied: None,
             membership: StoredMembership::default(),
         }
+    }
+
+    /// What observers fetch from.
+    pub(super) fn feed(&self) -> Arc<Feed> {
+        Arc::clone(&self.feed)
     }
 
     /// # Errors
@@ -62,14 +70,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             assert!(self.last_applied < Some(entry.log_id), "entries are applied in order");
+            let mut records = Arc::default();
             match &entry.payload {
                 EntryPayload::Blank => {}
-                EntryPayload::Normal(batch) => self.replay(batch, entry.log_id.index)?,
+                EntryPayload::Normal(batch) => {
+                    self.replay(batch, entry.log_id.index)?;
+                    records = Arc::clone(&batch.records);
+                }
                 EntryPayload::Membership(membership) => {
                     self.membership =
                         StoredMembership::new(Some(entry.log_id), membership.clone());
                 }
             }
+            self.feed.append(Position::of(entry.log_id), records, self.publisher.image());
             self.last_applied = Some(entry.log_id);
             if let Some(responder) = responder {
                 responder.send(());
@@ -101,6 +114,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.membership = meta.last_membership.clone();
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);
         self.publisher.publish(Arc::new(image), delta, index);
+        let position = meta.last_log_id.map_or(Position::START, Position::of);
+        self.feed.reset(position, self.publisher.image());
         Ok(())
     }
 

@@ -17,6 +17,8 @@ use crate::records::{
 pub struct ClusterImage {
     /// The cluster's id; `None` before the first record.
     pub cluster_id: Option<Arc<str>>,
+    /// See [`ClusterCreated::instance_id`]; zero before the first record.
+    pub instance_id: uuid::Uuid,
     /// Every registered broker, fenced ones too.
     pub brokers: OrdMap<NodeId, Arc<BrokerRegistration>>,
 }
@@ -46,6 +48,7 @@ impl ClusterImage {
 impl MetadataImage {
     pub(super) fn replay_cluster_created(&mut self, record: &ClusterCreated) {
         self.cluster.cluster_id = Some(Arc::from(record.cluster_id.as_str()));
+        self.cluster.instance_id = record.instance_id;
     }
 
     pub(super) fn replay_feature_level(&mut self, record: &FeatureLevel) {

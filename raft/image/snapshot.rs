@@ -14,8 +14,9 @@ impl MetadataImage {
     pub fn to_records(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         if let Some(cluster_id) = self.cluster.id() {
-            let cluster_id = cluster_id.to_owned();
-            records.push(MetadataRecord::ClusterCreated(ClusterCreated { cluster_id }));
+            let (cluster_id, instance_id) = (cluster_id.to_owned(), self.cluster.instance_id);
+            records
+                .push(MetadataRecord::ClusterCreated(ClusterCreated { cluster_id, instance_id }));
         }
         records.extend(self.features.iter().map(|(name, level)| {
             MetadataRecord::FeatureLevel(FeatureLevel { name: name.to_string(), level: *level })

@@ -11,7 +11,10 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
     let partition = PartitionIndex(2);
     let mirror = MirrorName::from("m");
     vec![
-        MetadataRecord::ClusterCreated(ClusterCreated { cluster_id: "c".to_owned() }),
+        MetadataRecord::ClusterCreated(ClusterCreated {
+            cluster_id: "c".to_owned(),
+            instance_id: Uuid::from_u128(1),
+        }),
         MetadataRecord::FeatureLevel(FeatureLevel { name: "mirror.version".to_owned(), level: 1 }),
         MetadataRecord::RegisterBroker(registration()),
         MetadataRecord::BrokerChanged(BrokerChanged {

@@ -61,7 +61,7 @@ const OFFSETS_TOPIC: InternalTopic = InternalTopic {
 pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
     let args = Arguments::new(line, &KEYS);
     match line.split_whitespace().next().expect("a command has a name") {
-        "boot" => script.apply(bootstrap_records("here")),
+        "boot" => script.apply(bootstrap_records("here", uuid::Uuid::from_u128(1))),
         "brokers" => brokers(script, &args),
         "register" => register(script, &args),
         "heartbeat" => heartbeat(script, &args),

@@ -7,7 +7,6 @@ mod mirror;
 #[cfg(feature = "failpoints")]
 mod orders;
 mod overrides;
-mod ready_file;
 
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
@@ -25,6 +24,7 @@ use protocol::ids::NodeId;
 use self::mirror::MirrorSpec;
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
+use super::ready_file::{self, Ready};
 use super::{logging, say};
 
 const EXAMPLES: &str = "\
@@ -209,7 +209,7 @@ async fn serve(
         mirror::create(&bootstrap, mirror).await?;
     }
     if let Some(file) = &arguments.ready_file {
-        ready_file::write(file, &facts)?;
+        ready_file::write(file, &Ready::of(cluster.brokers(), facts.ready))?;
     }
     say(&banner::text(&facts));
     if let Some(address) = &arguments.container_listener {

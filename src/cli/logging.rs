@@ -12,16 +12,30 @@ static SILENT: AtomicBool = AtomicBool::new(false);
 /// Libraries that warn about events that are normal here, such as an election.
 const NOISY: [&str; 2] = ["openraft", "sled"];
 
+/// How log lines are written.
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+pub enum LogFormat {
+    /// Lines for people.
+    Text,
+    /// One JSON object on each line.
+    Json,
+}
+
 /// Logs at `level` and above, or whatever RUST_LOG selects. Noisy libraries stay quiet unless it
 /// names them.
 pub fn start(level: &str) {
+    start_as(level, LogFormat::Text);
+}
+
+/// As [`start`], in the given format.
+pub fn start_as(level: &str, format: LogFormat) {
     let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
     let filter = EnvFilter::builder().parse_lossy(directives(&rust_log, level));
-    let started = tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(writer)
-        .with_ansi(io::stderr().is_terminal())
-        .try_init();
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
+    let started = match format {
+        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+    };
     if let Err(error) = started {
         eprintln!("heliograph: cannot set up logging: {error}");
     }

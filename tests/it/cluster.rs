@@ -1,5 +1,5 @@
 //! Clusters of one to five nodes inside the test's process: they become ready, spread their
-//! replicas, hand over leaderships at a clean stop, and lose nothing when a learner dies.
+//! replicas, hand over leaderships at a clean stop, and lose nothing when an observer dies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +13,18 @@ use tokio::net::TcpStream;
 use crate::fixture::{Fixture, PATIENCE, address, eventually, over_both_links};
 
 over_both_links! {
-    of_five_nodes_three_vote_and_a_learner_may_die,
+    of_five_nodes_three_vote_and_an_observer_may_die,
     a_clean_stop_hands_leaderships_over,
 }
 
-async fn of_five_nodes_three_vote_and_a_learner_may_die(links: LinkMode) {
+async fn of_five_nodes_three_vote_and_an_observer_may_die(links: LinkMode) {
     let mut fixture = Fixture::start("five", 5, links, &[]).await;
-    eventually("all five agree that three vote and two follow", async || {
-        fixture.cluster.brokers().values().all(|node| {
-            let metrics = node.host.consensus().unwrap().metrics();
-            let voters: BTreeSet<NodeId> =
-                metrics.voters.iter().filter_map(|id| metrics.members.get(id).copied()).collect();
-            voters == [1, 2, 3].map(NodeId).into() && metrics.members.len() == 5
-        })
+    eventually("three vote, and two fetch from their leader", async || {
+        let nodes = fixture.cluster.brokers().values();
+        let voters: Vec<_> = nodes.filter_map(|node| node.host.consensus()).collect();
+        assert_eq!(voters.len(), 3);
+        voters.iter().all(|voter| voter.metrics().members.len() == 3)
+            && voters.iter().any(|voter| voter.observers().len() == 2)
     })
     .await;
     fixture.create("t", 10, 3).await;
@@ -40,12 +39,12 @@ async fn of_five_nodes_three_vote_and_a_learner_may_die(links: LinkMode) {
     for (index, id) in ids.iter().enumerate() {
         fixture.produce(*id, &format!("before-{index}")).await;
     }
-    let learner = NodeId(5);
+    let observer = NodeId(5);
     let led = |fixture: &Fixture| {
-        ids.iter().filter(|id| fixture.seen(**id).leader == Some(learner)).count()
+        ids.iter().filter(|id| fixture.seen(**id).leader == Some(observer)).count()
     };
     assert!(led(&fixture) > 0, "it leads something");
-    fixture.cluster.crash_node(learner).await;
+    fixture.cluster.crash_node(observer).await;
     eventually("others lead", async || led(&fixture) == 0).await;
     for (index, id) in ids.iter().enumerate() {
         fixture.produce(*id, &format!("after-{index}")).await;
@@ -53,7 +52,7 @@ async fn of_five_nodes_three_vote_and_a_learner_may_die(links: LinkMode) {
         assert!(read.contains(&format!("before-{index}")), "{read:?}");
         assert!(read.contains(&format!("after-{index}")), "{read:?}");
     }
-    fixture.cluster.start_node(learner).await.unwrap();
+    fixture.cluster.start_node(observer).await.unwrap();
     fixture.reconnect().await;
     for id in &ids {
         let replicas: Vec<i32> = fixture.seen(*id).replicas.iter().map(|node| node.0).collect();

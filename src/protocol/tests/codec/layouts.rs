@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Messages that Kafka does not have.
-pub const ONLY_OURS: [&str; 47] = [
+pub const ONLY_OURS: [&str; 49] = [
     "BumpLeaderEpochsRequest",
     "BumpLeaderEpochsResponse",
     "CreateMirrorRequest",
@@ -18,6 +18,8 @@ pub const ONLY_OURS: [&str; 47] = [
     "DeleteMirrorResponse",
     "DescribeMirrorsRequest",
     "DescribeMirrorsResponse",
+    "FetchMetadataRequest",
+    "FetchMetadataResponse",
     "ForwardRequest",
     "ForwardResponse",
     "LastMirrorEpochsKey",

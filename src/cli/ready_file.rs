@@ -1,31 +1,69 @@
 //! `--ready-file`: tells another program that topics can be created, and where. Owns the JSON
 //! format, and makes sure that the file appears complete or not at all.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
+use actors::connection::broker::Broker;
+use actors::host::Host;
 use anyhow::{Context, Result, bail};
+use config::HostPort;
+use protocol::ids::NodeId;
 use serde::Serialize;
 
-use super::banner::Facts;
-
+/// The content of the file.
 #[derive(Serialize)]
-struct Ready<'a> {
-    /// For `bootstrap.servers`, comma-separated.
-    bootstrap: &'a str,
-    cluster_id: &'a str,
-    nodes: Vec<ReadyNode<'a>>,
+pub struct Ready {
+    /// The brokers of this process, for `bootstrap.servers`.
+    pub bootstrap: String,
+    /// The id that clients see.
+    pub cluster_id: String,
+    /// The nodes of this process.
+    pub nodes: Vec<ReadyNode>,
     /// From the start of the process until topics could be created, in milliseconds.
-    ready_ms: u128,
+    pub ready_ms: u128,
 }
 
+/// Where one node is reached.
 #[derive(Serialize)]
-struct ReadyNode<'a> {
-    id: i32,
-    address: &'a str,
+pub struct ReadyNode {
+    /// `node.id`.
+    pub id: i32,
+    /// For clients; on a node that is only a controller, its controller listener.
+    pub address: String,
     /// Serves /metrics, /healthz and /readyz.
-    http: &'a str,
+    pub http: Option<String>,
+}
+
+impl Ready {
+    /// Describes nodes that took `elapsed` to become ready.
+    pub fn of(nodes: &BTreeMap<NodeId, Arc<Broker>>, elapsed: Duration) -> Ready {
+        let hosts = || nodes.values().map(|node| &*node.host);
+        let describe = |host: &Host| {
+            let address =
+                client_address(host).or(host.peers.controller_address(host.node_id()))?;
+            let http = host.http_address().map(|address| format!("http://{address}"));
+            Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
+        };
+        let brokers: Vec<_> =
+            hosts().filter_map(client_address).map(|at| at.to_string()).collect();
+        let cluster_id = hosts().find_map(|host| host.image().cluster.id().map(str::to_owned));
+        Ready {
+            bootstrap: brokers.join(","),
+            cluster_id: cluster_id.unwrap_or_default(),
+            nodes: hosts().filter_map(describe).collect(),
+            ready_ms: elapsed.as_millis(),
+        }
+    }
+}
+
+/// The first advertised listener.
+fn client_address(host: &Host) -> Option<HostPort> {
+    host.advertised().first().map(|listener| HostPort::new(&listener.host, listener.port))
 }
 
 /// Removes the file, of an earlier run or at the end of this one: it exists only while the cluster
@@ -53,34 +91,31 @@ pub fn remove(file: Option<&Path>) -> Result<()> {
 ///
 /// # Errors
 /// One sentence, when the file cannot be written.
-pub fn write(file: &Path, facts: &Facts) -> Result<()> {
+pub fn write(file: &Path, ready: &Ready) -> Result<()> {
     let mut temporary: OsString = file.as_os_str().to_owned();
     temporary.push(format!(".{}", std::process::id()));
-    std::fs::write(&temporary, json(facts)?)
+    std::fs::write(&temporary, serde_json::to_string(ready)? + "\n")
         .and_then(|()| std::fs::rename(&temporary, file))
         .with_context(|| format!("--ready-file {} cannot be written", file.display()))
-}
-
-fn json(facts: &Facts) -> Result<String> {
-    let nodes = facts.nodes.iter().map(|node| ReadyNode {
-        id: node.id,
-        address: &node.address,
-        http: &node.http,
-    });
-    let mut text = serde_json::to_string(&Ready {
-        bootstrap: &facts.bootstrap,
-        cluster_id: &facts.cluster_id,
-        nodes: nodes.collect(),
-        ready_ms: facts.ready.as_millis(),
-    })?;
-    text.push('\n');
-    Ok(text)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::dev::banner::tests::facts;
+
+    fn ready() -> Ready {
+        let node = |id, port| ReadyNode {
+            id,
+            address: format!("127.0.0.1:{port}"),
+            http: Some(format!("http://127.0.0.1:5{port}")),
+        };
+        Ready {
+            bootstrap: "127.0.0.1:9092,127.0.0.1:9093".to_owned(),
+            cluster_id: "id".to_owned(),
+            nodes: vec![node(1, 9092), node(2, 9093)],
+            ready_ms: 87,
+        }
+    }
 
     #[test]
     fn only_a_regular_file_is_replaced() {
@@ -99,7 +134,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ready.json");
         remove(Some(&file)).unwrap();
-        write(&file, &facts()).unwrap();
+        write(&file, &ready()).unwrap();
         let text = std::fs::read_to_string(&file).unwrap();
         assert_eq!(
             text,

@@ -1,0 +1,174 @@
+//! Hosts the nodes that settings files describe. The other nodes of their cluster may run in other
+//! processes.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::BrokerConfig;
+use protocol::ids::NodeId;
+use raft::consensus::Store;
+use storage::Driver;
+use storage::disk::Disk;
+use tokio::time::Instant;
+
+use crate::clock::Clock;
+use crate::cluster::{self, ClusterHandle};
+use crate::connection::broker::Broker;
+use crate::controller::voters;
+use crate::edge::http::why_not_ready;
+use crate::entropy::Entropy;
+use crate::host::Host;
+use crate::node::{NodeArgs, StopScope};
+use crate::peers::LinkMode;
+use crate::process::ProcessHandle;
+
+/// The cluster's name within the process, and the prefix of its threads' names.
+const NAME: &str = "node";
+
+/// The directory of Raft's store, in `metadata.log.dir`.
+const STORE_DIRECTORY: &str = "__cluster_metadata";
+
+/// Interval for checking whether the nodes have become ready.
+const READY_POLL: Duration = Duration::from_millis(5);
+
+/// Interval for checking what they wait for.
+const REPORT_POLL: Duration = Duration::from_secs(1);
+
+/// Interval for logging the same obstacle again.
+const REPORT_REPEAT: Duration = Duration::from_secs(30);
+
+/// The running nodes of this process.
+#[derive(Debug)]
+pub struct Server {
+    cluster: ClusterHandle,
+    nodes: BTreeMap<NodeId, Arc<Broker>>,
+}
+
+impl Server {
+    /// Starts a node for each of `configs`, with `data_threads` each. `cluster_id` is the id of a
+    /// new cluster, and must be that of an existing one.
+    ///
+    /// # Errors
+    /// A port is in use, or a directory is locked, foreign or damaged. No node runs then.
+    pub async fn start(
+        process: &ProcessHandle,
+        configs: &[Arc<BrokerConfig>],
+        cluster_id: Option<&str>,
+        data_threads: usize,
+    ) -> Result<Server, cluster::Error> {
+        let started = process.start_cluster(NAME).await;
+        let cluster = started.map_err(|error| cluster::Error::Failed(error.to_string()))?;
+        for config in configs {
+            let dir = config.metadata_log_dir.join(STORE_DIRECTORY);
+            cluster.describe(NodeArgs {
+                cluster: NAME.to_owned(),
+                cluster_id: cluster_id.map(str::to_owned),
+                config: Arc::clone(config),
+                disk: Disk::os(),
+                driver: Driver::Thread,
+                store: Store::Sled { dir, sync: true },
+                links: LinkMode::Local,
+                neighbours: Arc::clone(cluster.neighbours()),
+                clock: Clock::System,
+                entropy: Entropy::System,
+                http: config.http_listener.clone(),
+                data_threads: Some(data_threads),
+            });
+        }
+        let ids: Vec<NodeId> = configs.iter().map(|config| NodeId(config.node_id)).collect();
+        let nodes = cluster.start_nodes(&ids).await?;
+        Ok(Server { cluster, nodes })
+    }
+
+    /// The nodes, whatever their roles.
+    pub fn nodes(&self) -> &BTreeMap<NodeId, Arc<Broker>> {
+        &self.nodes
+    }
+
+    /// Waits until every node is ready, however long the rest of the cluster takes.
+    pub async fn wait_until_ready(&self) {
+        let brokers = self.nodes.values().filter(|node| node.host.config.roles.broker);
+        let brokers: Vec<_> = brokers.cloned().collect();
+        while !cluster::wait_until_ready(&brokers, REPORT_POLL).await
+            || self.hosts().any(|host| why_not_ready(host).is_some())
+        {
+            tokio::time::sleep(READY_POLL).await;
+        }
+    }
+
+    /// Logs whom the nodes wait for whenever they are not ready, at the start and later.
+    pub async fn report_waiting(&self) -> Infallible {
+        let mut reported: BTreeMap<NodeId, (String, Instant)> = BTreeMap::new();
+        loop {
+            tokio::time::sleep(REPORT_POLL).await;
+            for host in self.hosts() {
+                let node = host.node_id();
+                let Some(what) = waiting_for(host).await else {
+                    if reported.remove(&node).is_some() {
+                        tracing::info!(%node, "the node is ready");
+                    }
+                    continue;
+                };
+                let last = reported.get(&node);
+                if last.is_none_or(|(last, at)| *last != what || at.elapsed() > REPORT_REPEAT) {
+                    tracing::warn!(%node, "waiting for {what}");
+                    reported.insert(node, (what, Instant::now()));
+                }
+            }
+        }
+    }
+
+    /// Waits until a node has ended by itself, and returns the reason.
+    pub async fn any_ended(&self) -> String {
+        self.cluster.any_ended(&self.ids()).await
+    }
+
+    /// Stops the nodes cleanly. If the cluster has nodes elsewhere, those take over first.
+    pub async fn stop(&self) {
+        let is_alone = self.hosts().all(|host| {
+            let (image, voters) = (host.image(), crate::controller_client::voters(host));
+            image.cluster.brokers.keys().chain(&voters).all(|id| self.nodes.contains_key(id))
+        });
+        let scope = if is_alone { StopScope::Cluster } else { StopScope::Node };
+        self.cluster.stop_nodes(&self.ids(), scope).await;
+    }
+
+    fn ids(&self) -> Vec<NodeId> {
+        self.nodes.keys().copied().collect()
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = &Host> {
+        self.nodes.values().map(|node| &*node.host)
+    }
+}
+
+/// What keeps a node from being ready; `None` if it is.
+async fn waiting_for(host: &Host) -> Option<String> {
+    why_not_ready(host)?;
+    let states = voters::survey(host).await;
+    why_not_ready(host)?;
+    let mut up = states.values().flatten();
+    if let Some(leader) = up.clone().find(|state| state.leads) {
+        let leader = leader.node_id;
+        let own_address = host.peers.controller_address(host.node_id());
+        return Some(match (host.consensus(), own_address) {
+            (Some(own), Some(address)) if !own.has_leader() => {
+                format!("controller {leader} to reach this node at {address}")
+            }
+            _ => format!(
+                "controller {leader} to admit this broker. After a restart, it first waits up to \
+                 'broker.session.timeout.ms' for the other brokers"
+            ),
+        });
+    }
+    let needed = match up.any(|state| state.empty) {
+        true => "a new cluster needs all its controllers",
+        false => "the cluster needs a majority of its controllers",
+    };
+    Some(match voters::missing(host, &states) {
+        Some(missing) => format!("{missing}: {needed}"),
+        None => "the controllers to elect a leader".to_owned(),
+    })
+}

@@ -1,0 +1,33 @@
+//! `heliograph guide`: prints the guides of `src/guides/`, which are built into the binary.
+
+use std::process::ExitCode;
+
+const EXAMPLES: &str = "\
+Examples:
+  heliograph guide cluster | less
+
+Exit codes:
+  0  the guide was printed; also --help
+  1  invalid usage";
+
+/// Print a guide.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES, arg_required_else_help = true)]
+pub struct Arguments {
+    /// The guide to print
+    name: Guide,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+enum Guide {
+    /// Run a cluster over several processes and machines.
+    Cluster,
+}
+
+/// Prints the guide as Markdown.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    super::say(match arguments.name {
+        Guide::Cluster => include_str!("../guides/cluster.md"),
+    });
+    ExitCode::SUCCESS
+}

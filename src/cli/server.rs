@@ -1,0 +1,208 @@
+//! `heliograph server`: runs the nodes that properties files describe, until it is stopped.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Instant;
+
+use actors::folder::{self, MetaProperties};
+use actors::process::ProcessHandle;
+use actors::server::Server;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use config::{BrokerConfig, Properties};
+use storage::disk::Disk;
+
+use super::interrupt::Interrupt;
+use super::logging::{self, LogFormat};
+use super::ready_file::{self, Ready};
+use super::{node_settings, say};
+
+const EXAMPLES: &str = "\
+Examples:
+  heliograph server server.properties
+  heliograph server server.properties --check --strict
+  heliograph server controller.properties broker.properties
+  heliograph server server.properties --override http.listener=:9404
+
+The first start formats the storage. 'heliograph guide cluster' shows how to
+run a cluster on three machines.
+
+Environment:
+  CLUSTER_ID  the id of a new cluster, the same on every node; default: random
+  RUST_LOG    what to log to standard error; default: info
+
+Exit codes:
+  0    clean shutdown by Ctrl-C or SIGTERM; --check found no fault; --help
+  1    invalid usage or settings, or a node failed (see standard error)
+  130  stopped immediately by a second signal";
+
+/// Run nodes of a cluster from Kafka-style properties files.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub struct Arguments {
+    /// One file for each node that this process hosts
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    /// Setting that overrides those of every file; can be repeated
+    #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
+    overrides: Vec<(String, String)>,
+    /// Refuse settings that would be ignored, instead of naming them in a warning
+    #[arg(long)]
+    strict: bool,
+    /// Validate the settings and whose directories they name, change nothing, and exit
+    #[arg(long)]
+    check: bool,
+    /// Write bootstrap, cluster_id, nodes and ready_ms to this JSON file once the nodes are ready
+    #[arg(long, value_name = "FILE")]
+    ready_file: Option<PathBuf>,
+    /// Format of the log on standard error
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    log_format: LogFormat,
+}
+
+/// Runs the nodes until they are stopped or one fails, and returns the exit code.
+pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
+    logging::start_as("info", arguments.log_format);
+    let Err(error) = check_and_serve(arguments, started) else { return ExitCode::SUCCESS };
+    match arguments.log_format {
+        LogFormat::Text => eprintln!("heliograph server: {error:#}"),
+        LogFormat::Json => tracing::error!("{error:#}"),
+    }
+    ExitCode::FAILURE
+}
+
+fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
+    if !arguments.check {
+        ready_file::remove(arguments.ready_file.as_deref())?;
+    }
+    let configs = read_files(arguments)?;
+    let cluster_id = cluster_id_of_environment()?;
+    for config in &configs {
+        MetaProperties::of_node(&Disk::os(), config, cluster_id.as_deref())?;
+    }
+    if arguments.check {
+        for (file, config) in arguments.files.iter().zip(&configs) {
+            say(&format!("{} is valid: {}\n", file.display(), describe(config)));
+        }
+        return Ok(());
+    }
+    let runtime = super::main_runtime()?;
+    let outcome = runtime.block_on(serve(arguments, &configs, cluster_id.as_deref(), started));
+    // The remaining tasks have been asked to stop: do not wait for them.
+    runtime.shutdown_background();
+    outcome
+}
+
+async fn serve(
+    arguments: &Arguments,
+    configs: &[Arc<BrokerConfig>],
+    cluster_id: Option<&str>,
+    started: Instant,
+) -> Result<()> {
+    let interrupt = Interrupt::listen(|| ()).context("cannot install the signal handlers")?;
+    let process = ProcessHandle::start().await.context("cannot start the root actor")?;
+    for config in configs {
+        let (version, directory) = (env!("CARGO_PKG_VERSION"), folder::path_of(config).display());
+        tracing::info!(version, %directory, "starting {}", describe(config));
+    }
+    let threads = super::data_threads(configs.iter().filter(|one| one.roles.broker).count());
+    let server = Server::start(&process, configs, cluster_id, threads).await?;
+    let outcome = tokio::select! {
+        Err(error) = announce(&server, arguments, started) => Err(error),
+        never = server.report_waiting() => match never {},
+        why = server.any_ended() => Err(anyhow!(why)),
+        () = process.ended() => Err(anyhow!("the nodes stopped; the log lines above say why")),
+        () = interrupt.received() => Ok(()),
+    };
+    if let Err(error) = ready_file::remove(arguments.ready_file.as_deref()) {
+        tracing::warn!(%error, "the next start removes the file");
+    }
+    tracing::info!("shutting down");
+    server.stop().await;
+    tracing::info!("shut down");
+    outcome
+}
+
+async fn announce(server: &Server, arguments: &Arguments, started: Instant) -> Result<()> {
+    server.wait_until_ready().await;
+    let ready = Ready::of(server.nodes(), started.elapsed());
+    let nodes: Vec<String> =
+        ready.nodes.iter().map(|node| format!("node {} at {}", node.id, node.address)).collect();
+    say(&format!("Ready: {}, in cluster {}\n", nodes.join(", "), ready.cluster_id));
+    arguments.ready_file.as_ref().map_or(Ok(()), |file| ready_file::write(file, &ready))
+}
+
+/// Reads all files, and reports the faults of all of them together.
+fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
+    let overrides: Properties = arguments.overrides.iter().cloned().collect();
+    let (mut configs, mut faults) = (Vec::<(&PathBuf, BrokerConfig)>::new(), Vec::new());
+    for file in &arguments.files {
+        let config = match node_settings::read(file, &overrides) {
+            Ok(config) => config,
+            Err(error) => {
+                faults.push(format!("{error:#}"));
+                continue;
+            }
+        };
+        if arguments.strict {
+            let refused = config.check_strict().err();
+            faults.extend(refused.map(|error| node_settings::faults(file, &error).to_string()));
+        } else if let Some(warning) = config.ignored_warning() {
+            tracing::warn!("{}: {warning}", file.display());
+        }
+        for (earlier, other) in &configs {
+            if let Err(conflict) = check_pair(other, &config) {
+                faults.push(format!("{} and {} {conflict}", earlier.display(), file.display()));
+            }
+        }
+        configs.push((file, config));
+    }
+    ensure!(faults.is_empty(), faults.join("\n"));
+    Ok(configs.into_iter().map(|(_, config)| Arc::new(config)).collect())
+}
+
+/// Checks that two nodes can share a process.
+fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
+    let id = one.node_id;
+    ensure!(id != other.node_id, "both describe node {id}: give each its own 'node.id'");
+    let same_voters = one.voters.len() == other.voters.len()
+        && one.voters.iter().all(|voter| other.voters.contains(voter));
+    ensure!(same_voters, "differ in 'controller.quorum.voters': a process serves one cluster");
+    let path = folder::path_of(one);
+    ensure!(
+        path != folder::path_of(other),
+        "both use the directory {}: give each its own 'log.dirs'",
+        path.display()
+    );
+    let addresses = |config: &BrokerConfig| -> Vec<_> {
+        let listeners = config.listeners.iter().map(|listener| listener.bind.clone());
+        listeners.chain(config.http_listener.clone()).filter(|at| at.port != 0).collect()
+    };
+    if let Some(shared) = addresses(one).iter().find(|at| addresses(other).contains(at)) {
+        bail!("both listen on {shared}: give each its own ports");
+    }
+    Ok(())
+}
+
+/// An empty variable counts as unset, as container tools pass one.
+fn cluster_id_of_environment() -> Result<Option<String>> {
+    let Some(text) = std::env::var_os("CLUSTER_ID").filter(|text| !text.is_empty()) else {
+        return Ok(None);
+    };
+    let text = text.to_str().context("CLUSTER_ID is not valid UTF-8")?;
+    node_settings::cluster_id(text).map(Some).context("CLUSTER_ID is invalid")
+}
+
+fn key_and_value(argument: &str) -> Result<(String, String)> {
+    let (key, value) = argument.split_once('=').context("write KEY=VALUE")?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
+}
+
+fn describe(config: &BrokerConfig) -> String {
+    let roles = match (config.roles.broker, config.roles.controller) {
+        (true, true) => "broker and controller",
+        (true, false) => "broker",
+        (false, _) => "controller",
+    };
+    format!("node {} ({roles})", config.node_id)
+}
