@@ -24,7 +24,9 @@ async fn story(simulation: &mut Simulation, options: Options) {
     };
     let admin = client("admin");
     let synced: &[_] = if options.power_cuts { &[("flush.messages", "1")] } else { &[] };
-    admin.create_topic(TOPIC, PARTITIONS, synced).await;
+    let configs = [&[("min.insync.replicas", "2")], synced].concat();
+    let on_all_nodes = i16::try_from(simulation.nodes().len()).unwrap();
+    admin.create(TOPIC, PARTITIONS, on_all_nodes, &configs).await;
     admin.wait_for_topic(TOPIC, PARTITIONS).await;
     let writers: Vec<Writer> = (0..WRITERS)
         .map(|n| Writer::start(client(&format!("writer {n}")), TOPIC, n % PARTITIONS))
@@ -93,5 +95,14 @@ fn kills_and_bad_links_lose_nothing() {
 fn power_cuts_lose_nothing_that_is_synced() {
     for seed in seeds(3) {
         run(1_000 + seed, Options { faults: 8, power_cuts: true });
+    }
+}
+
+/// Two of five nodes do not vote: they fetch the metadata, and have none after a restart.
+#[test]
+fn faults_lose_nothing_with_brokers_that_do_not_vote() {
+    let options = Options { faults: 8, power_cuts: true };
+    for seed in seeds(2) {
+        simulation::run(2_000 + seed, 5, async |cluster| Box::pin(story(cluster, options)).await);
     }
 }

@@ -1,14 +1,17 @@
 //! A new controller does not know at first which brokers are alive. A leader whose heartbeats do
-//! not reach it keeps leading, so a replica that has left the ISR must not replace it.
+//! not reach it keeps leading, so a replica that has left the ISR must not replace it. Also
+//! how the other nodes get to a new controller.
 
 use std::time::Duration;
 
+use actors::controller_client;
 use actors::entropy::Entropy;
 use protocol::ids::NodeId;
+use protocol::messages::AllocateProducerIdsRequest;
 
 use crate::check;
 use crate::client::Client;
-use crate::simulation::{self, Crash, Simulation};
+use crate::simulation::{self, Crash, PATIENCE, Simulation};
 use crate::writer::Writer;
 
 const TOPIC: &str = "kept";
@@ -61,4 +64,39 @@ async fn a_leader_cut_off(simulation: &mut Simulation) {
 #[test]
 fn a_leader_that_a_new_controller_does_not_hear_loses_nothing() {
     simulation::run(25, 3, async |simulation| Box::pin(a_leader_cut_off(simulation)).await);
+}
+
+#[test]
+fn calls_to_a_silent_controller_move_on_to_its_successor() {
+    simulation::run(26, 4, async |simulation| {
+        let mut nodes = simulation.running.lock().unwrap().clone();
+        let silent = nodes[&NodeId(1)].host.quorum_leader().unwrap();
+        nodes.remove(&silent);
+        for other in nodes.keys() {
+            simulation.faults(*other, silent).delay(2 * PATIENCE, 2 * PATIENCE);
+            simulation.faults(silent, *other).cut();
+        }
+        let mut calls = tokio::task::JoinSet::new();
+        for (id, node) in nodes {
+            let (broker_id, broker_epoch) = (id.0, node.host.broker_epoch().0);
+            let request = AllocateProducerIdsRequest { broker_id, broker_epoch }.into();
+            calls.spawn(
+                async move { controller_client::call(&node.host, request, PATIENCE).await },
+            );
+        }
+        for response in calls.join_all().await {
+            assert_eq!(response.unwrap().error_code(), 0);
+        }
+    });
+}
+
+#[test]
+fn controller_has_a_successor_when_its_clean_stop_ends() {
+    simulation::run(27, 3, async |simulation| {
+        let nodes = simulation.running.lock().unwrap().clone();
+        let leaving = nodes[&NodeId(1)].host.quorum_leader().unwrap();
+        simulation.stop(leaving).await;
+        let mut others = nodes.iter().filter(|(id, _)| **id != leaving);
+        assert!(others.any(|(id, node)| node.host.quorum_leader() == Some(*id)));
+    });
 }
