@@ -207,7 +207,7 @@ impl DevCluster {
             .filter_map(|broker| {
                 let advertised = broker.host.advertised();
                 let first = advertised.first()?;
-                Some(format!("{}:{}", first.host, first.port))
+                Some(HostPort::new(&first.host, first.port).to_string())
             })
             .collect();
         addresses.join(",")
@@ -336,7 +336,10 @@ fn node_config(
     set("mirror.topic.replication.factor", replicas);
     settings.extend(spec.overrides.clone());
     // A map from the user does not know our listeners: it extends ours.
-    let protocols = per_listener(|at| format!("{}:PLAINTEXT", at.name));
+    let mut protocols = per_listener(|at| format!("{}:PLAINTEXT", at.name));
+    if !controller {
+        protocols += &format!(",{CONTROLLER_LISTENER}:PLAINTEXT");
+    }
     settings
         .entry("listener.security.protocol.map".to_owned())
         .and_modify(|given| *given = format!("{protocols},{given}"))
@@ -374,7 +377,8 @@ fn node_listeners<'a>(
     if let Some(HostPort { host, port }) = &spec.clients.containers {
         listeners.push(listener(CONTAINER_LISTENER, listen.unwrap_or(""), host, *port));
     }
-    for name in [broker_listener, CONTROLLER_LISTENER] {
+    let controller = voters(spec).contains(&id).then_some(CONTROLLER_LISTENER);
+    for name in [broker_listener].into_iter().chain(controller) {
         if listeners.iter().all(|at| at.name != name) {
             listeners.push(listener(name, LOOPBACK, LOOPBACK, 0));
         }

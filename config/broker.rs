@@ -195,11 +195,6 @@ impl BrokerConfig {
         brokers.all(|at| Some(&at.name) == self.inter_broker_listener.as_ref())
     }
 
-    /// The first controller listener.
-    pub fn controller_listener(&self) -> Option<&ListenerConfig> {
-        self.listeners.iter().find(|listener| listener.kind == ListenerKind::Controller)
-    }
-
     fn check_required(&self, faults: &mut Vec<Fault>) {
         if !self.is_set("node.id") {
             faults.push(Fault::missing("node.id", "give each node of a cluster its own number"));

@@ -44,7 +44,7 @@ fn defaults_are_kafkas() {
     assert_eq!(config.groups.offsets_topic_num_partitions, 50);
     assert_eq!(config.mirror.topic_num_partitions, 50);
     assert_eq!(config.inter_broker_listener.as_deref(), Some("PLAINTEXT"));
-    assert_eq!(config.controller_listener().unwrap().name, "CONTROLLER");
+    assert_eq!(config.listeners[1].kind, ListenerKind::Controller);
 }
 
 #[test]

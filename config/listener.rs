@@ -100,6 +100,12 @@ fn check_roles(
     }
     for name in controllers {
         let is_bound = bound.iter().any(|at| at.name == *name);
+        if roles.broker && !roles.controller && is_bound {
+            faults.push(Fault::conflict(format!(
+                "A node that is only a broker has no controller listener: remove {name} from \
+                 'listeners'"
+            )));
+        }
         if roles.controller && !is_bound {
             faults.push(Fault::conflict(format!(
                 "'controller.listener.names' names {name}, which is not in 'listeners'"

@@ -36,6 +36,7 @@ fn each_role_has_its_own_listeners() {
     let broker = read(BROKER, "").unwrap();
     assert_eq!((broker.node_id, broker.voters[0].node_id), (2, 100_000));
     assert_refused(CONTROLLER, "listeners=CONTROLLER://:1,PLAINTEXT://:2", "remove PLAINTEXT");
+    assert_refused(BROKER, "listeners=CONTROLLER://:1,PLAINTEXT://:2", "remove CONTROLLER");
     assert_refused(COMBINED, "listeners=PLAINTEXT://:2", "names CONTROLLER, which is not in");
     assert_refused(COMBINED, "process.roles=", "'process.roles' is required");
     assert_refused(COMBINED, "broker.id=2", "remove one of them");

@@ -47,7 +47,7 @@ impl Facts {
                 let client = advertised.first()?;
                 Some(NodeFacts {
                     id: id.0,
-                    address: format!("{}:{}", client.host, client.port),
+                    address: config::HostPort::new(&client.host, client.port).to_string(),
                     http: format!("http://{}", broker.host.http_address()?),
                 })
             })
