@@ -1,0 +1,90 @@
+"""Broker and topic settings as public projects use them (settings.json) work as they stand."""
+
+import contextlib
+import json
+import re
+from pathlib import Path
+from types import SimpleNamespace
+
+import harness
+import pytest
+import servers
+from confluent_kafka import TopicPartition
+from confluent_kafka.admin import ConfigResource, NewTopic, ResourceType
+from test_confluent import consume, consumer, produce
+
+pytestmark = pytest.mark.mirroring
+
+ENTRIES = json.loads(Path(__file__).with_name("settings.json").read_text())
+BROKERS = [entry for entry in ENTRIES if entry["kind"] == "broker"]
+SECURED = [entry for entry in BROKERS if "authorizer.class.name" in entry["settings"]]
+TOPICS = [entry for entry in ENTRIES if entry["kind"] == "topic"]
+PORT = re.compile(r"(?<=127\.0\.0\.1:)\d+")
+
+
+def properties_file(entry, directory):
+    """Writes the entry's settings, with free ports and a log directory of the test's."""
+    settings = {**entry["settings"], "log.dirs": directory / "data"}
+    text = "".join(f"{key}={value}\n" for key, value in settings.items())
+    ports = set(PORT.findall(text))
+    free = dict(zip(ports, harness.free_ports(len(ports))))
+    path = directory / "server.properties"
+    path.write_text(PORT.sub(lambda port: str(free[port[0]]), text))
+    return path
+
+
+def write_read_and_commit(cluster, topic):
+    written = produce(cluster, topic, 1)
+    ((index, offset),) = written.values()
+    with contextlib.closing(consumer(cluster, "readers")) as client:
+        client.assign([TopicPartition(topic, index, offset)])
+        assert consume(client, 1) == written
+        client.commit(asynchronous=False)
+        assert client.committed([TopicPartition(topic, index)], 30)[0].offset == offset + 1
+
+
+@pytest.mark.parametrize("entry", [entry for entry in BROKERS if entry not in SECURED])
+def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
+    environment = {"CLUSTER_ID": entry["cluster_id"]} if "cluster_id" in entry else {}
+    server = servers.Server([properties_file(entry, tmp_path)], tmp_path / "run", environment)
+    try:
+        ready = server.wait_ready()
+        if environment:
+            assert ready["cluster_id"] == entry["cluster_id"]
+        cluster = SimpleNamespace(bootstrap=ready["bootstrap"], replication=1)
+        write_read_and_commit(cluster, harness.create_topic(cluster, "orders", 1))
+        for name in {"max.request.size", "transaction.state.log.min.isr"} & set(entry["settings"]):
+            assert server.logged().count(name) == 1, server.logged()
+    finally:
+        server.kill()
+
+
+@pytest.mark.parametrize("entry", SECURED)
+def test_broker_that_asks_for_security_is_refused(entry, tmp_path):
+    done = servers.run("server", properties_file(entry, tmp_path))
+    assert done.returncode == 1 and "'authorizer.class.name' is not built" in done.stderr, done
+    assert not (tmp_path / "data").exists()
+
+
+def test_topics_created_on_demand_follow_the_brokers_file():
+    with servers.Cluster([servers.CONTROLLER, servers.BROKER], start=False) as cluster:
+        for name in ("offsets.topic.replication.factor", "offsets.topic.num.partitions"):
+            cluster.nodes[1].settings[name] = None
+        cluster.nodes[2].settings.update({"num.partitions": 2, "offsets.topic.num.partitions": 3})
+        write_read_and_commit(cluster.start(), "orders")
+        topics = harness.admin(cluster.bootstrap).list_topics(timeout=10).topics
+        sizes = {name: len(topic.partitions) for name, topic in topics.items()}
+        assert sizes == {"orders": 2, "__consumer_offsets": 3}
+
+
+@pytest.mark.parametrize("entry", TOPICS)
+def test_topic_keeps_its_settings_and_takes_a_write(entry):
+    with harness.Heliograph(nodes=3) as cluster:
+        admin = harness.admin(cluster.bootstrap)
+        topic = NewTopic("orders", entry["partitions"], entry["replication_factor"],
+                         config=entry["settings"])
+        admin.create_topics([topic])["orders"].result(20)
+        write_read_and_commit(cluster, "orders")
+        resource = ConfigResource(ResourceType.TOPIC, "orders")
+        shown = admin.describe_configs([resource])[resource].result(20)
+        assert {key: shown[key].value for key in entry["settings"]} == entry["settings"]
