@@ -91,7 +91,7 @@ pub fn on_forwarded(host: &Host, version: i16) -> ForwardResponse {
 
 fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     // Read the leader's position last, so that no replica seems to be ahead of it.
-    let followers = consensus.followers();
+    let (followers, observers) = (consensus.followers(), consensus.observers());
     let metrics = consensus.metrics();
     let (now, wall_time) = (Instant::now(), host.clock.now().0);
     let timestamp = |at: Option<Instant>| at.map_or(-1, |at| wall_time - millis(now - at));
@@ -108,9 +108,9 @@ fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
         replica(node.0, progress.matched, progress.last_contact, progress.last_caught_up)
     }));
     current_voters.sort_by_key(|voter| voter.replica_id);
-    let learners = metrics.members.iter().filter(|(member, _)| !metrics.voters.contains(member));
-    let observers = learners.map(|(member, node)| {
-        replica(node.0, metrics.matched.get(member).copied().flatten(), None, None)
+    let observers = observers.iter().map(|one| ReplicaState {
+        replica_directory_id: one.directory_id.0,
+        ..replica(one.node_id.0, one.applied, Some(one.last_fetch), one.last_caught_up)
     });
     PartitionData {
         leader_id: host.node_id().0,

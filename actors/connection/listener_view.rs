@@ -14,10 +14,7 @@ use crate::host::Host;
 
 /// The voters and the addresses of their controller listeners, by id.
 pub fn controller_endpoints(host: &Host) -> impl Iterator<Item = (NodeId, HostPort)> {
-    voters(host).into_iter().filter_map(|node| {
-        let address = host.peers.neighbours().addresses(node).control?;
-        Some((node, HostPort::new(address.ip().to_string(), address.port())))
-    })
+    voters(host).into_iter().filter_map(|node| Some((node, host.peers.controller_address(node)?)))
 }
 
 /// The endpoints of the reachable ones among `leaders`, each once; −1 stands for none. They spare

@@ -61,7 +61,8 @@ async fn describe_quorum_lists_voters_and_observers_and_shows_lag() {
                     replica.log_end_offset == log.high_watermark
                         && (version == 0 || replica.last_caught_up_timestamp > 0)
                 };
-                ids(&log.observers) == [4] && log.current_voters.iter().all(caught_up)
+                ids(&log.observers) == [4]
+                    && log.current_voters.iter().chain(&log.observers).all(caught_up)
             })
             .await;
         }
