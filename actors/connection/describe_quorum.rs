@@ -93,7 +93,7 @@ fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     // Read the leader's position last, so that no replica seems to be ahead of it.
     let (followers, observers) = (consensus.followers(), consensus.observers());
     let metrics = consensus.metrics();
-    let (now, wall_time) = (Instant::now(), host.clock.now().0);
+    let (now, wall_time) = (Instant::now(), host.clock.wall_time().0);
     let timestamp = |at: Option<Instant>| at.map_or(-1, |at| wall_time - millis(now - at));
     // As in Kafka, the voters of a static quorum are shown without a directory id.
     let replica = |replica_id, last, contact, caught_up| ReplicaState {
