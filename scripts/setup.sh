@@ -52,4 +52,6 @@ setup_rust
 "$root/scripts/kafka.sh" fetch
 # The tests make certificates with it.
 command -v openssl >/dev/null || apt_install openssl
+# Tests between network namespaces need it. They run only as root.
+[ "$(id -u)" -ne 0 ] || command -v ip >/dev/null || apt_install iproute2
 setup_python

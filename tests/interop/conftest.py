@@ -10,6 +10,7 @@ import os
 import random
 
 import harness
+import namespaces
 import pytest
 
 PROMISES = {
@@ -21,7 +22,7 @@ PROMISES = {
 
 # Exit code if only tests marked client_timing failed, and in their own call phase.
 ONLY_CLIENT_TIMING = 10
-SKIPS_ALLOWED = ("the default ports are in use",)
+SKIPS_ALLOWED = ("the default ports are in use", "this machine has no IPv6", namespaces.NEEDS_ROOT)
 
 
 class Outcomes:

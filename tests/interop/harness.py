@@ -244,7 +244,8 @@ class Kafka:
 
     name = "kafka"
 
-    def __init__(self, nodes=1, overrides=None, folder=None, java_options=()):
+    def __init__(self, nodes=1, overrides=None, folder=None, java_options=(), host="127.0.0.1"):
+        self.host = host
         self.nodes = nodes
         self.overrides = overrides or {}
         self.java_options = java_options
@@ -258,14 +259,14 @@ class Kafka:
 
     @property
     def bootstrap(self):
-        return ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        return ",".join(f"{self.host}:{port}" for port in self.ports)
 
     @property
     def replication(self):
         return min(3, self.nodes)
 
     def address(self, node):
-        return f"127.0.0.1:{self.ports[node - 1]}"
+        return f"{self.host}:{self.ports[node - 1]}"
 
     def data(self, node=1):
         return self.folder / f"node-{node}" / "data"

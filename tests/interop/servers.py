@@ -25,7 +25,6 @@ COMBINED, BROKER, CONTROLLER = "broker,controller", "broker", "controller"
 
 # Failures are detected within seconds, but a busy machine does not look like one.
 SHORT_TIMEOUTS = {
-    "controller.quorum.election.timeout.ms": 500,
     "broker.heartbeat.interval.ms": 250,
     "broker.session.timeout.ms": 3000,
     "replica.lag.time.max.ms": 3000,

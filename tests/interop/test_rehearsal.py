@@ -38,8 +38,6 @@ def blocks():
     readme = (harness.ROOT / "README.md").read_text()
     section = readme.split("\n## Rehearse a disaster\n")[1].split("\n## ")[0]
     main, standby = harness.free_ports(3)[0], harness.free_ports(3)[0]
-    while abs(main - standby) < 3:
-        standby = harness.free_ports(3)[0]
     section = section.replace("9092", str(main)).replace("9192", str(standby))
     return re.findall(r"```\n(.*?)```", section, re.DOTALL), main, standby
 
