@@ -2,7 +2,7 @@
 
 Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
-arguments choose parts: start, produce, mirroring, compaction.
+arguments choose parts: start, produce, mirroring, compaction, processes.
 """
 
 import os
@@ -12,6 +12,7 @@ import time
 from pathlib import Path
 
 import bench_mirroring
+import bench_processes
 import harness
 from confluent_kafka import Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
@@ -162,7 +163,7 @@ def measure_compaction(report):
 
 
 PARTS = {"start": measure_start, "produce": measure_produce, "mirroring": bench_mirroring.measure,
-         "compaction": measure_compaction}
+         "compaction": measure_compaction, "processes": bench_processes.measure}
 
 
 def main(parts):
@@ -170,6 +171,7 @@ def main(parts):
     if unknown:
         print(f"unknown: {', '.join(unknown)}; known: {', '.join(PARTS)}", file=sys.stderr)
         return 2
+    harness.compile_java()
     harness.jvm_flags = []
     report = Report()
     print(f"{'':<44} {'Heliograph':>10} {'Kafka 4.4':>10}")

@@ -91,10 +91,10 @@ def write_once(cluster, topics):
     assert client.flush(30) == 0 and not any(answers), answers[:3]
 
 
-def fail_over(count):
+def fail_over(count, destination):
     """ms until that many topics, whose source is dead, are writable."""
     topics = [f"small-{at}" for at in range(count)]
-    with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as cluster:
+    with harness.Heliograph(nodes=1) as source, destination as cluster:
         admin = harness.admin(source.bootstrap)
         for created in admin.create_topics([NewTopic(topic, 1, 1) for topic in topics]).values():
             created.result(60)
@@ -170,7 +170,7 @@ def measure(report):
     report.line(f"lag at {LAG_MB_PER_S} MB/s, 99th percentile", rare, "ms", None, 2, True)
     for count in (1, 100, 1000):
         target = 500 if count == 1000 else None
-        took = fail_over(count)
+        took = fail_over(count, harness.Heliograph(nodes=1))
         report.line(f"failover of {count} topics, source dead", took, "ms", None, target, True)
     with harness.Kafka(nodes=1) as source:
         for record_bytes, compression, target in LOADS:
