@@ -5,6 +5,7 @@
 pub mod bootstrap;
 pub mod catch_up;
 pub mod decide;
+pub mod formats;
 pub mod leader;
 pub mod metadata_publisher;
 pub mod returning;
@@ -205,7 +206,7 @@ impl Actor for Controller {
                 catch_up::run(&member, &store_path, &progress_path).await?;
                 bootstrap::run(&node, &member).await
             };
-            if let Err(why) = joined.await
+            if let Err(why) = tokio::try_join!(joined, formats::watch(&node))
                 && actor.cast(ControllerMsg::GiveUp(why)).is_err()
             {
                 tracing::debug!("the controller part is gone");

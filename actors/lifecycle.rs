@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::BrokerEpoch;
-use protocol::messages::broker_registration_request::{Feature, Listener};
+use protocol::messages::broker_registration_request::Listener;
 use protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
 };
@@ -190,7 +190,10 @@ impl LifecycleState {
                 if self.last_failure.replace(error.to_string()) != self.last_failure {
                     tracing::warn!(node = %self.host.node_id(), %error, "not registered yet");
                 }
-                let refused = error.code() == ErrorCode::InvalidRegistration;
+                let refused = matches!(
+                    error.code(),
+                    ErrorCode::InvalidRegistration | ErrorCode::UnsupportedVersion
+                );
                 self.step_after(if refused { REFUSED_RETRY } else { REGISTRATION_RETRY });
             }
         }
@@ -251,11 +254,7 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
         cluster_id,
         incarnation_id,
         listeners: listeners.collect(),
-        features: vec![Feature {
-            name: raft::MIRROR_VERSION.to_string(),
-            min_supported_version: 0,
-            max_supported_version: 1,
-        }],
+        features: raft::registration_features(),
         rack: host.config.rack.clone(),
         log_dirs: vec![host.identity.directory_id.0],
         previous_broker_epoch: previous,
@@ -265,7 +264,7 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
         Response::BrokerRegistration(response) => {
             match ErrorCode::from_code(response.error_code) {
                 ErrorCode::None => Ok(BrokerEpoch(response.broker_epoch)),
-                code @ ErrorCode::InvalidRegistration => {
+                code @ (ErrorCode::InvalidRegistration | ErrorCode::UnsupportedVersion) => {
                     let why = "the controller refused this broker; the controller's log says why";
                     Err(Error::answer_with(code, why))
                 }

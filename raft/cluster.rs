@@ -54,7 +54,7 @@ impl MetadataImage {
     ///
     /// # Errors
     /// A foreign cluster id; another live broker with this id; no listener; an epoch that does not
-    /// grow.
+    /// grow; a finalized feature level that the broker does not support.
     pub fn decide_register_broker(
         &self,
         request: &BrokerRegistrationRequest,
@@ -126,6 +126,7 @@ impl MetadataImage {
             let (expected, actual) = (own.to_owned(), request.cluster_id.clone());
             return Err(Error::InconsistentClusterId { expected, actual });
         }
+        self.check_broker_features(request)?;
         if request.listeners.is_empty() {
             let reason = format!("broker {broker} registers without a listener");
             return Err(Error::InvalidRegistration { reason });

@@ -41,6 +41,7 @@ mod progress;
 mod proposer;
 mod published;
 
+mod frozen;
 mod log_storage;
 mod network;
 mod rpc;

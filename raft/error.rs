@@ -134,6 +134,12 @@ pub enum Error {
          kafka-features upgrade --feature {feature}={needed}"
     )]
     FeatureLevel { feature: &'static str, needed: i16, level: i16 },
+    /// A registering broker does not support a finalized level.
+    #[error(
+        "the cluster is at level {level} of {feature}, but broker {broker} supports only {lowest} \
+         to {highest}"
+    )]
+    UnsupportedFeature { broker: NodeId, feature: String, level: i16, lowest: i16, highest: i16 },
     /// A feature level that cannot be finalized, in Kafka's words.
     #[error("Invalid update version {level} for feature {feature}. {reason}")]
     FeatureUpdate { feature: String, level: i16, reason: String },
@@ -224,7 +230,9 @@ impl Error {
                 ErrorCode::InvalidUpdateVersion.code()
             }
             Self::IneligibleReplica { .. } => ErrorCode::IneligibleReplica.code(),
-            Self::FeatureLevel { .. } => ErrorCode::UnsupportedVersion.code(),
+            Self::FeatureLevel { .. } | Self::UnsupportedFeature { .. } => {
+                ErrorCode::UnsupportedVersion.code()
+            }
             Self::InvalidMirrorName { .. } => MirrorErrorCode::InvalidMirrorName.code(),
             Self::MirrorExists { .. } => MirrorErrorCode::MirrorAlreadyExists.code(),
             Self::UnknownMirror { .. } | Self::TopicInNoMirror { .. } => {

@@ -1,12 +1,16 @@
 //! Finalized features and the first records of a cluster. Never upgrades a level by itself.
 //!
-//! Only [`MIRROR_VERSION`] changes what a cluster does, so only its level can change. Clients
-//! check those of Kafka's own features, which stay where they are.
+//! Only [`MIRROR_VERSION`] and [`HELIOGRAPH_VERSION`] change what a cluster does, so only their
+//! levels can change. Clients check those of Kafka's own features, which stay where they are.
 
 use std::collections::BTreeSet;
 
+use protocol::ids::NodeId;
+use protocol::messages::broker_registration_request::Feature;
 use protocol::messages::update_features_request::FeatureUpdateKey;
-use protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use protocol::messages::{
+    BrokerRegistrationRequest, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 
 use crate::decision::Decision;
 use crate::error::Error;
@@ -16,10 +20,22 @@ use crate::records::{ClusterCreated, FeatureLevel, MetadataRecord};
 /// The feature that gates cluster mirroring.
 pub const MIRROR_VERSION: &str = "mirror.version";
 
+/// The feature that says which formats a cluster may write: metadata records, Raft calls, files
+/// and the records of internal topics. A release that adds a format adds a level, and writes the
+/// format only once that level is finalized. The level never falls.
+pub const HELIOGRAPH_VERSION: &str = "heliograph.version";
+
+/// The highest level of [`HELIOGRAPH_VERSION`] that this release reads. It reads all lower ones.
+const FORMATS_MAX: i16 = 1;
+
 /// Supported features as name, lowest and highest level. The metadata and quorum levels are Kafka
 /// 4.4's.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 3] =
-    [("kraft.version", 0, 1), ("metadata.version", 7, 33), (MIRROR_VERSION, 0, 1)];
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 4] = [
+    (HELIOGRAPH_VERSION, 1, FORMATS_MAX),
+    ("kraft.version", 0, 1),
+    ("metadata.version", 7, 33),
+    (MIRROR_VERSION, 0, 1),
+];
 
 /// Features of Kafka 4.4 whose function is not built, so that they stay at level 0. Its tools and
 /// clients may still ask for that level.
@@ -32,8 +48,12 @@ const NOT_BUILT: [&str; 5] = [
 ];
 
 /// Feature levels of a new cluster.
-const FIRST_LEVELS: [(&str, i16); 3] =
-    [("kraft.version", 1), ("metadata.version", 33), (MIRROR_VERSION, 1)];
+const FIRST_LEVELS: [(&str, i16); 4] = [
+    (HELIOGRAPH_VERSION, FORMATS_MAX),
+    ("kraft.version", 1),
+    ("metadata.version", 33),
+    (MIRROR_VERSION, 1),
+];
 
 /// Mirrors named in a refusal; the rest are counted.
 const NAMED_MAX: usize = 5;
@@ -52,7 +72,54 @@ pub fn bootstrap_records(cluster_id: &str, instance_id: uuid::Uuid) -> Vec<Metad
     std::iter::once(MetadataRecord::ClusterCreated(created)).chain(levels).collect()
 }
 
+/// The cluster is at a level of [`HELIOGRAPH_VERSION`] that this release does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the cluster writes the formats of {HELIOGRAPH_VERSION} {level}, but this release reads only \
+     up to {FORMATS_MAX}: run a newer release of Heliograph on this node"
+)]
+pub struct UnreadableFormats {
+    level: i16,
+}
+
+/// Checks that this release reads the formats of a finalized level of [`HELIOGRAPH_VERSION`].
+///
+/// # Errors
+/// The level is too high: the node must not take part in the cluster.
+pub fn check_formats(level: i16) -> Result<(), UnreadableFormats> {
+    if level > FORMATS_MAX { Err(UnreadableFormats { level }) } else { Ok(()) }
+}
+
+/// The supported features, as a broker lists them in its registration.
+pub fn registration_features() -> Vec<Feature> {
+    let features = SUPPORTED_FEATURES.iter().map(|(name, lowest, highest)| Feature {
+        name: (*name).to_owned(),
+        min_supported_version: *lowest,
+        max_supported_version: *highest,
+    });
+    features.collect()
+}
+
 impl MetadataImage {
+    /// Checks that a registering broker supports every finalized level. As in Kafka, it supports
+    /// only level 0 of a feature that it does not list.
+    pub(crate) fn check_broker_features(
+        &self,
+        request: &BrokerRegistrationRequest,
+    ) -> Result<(), Error> {
+        for (name, &level) in &self.features {
+            let listed = request.features.iter().find(|feature| *feature.name == **name);
+            let (lowest, highest) = listed.map_or((0, 0), |feature| {
+                (feature.min_supported_version, feature.max_supported_version)
+            });
+            if !(lowest..=highest).contains(&level) {
+                let (broker, feature) = (NodeId(request.broker_id), name.to_string());
+                return Err(Error::UnsupportedFeature { broker, feature, level, lowest, highest });
+            }
+        }
+        Ok(())
+    }
+
     /// A feature's finalized level; 0 if it is not finalized.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.features.get(name).copied().unwrap_or(0)
@@ -120,13 +187,15 @@ impl MetadataImage {
         if level == current {
             return Ok(false);
         }
-        if name != MIRROR_VERSION {
-            return Err(format!("Heliograph works at level {current} only."));
-        }
-        if level > current {
-            self.check_brokers_support(name, level)?;
-        } else {
-            self.check_unused()?;
+        match name {
+            HELIOGRAPH_VERSION | MIRROR_VERSION if level > current => {
+                self.check_brokers_support(name, level)?
+            }
+            HELIOGRAPH_VERSION => {
+                return Err(format!("Data in the formats of level {current} may exist."));
+            }
+            MIRROR_VERSION => self.check_unused()?,
+            _ => return Err(format!("Heliograph works at level {current} only.")),
         }
         Ok(true)
     }

@@ -14,6 +14,7 @@ mod image;
 mod last_stop;
 mod mirror_name;
 mod mirrors;
+mod numbered;
 mod partitions;
 mod placement;
 mod producer_ids;
@@ -25,7 +26,10 @@ pub use cluster::{Registered, RegistrationArgs};
 pub use decision::Decision;
 pub use delta::MetadataDelta;
 pub use error::{Error, ReplayError};
-pub use features::{MIRROR_VERSION, SUPPORTED_FEATURES, bootstrap_records};
+pub use features::{
+    HELIOGRAPH_VERSION, MIRROR_VERSION, SUPPORTED_FEATURES, UnreadableFormats, bootstrap_records,
+    check_formats, registration_features,
+};
 pub use image::{
     AnswersImage, ClusterImage, ConfigResource, ConfigsImage, ExplicitSettings, MetadataImage,
     MirrorImage, MirrorRole, MirrorTopic, MirrorsImage, PartitionImage, ProducerIdCursor,

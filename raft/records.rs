@@ -3,16 +3,12 @@
 //! Owns the meaning of each record. Never decides anything and never touches the image: `decide_*`
 //! creates records, `MetadataImage::replay` applies them.
 //!
-//! **Changing a record.** The format on disk is [`stored::StoredRecord`], whose variants carry a
-//! version in their name and are only ever appended. To change a record: move its current struct
-//! into `records/`, named after its old version, give it a `From` into the new one, append a new
-//! `StoredRecord` variant, and add the bytes of both to the golden file.
+//! **Changing a record.** A record is stored as its number (`records/numbers.rs`), followed by its
+//! fields in the order of its struct. So a released struct never changes. Add a record with a new
+//! number instead, add its bytes to the golden file, and write it only from a new level of
+//! `heliograph.version` on.
 
-mod mirror_partition_stopped_v1;
-mod mirror_topic_removed_v1;
-mod mirror_topic_state_v1;
-mod mirror_topic_state_v2;
-mod stored;
+mod numbers;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -29,8 +25,7 @@ use uuid::Uuid;
 use crate::mirror_name::MirrorName;
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "stored::StoredRecord", from = "stored::StoredRecord")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetadataRecord {
     /// The cluster was created with this id. The first record of every log.
     ClusterCreated(ClusterCreated),
@@ -252,7 +247,7 @@ impl PartitionChange {
 }
 
 /// Kafka's kinds of configuration resources that are stored here, with their wire numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResourceKind {
     /// 2: a topic, by name.
     Topic,
@@ -330,7 +325,7 @@ pub struct MirrorSourceClusterId {
 }
 
 /// What an operator can request for a mirror topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MirrorDesired {
     /// Copy from the source.
     Active,
@@ -411,6 +406,9 @@ pub struct MirrorStop {
     pub last_mirrored_offset: Offset,
     /// Where the source's log ended, as far as was known then; [`Offset::NONE`] if it was not.
     pub source_end: Offset,
+    /// Where the log ended after the stop's control records. Everything below was committed;
+    /// [`Offset::NONE`] for a partition that was never mirrored.
+    pub log_end: Offset,
 }
 
 impl MirrorStop {
@@ -432,7 +430,7 @@ pub struct MirrorPartitionStarted {
 }
 
 /// How discovery treats a topic name, before it applies any pattern.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Listing {
     /// Started by its literal name: exclude patterns do not apply.
     Explicit,

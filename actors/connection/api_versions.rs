@@ -1,7 +1,7 @@
 //! ApiVersions: the APIs this listener serves and the features of the cluster. Clients send it
 //! first on every connection, so it depends on nothing but the image.
 
-use protocol::api::ApiKey;
+use protocol::api::{ApiKey, SOFTWARE_NAME};
 use protocol::error_code::ErrorCode;
 use protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
@@ -41,9 +41,11 @@ pub fn answer(
     {
         return refused(ErrorCode::RebootstrapRequired);
     }
+    let is_listed =
+        |key: &ApiKey| !key.is_private() || request.client_software_name == SOFTWARE_NAME;
     let epoch = context.broker.host.image_version();
     ApiVersionsResponse {
-        api_keys: served.iter().copied().map(supported_versions).collect(),
+        api_keys: served.iter().copied().filter(is_listed).map(supported_versions).collect(),
         supported_features: supported_features(context.version),
         finalized_features_epoch: i64::try_from(epoch).unwrap_or(i64::MAX),
         finalized_features: finalized_features(&image),
@@ -121,8 +123,11 @@ mod tests {
             let features = supported_features(version).into_iter();
             features.map(|feature| feature.name).collect::<Vec<_>>()
         };
-        assert_eq!(names(3), ["metadata.version"]);
-        assert_eq!(names(4), ["kraft.version", "metadata.version", "mirror.version"]);
+        assert_eq!(names(3), ["heliograph.version", "metadata.version"]);
+        assert_eq!(
+            names(4),
+            ["heliograph.version", "kraft.version", "metadata.version", "mirror.version"]
+        );
     }
 
     #[test]

@@ -199,10 +199,10 @@ fn refusal_without_mirroring(context: &RequestContext, key: ApiKey) -> Option<Re
     Some(Response::refusal(key, disabled.code(), &disabled.to_string()))
 }
 
-/// The APIs that a listener advertises. Our own nodes know the private ones.
+/// The APIs that a listener serves.
 fn advertised(context: &RequestContext) -> Vec<ApiKey> {
     let keys = ApiKey::ALL.iter().copied();
-    keys.filter(|key| !key.is_private() && serves(context, *key)).collect()
+    keys.filter(|key| serves(context, *key)).collect()
 }
 
 #[cfg(test)]

@@ -322,6 +322,7 @@ mod tests {
                 broker_id: 1,
                 cluster_id: "here".to_owned(),
                 listeners,
+                features: raft::registration_features(),
                 ..BrokerRegistrationRequest::default()
             };
             controller.answer(registration.into());

@@ -89,6 +89,8 @@ impl Actor for MetadataPublisher {
 /// The node must not act on the image, and has to end for the reason given.
 pub async fn publish(host: &Host, folder: &Folder, published: Published) -> Result<(), String> {
     let Published { image, delta, index } = published;
+    let level = image.feature_level(raft::HELIOGRAPH_VERSION);
+    raft::check_formats(level).map_err(|error| error.to_string())?;
     if let Some(cluster_id) = image.cluster.id() {
         let bound = folder.bind(cluster_id, image.cluster.instance_id).await;
         bound.map_err(|error| error.to_string())?;

@@ -67,20 +67,15 @@ pub fn remove_offsets(
         // The image knows every topic that a record names: a replica leads only once the image is
         // as new as its broker's registration.
         Stale::Anything => {
-            let is_gone = |(name, id): &(String, Uuid)| match image.topics.id_of(name) {
-                Some(now) => now.0 != *id && !id.is_nil(),
-                None => true,
+            let is_gone = |(name, id): &(String, Uuid)| {
+                image.topics.id_of(name).is_none_or(|now| now.0 != *id)
             };
             let gone: BTreeSet<_> =
                 machine.topics_with_offsets().into_iter().filter(is_gone).collect();
             (gone, now)
         }
         Stale::Topics(StaleTopics { deleted, since, mirrored: _ }) => {
-            let mut gone: BTreeSet<(String, Uuid)> =
-                deleted.iter().map(|(id, name)| (name.to_string(), id.0)).collect();
-            // Offsets without an id belong to whatever topic has the name.
-            let unused = deleted.iter().filter(|(_, name)| image.topics.by_name(name).is_none());
-            gone.extend(unused.map(|(_, name)| (name.to_string(), Uuid::nil())));
+            let gone = deleted.iter().map(|(id, name)| (name.to_string(), id.0)).collect();
             (gone, *since)
         }
     };

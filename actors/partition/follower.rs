@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset};
 use ractor::RpcReplyPort;
-use storage::{CompactionReach, Follows, LogDir, Loss, Origin, ReadView, Reply, Truncated};
+use storage::{Follows, LogDir, Loss, Origin, ReadView, Reply, Truncated};
 
 use super::leader::tell;
 use super::{FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
@@ -92,19 +92,13 @@ impl PartitionState {
                 false => respond_once(&reply, Ok(position)),
             };
         }
-        let mut compacted = append.compacted;
-        if compacted.is_empty() {
-            // A leader of an earlier release does not say how far, but that is the limit.
-            let epoch = LeaderEpoch::NONE;
-            compacted.push(CompactionReach::new(leader_high_watermark, epoch, false));
-        }
         let command = storage::Append {
             batches: append.batches,
             leader_epoch: append.leader_epoch,
             origin: Origin::Replica,
             log_end: Some(append.fetched_from),
             now: self.host.clock.wall_time(),
-            compacted,
+            compacted: append.compacted,
             crc_verified: false,
         };
         let appended = Arc::clone(&reply);

@@ -32,6 +32,17 @@ pub enum Error {
         /// What was found.
         reason: String,
     },
+    /// The store holds an intact value in a format that this release does not know.
+    #[error(
+        "the metadata store in {dir} has formats that this release cannot read ({reason}): run \
+         the release of Heliograph that wrote it, or a newer one"
+    )]
+    UnknownFormat {
+        /// The metadata directory.
+        dir: PathBuf,
+        /// What was found.
+        reason: String,
+    },
     /// The directory belongs to another member.
     #[error(
         "the metadata store in {dir} belongs to member {stored}, this node is member {own}; \

@@ -25,6 +25,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::error::Error;
+use super::frozen::{Freeze, Frozen};
 use super::options::{APPEND_BYTES_MAX, ENTRY_BYTES_MAX};
 use super::progress::Progress;
 use super::raft_id::RaftId;
@@ -77,7 +78,8 @@ impl LogStorage {
     ///
     /// # Errors
     /// [`Error::ForeignStore`] if the store belongs to another member, [`Error::Corrupt`] if a
-    /// value does not decode or the log has a hole, and the store's own errors.
+    /// value is damaged or the log has a hole, [`Error::UnknownFormat`] if a newer release wrote
+    /// it, and the store's own errors.
     pub(crate) async fn open(
         store: StoreHandle,
         raft_id: RaftId,
@@ -92,11 +94,14 @@ impl LogStorage {
             })
             .await
             .map_err(|error| {
-                if let Error::Envelope(damage) = &error {
-                    corrupt(damage.to_string())
-                } else {
-                    error
+                let Error::Envelope(cause) = &error else { return error };
+                if matches!(
+                    cause,
+                    envelope::Error::Version { .. } | envelope::Error::Payload { .. }
+                ) {
+                    return Error::UnknownFormat { dir: dir.clone(), reason: cause.to_string() };
                 }
+                corrupt(cause.to_string())
             })?;
         match identity {
             Some(stored) if stored != raft_id => {
@@ -111,7 +116,8 @@ impl LogStorage {
         let mut state = state.map_err(corrupt)?;
         if last_progress.vote > state.vote {
             state.vote = last_progress.vote;
-            let vote = encode_value(Kind::Vote, &last_progress.vote.expect("above another vote"))?;
+            let vote =
+                encode_value(Kind::Vote, &state.vote.expect("above another vote").freeze())?;
             store.write_durably(vec![Write::Put(Key::Vote, vote)], None).await?;
         }
         state.lost = last_progress.last.filter(|last| Some(*last) > state.last);
@@ -215,7 +221,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let value = encode_value(Kind::Vote, vote).map_err(io::Error::other)?;
+        let value = encode_value(Kind::Vote, &vote.freeze()).map_err(io::Error::other)?;
         let progress = {
             let mut state = self.state.lock();
             state.vote = Some(*vote);
@@ -228,7 +234,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     /// Not flushed: with an older id, a restart only has to learn again what is committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         let Some(log_id) = committed else { return Ok(()) };
-        let value = encode_value(Kind::LogId, &log_id).map_err(io::Error::other)?;
+        let value = encode_value(Kind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
         self.state.lock().committed = committed;
         self.store.write_lazily(vec![Write::Put(Key::Committed, value)]);
         Ok(())
@@ -250,7 +256,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
         let mut writes = Vec::new();
         let mut appended = Vec::new();
         for entry in entries {
-            let bytes = envelope::encode(Kind::Entry, VERSION, &entry, ENTRY_BYTES_MAX)
+            let bytes = envelope::encode(Kind::Entry, VERSION, &entry.freeze(), ENTRY_BYTES_MAX)
                 .map_err(io::Error::other)?;
             appended.push(TailEntry { bytes: bytes.len(), entry });
             writes.push((appended.len(), bytes));
@@ -289,7 +295,7 @@ impl RaftLogStorage<TypeConfig> for LogStorage {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        let value = encode_value(Kind::LogId, &log_id).map_err(io::Error::other)?;
+        let value = encode_value(Kind::LogId, &log_id.freeze()).map_err(io::Error::other)?;
         let (from, progress) = {
             let mut state = self.state.lock();
             let from = next_index(state.purged);
@@ -308,10 +314,10 @@ impl State {
     /// Reads the vote, the bounds of the log and every entry, so that damage shows at the start.
     /// The inner error describes a gap in the log.
     fn restore(store: &dyn MetadataStore) -> Result<Result<State, String>, Error> {
-        let purged: Option<LogId> = decode_value(store, Key::Purged, Kind::LogId)?;
+        let purged: Option<LogId> = decode_frozen(store, Key::Purged, Kind::LogId)?;
         let mut state = State {
-            vote: decode_value(store, Key::Vote, Kind::Vote)?,
-            committed: decode_value(store, Key::Committed, Kind::LogId)?,
+            vote: decode_frozen(store, Key::Vote, Kind::Vote)?,
+            committed: decode_frozen(store, Key::Committed, Kind::LogId)?,
             purged,
             last: purged,
             ..State::default()
@@ -427,6 +433,15 @@ pub(crate) fn decode_value<T: DeserializeOwned>(
     }
 }
 
+fn decode_frozen<T: Freeze>(
+    store: &dyn MetadataStore,
+    key: Key,
+    kind: Kind,
+) -> Result<Option<T>, Error> {
+    Ok(decode_value(store, key, kind)?.map(|Frozen(value)| value))
+}
+
 fn decode_entry(bytes: &[u8]) -> Result<Entry, Error> {
-    Ok(envelope::decode(Kind::Entry, VERSION, bytes, ENTRY_BYTES_MAX)?)
+    let Frozen(entry) = envelope::decode(Kind::Entry, VERSION, bytes, ENTRY_BYTES_MAX)?;
+    Ok(entry)
 }

@@ -15,6 +15,7 @@ use openraft::raft::{
 };
 use protocol::ids::NodeId;
 
+use super::frozen::Frozen;
 use super::options::SNAPSHOT_CHUNK_BYTES;
 use super::raft_id::RaftId;
 use super::rpc::{Call, Request, Response, SnapshotChunk};
@@ -89,8 +90,8 @@ impl Peer {
             let answer =
                 self.call(Call::Snapshot(chunk), self.call_timeout.saturating_mul(factor)).await;
             let answer = answer?;
-            if let Response::SnapshotInstalled(response) = answer {
-                return Ok(response);
+            if let Response::SnapshotInstalled(Frozen(vote)) = answer {
+                return Ok(SnapshotResponse::new(vote));
             }
             if !matches!(answer, Response::SnapshotReceived(next) if next == end) {
                 return Err(unexpected("Snapshot", &answer));
@@ -116,8 +117,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         // openraft allows one heartbeat interval, too short for entries while a disk stalls. It
         // cuts off heartbeats at that interval itself.
         let timeout = option.soft_ttl().max(self.call_timeout);
-        let answer = self.call(Call::Append(rpc), timeout).await?;
-        let Response::Append(response) = answer else {
+        let answer = self.call(Call::Append(Frozen(rpc)), timeout).await?;
+        let Response::Append(Frozen(response)) = answer else {
             return Err(unexpected("Append", &answer));
         };
         Ok(response)
@@ -128,8 +129,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let answer = self.call(Call::Vote(rpc), option.soft_ttl()).await?;
-        let Response::Vote(response) = answer else {
+        let answer = self.call(Call::Vote(Frozen(rpc)), option.soft_ttl()).await?;
+        let Response::Vote(Frozen(response)) = answer else {
             return Err(unexpected("Vote", &answer));
         };
         Ok(response)
@@ -140,8 +141,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let answer = self.call(Call::PreVote(rpc), option.soft_ttl()).await?;
-        let Response::Vote(response) = answer else {
+        let answer = self.call(Call::PreVote(Frozen(rpc)), option.soft_ttl()).await?;
+        let Response::Vote(Frozen(response)) = answer else {
             return Err(unexpected("PreVote", &answer));
         };
         Ok(response)
@@ -167,8 +168,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let answer = self.call(Call::TransferLeader(rpc), option.soft_ttl()).await?;
-        let Response::TransferLeader(response) = answer else {
+        let answer = self.call(Call::TransferLeader(Frozen(rpc)), option.soft_ttl()).await?;
+        let Response::TransferLeader(Frozen(response)) = answer else {
             return Err(unexpected("TransferLeader", &answer));
         };
         Ok(response)

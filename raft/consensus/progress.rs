@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use storage::disk::{Disk, DiskFile, ReadMode};
 
 use super::error::Error;
+use super::frozen;
 use super::type_config::{LogId, Vote};
 use crate::envelope::{self, Kind};
 
@@ -45,8 +46,10 @@ pub struct ProgressPath {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     /// The last durable entry.
+    #[serde(with = "frozen")]
     pub(crate) last: Option<LogId>,
     /// The last durable vote.
+    #[serde(with = "frozen")]
     pub(crate) vote: Option<Vote>,
 }
 

@@ -1,16 +1,18 @@
 //! The wire format of Raft calls between members. Owns the two enums in the envelope; never sends
-//! anything itself. The order of their variants is the format: only append.
+//! anything itself.
 
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use serde::{Deserialize, Serialize};
 
+use super::frozen::{self, Frozen};
 use super::options::{APPEND_BYTES_MAX, ENTRY_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use super::raft_id::RaftId;
 use super::type_config::{SnapshotMeta, TypeConfig, Vote};
 use crate::envelope::{self, Kind};
+use crate::numbered::numbered;
 
 /// The layout of both enums.
 const VERSION: u16 = 1;
@@ -27,20 +29,28 @@ pub(crate) struct Request {
     pub(crate) call: Call,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
 pub(crate) enum Call {
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
-    Append(AppendEntriesRequest<TypeConfig>),
+    Vote(Frozen<VoteRequest<TypeConfig>>),
+    PreVote(Frozen<VoteRequest<TypeConfig>>),
+    Append(Frozen<AppendEntriesRequest<TypeConfig>>),
     Snapshot(SnapshotChunk),
-    TransferLeader(TransferLeaderRequest<TypeConfig>),
+    TransferLeader(Frozen<TransferLeaderRequest<TypeConfig>>),
 }
+
+numbered!(Call {
+    0 => Vote(request),
+    1 => PreVote(request),
+    2 => Append(request),
+    3 => Snapshot(chunk),
+    4 => TransferLeader(request),
+});
 
 /// A chunk of a snapshot file. The last one installs it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SnapshotChunk {
+    #[serde(with = "frozen")]
     pub(crate) vote: Vote,
+    #[serde(with = "frozen")]
     pub(crate) meta: SnapshotMeta,
     /// Where the chunk starts in the file.
     pub(crate) offset: u64,
@@ -49,18 +59,25 @@ pub(crate) struct SnapshotChunk {
     pub(crate) data: Vec<u8>,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
 pub(crate) enum Response {
-    Vote(VoteResponse<TypeConfig>),
-    Append(AppendEntriesResponse<TypeConfig>),
+    Vote(Frozen<VoteResponse<TypeConfig>>),
+    Append(Frozen<AppendEntriesResponse<TypeConfig>>),
     /// The chunk was stored; the next one starts here.
     SnapshotReceived(u64),
-    SnapshotInstalled(SnapshotResponse<TypeConfig>),
-    TransferLeader(TransferLeaderResponse<TypeConfig>),
+    SnapshotInstalled(Frozen<Vote>),
+    TransferLeader(Frozen<TransferLeaderResponse<TypeConfig>>),
     /// The call was not handled.
     Failed(String),
 }
+
+numbered!(Response {
+    0 => Vote(response),
+    1 => Append(response),
+    2 => SnapshotReceived(next),
+    3 => SnapshotInstalled(vote),
+    4 => TransferLeader(response),
+    5 => Failed(reason),
+});
 
 impl Request {
     pub(crate) fn encode(&self) -> Result<Vec<u8>, envelope::Error> {

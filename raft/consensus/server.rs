@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::frozen::Frozen;
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::raft_id::RaftId;
 use super::rpc::{Call, Request, Response, SnapshotChunk};
@@ -45,7 +46,9 @@ impl Server {
     fn forbids(&self, call: &Call) -> bool {
         let lost = *self.lost.borrow();
         match call {
-            Call::Vote(request) | Call::PreVote(request) => request.last_log_id < lost,
+            Call::Vote(Frozen(request)) | Call::PreVote(Frozen(request)) => {
+                request.last_log_id < lost
+            }
             Call::TransferLeader(_) => lost.is_some(),
             Call::Append(_) | Call::Snapshot(_) => false,
         }
@@ -78,9 +81,11 @@ impl Server {
             return Response::Failed(format!("member {own} lost entries that you lack too"));
         }
         match request.call {
-            Call::Vote(call) => response(self.raft.vote(call).await, Response::Vote),
-            Call::PreVote(call) => response(self.raft.pre_vote(call).await, Response::Vote),
-            Call::Append(call) => {
+            Call::Vote(Frozen(call)) => response(self.raft.vote(call).await, Response::Vote),
+            Call::PreVote(Frozen(call)) => {
+                response(self.raft.pre_vote(call).await, Response::Vote)
+            }
+            Call::Append(Frozen(call)) => {
                 *self.last_leader_call.lock() = Some(Instant::now());
                 response(self.raft.append_entries(call).await, Response::Append)
             }
@@ -88,7 +93,7 @@ impl Server {
                 *self.last_leader_call.lock() = Some(Instant::now());
                 self.on_snapshot_chunk(request.from, chunk).await
             }
-            Call::TransferLeader(call) => {
+            Call::TransferLeader(Frozen(call)) => {
                 let answer = self.raft.handle_transfer_leader(call).await;
                 response(answer, Response::TransferLeader)
             }
@@ -103,7 +108,7 @@ impl Server {
             Ok(ChunkOutcome::Complete(meta, bytes)) => {
                 let snapshot = Snapshot { meta, snapshot: bytes };
                 let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-                response(installed, Response::SnapshotInstalled)
+                response(installed.map(|installed| installed.vote), Response::SnapshotInstalled)
             }
             Err(reason) => Response::Failed(reason),
         }
@@ -118,10 +123,10 @@ pub(crate) fn refusal(reason: String) -> Bytes {
 
 fn response<T, E: std::fmt::Display>(
     result: Result<T, E>,
-    variant: impl FnOnce(T) -> Response,
+    variant: impl FnOnce(Frozen<T>) -> Response,
 ) -> Response {
     match result {
-        Ok(value) => variant(value),
+        Ok(value) => variant(Frozen(value)),
         Err(error) => Response::Failed(error.to_string()),
     }
 }

@@ -12,6 +12,7 @@ use openraft::RaftSnapshotBuilder;
 use serde::{Deserialize, Serialize};
 
 use super::error::Error;
+use super::frozen::{self, Frozen};
 use super::log_storage::{decode_value, encode_value};
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::store::handle::StoreHandle;
@@ -26,13 +27,14 @@ const VERSION: u16 = 1;
 /// The content of a snapshot file, to be written.
 #[derive(Serialize)]
 struct FileRef<'a> {
-    meta: &'a SnapshotMeta,
+    meta: Frozen<SnapshotMeta>,
     image: &'a MetadataImage,
 }
 
 /// The content of a snapshot file, as read.
 #[derive(Deserialize)]
 struct File {
+    #[serde(with = "frozen")]
     meta: SnapshotMeta,
     image: MetadataImage,
 }
@@ -40,6 +42,7 @@ struct File {
 /// Which file is the current one.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 struct Index {
+    #[serde(with = "frozen")]
     meta: SnapshotMeta,
     file: String,
     bytes: u64,
@@ -69,7 +72,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let (image, meta) = (Arc::clone(&self.image), self.meta.clone());
         let encode = move || {
-            let file = FileRef { meta: &meta, image: &image };
+            let file = FileRef { meta: Frozen(meta), image: &image };
             envelope::encode(Kind::Snapshot, VERSION, &file, SNAPSHOT_BYTES_MAX)
         };
         let bytes =

@@ -91,6 +91,7 @@ impl MetadataImage {
             last_mirror_epoch: LeaderEpoch(stopped.last_mirror_epoch),
             last_mirrored_offset: Offset(stopped.last_mirrored_offset),
             source_end: Offset(stopped.source_end),
+            log_end: Offset(stopped.log_end),
         };
         let record = MirrorPartitionStopped { topic_id, partition, stop };
         Ok(Some(MetadataRecord::MirrorPartitionStopped(record)))

@@ -13,7 +13,7 @@ use super::{Script, show};
 use crate::cluster::RegistrationArgs;
 use crate::decision::Decision;
 use crate::error::Error;
-use crate::features::{MIRROR_VERSION, bootstrap_records};
+use crate::features::{bootstrap_records, registration_features};
 use crate::image::ExplicitSettings;
 use crate::mirrors::StartArgs;
 use crate::topics::{
@@ -151,6 +151,8 @@ fn brokers(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
 
 fn register(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let broker_epoch = args.get("epoch").expect("an epoch");
+    let mut features = registration_features();
+    features.retain(|feature| args.text("without") != Some(&feature.name));
     let request = BrokerRegistrationRequest {
         broker_id: args.number(0),
         cluster_id: args.text("cluster").unwrap_or("here").to_owned(),
@@ -161,7 +163,7 @@ fn register(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
             port: 9092,
             security_protocol: 0,
         }],
-        features: if args.has("old") { Vec::new() } else { vec![mirror_version()] },
+        features,
         previous_broker_epoch: args.get("prev").unwrap_or(-1),
         ..BrokerRegistrationRequest::default()
     };
@@ -186,15 +188,6 @@ fn register(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         lines.extend(alone);
         lines
     })
-}
-
-/// The feature as a broker of today supports it.
-fn mirror_version() -> broker_registration_request::Feature {
-    broker_registration_request::Feature {
-        name: MIRROR_VERSION.to_owned(),
-        min_supported_version: 0,
-        max_supported_version: 1,
-    }
 }
 
 /// `features upgrade|downgrade|unsafe|NUMBER [validate] NAME:LEVEL…`
@@ -661,6 +654,7 @@ fn stopped(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
                 last_mirror_epoch: args.get("lme").unwrap_or(-1),
                 last_mirrored_offset: args.get("lmo").unwrap_or(-1),
                 source_end: args.get("source-end").unwrap_or(-1),
+                log_end: -1,
             }],
         }],
     };

@@ -27,7 +27,9 @@ Examples:
       downgrade --feature mirror.version=0 --dry-run
 
 mirror.version 1 enables cluster mirroring. It can go back to 0 once there are
-no mirrors. Kafka's own features are listed for clients and do not change.
+no mirrors. heliograph.version says which formats the cluster may write; a node
+that cannot read them refuses to join. Kafka's own features are listed for
+clients and do not change.
 
 On a terminal, describe prints a table, otherwise the lines of Kafka's tool.
 

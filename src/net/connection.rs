@@ -384,7 +384,7 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     client_id: &str,
 ) -> Result<PeerVersions, Error> {
     let request = Request::ApiVersions(ApiVersionsRequest {
-        client_software_name: "heliograph".to_owned(),
+        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         ..ApiVersionsRequest::default()
     });

@@ -24,14 +24,10 @@ impl PeerVersions {
         PeerVersions { served }
     }
 
-    /// The highest version that both sides support. Private keys are never advertised and always
-    /// have version 0. Mirroring keys for clients are only used with a peer that lists 98 and 99,
-    /// because Kafka uses key 94 for something else. This does not apply to those between the
-    /// nodes of a cluster.
+    /// The highest version that both sides support. Mirroring keys for clients are only used with
+    /// a peer that lists 98 and 99, because Kafka uses key 94 for something else. This does not
+    /// apply to those between the nodes of a cluster.
     pub fn pick(&self, key: ApiKey) -> Option<i16> {
-        if key.is_private() {
-            return Some(0);
-        }
         let between_nodes = matches!(
             key,
             ApiKey::ReadMirrorStates | ApiKey::WriteMirrorStates | ApiKey::BumpLeaderEpochs
@@ -79,7 +75,10 @@ mod tests {
     }
 
     #[test]
-    fn private_keys_need_no_advertisement() {
-        assert_eq!(peer(&[]).pick(ApiKey::RaftRpc), Some(0));
+    fn versions_of_private_keys_are_negotiated() {
+        let top = *ApiKey::RaftRpc.versions().end();
+        assert_eq!(peer(&[(1000, 0, top + 1)]).pick(ApiKey::RaftRpc), Some(top));
+        assert_eq!(peer(&[(1000, top + 1, top + 1)]).pick(ApiKey::RaftRpc), None);
+        assert_eq!(peer(&[]).pick(ApiKey::RaftRpc), None);
     }
 }

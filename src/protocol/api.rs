@@ -2,7 +2,8 @@
 //! Kafka's table of keys; serves nothing.
 //!
 //! Keys 94–96 and 98–105 belong to cluster mirroring (KIP-1279). Keys from 1000 are private to the
-//! cluster's nodes and never advertised.
+//! cluster's nodes. Their versions are negotiated like all others, but ApiVersions lists them only
+//! for callers that give [`SOFTWARE_NAME`] as their name.
 
 pub use crate::header::{RequestHeader, ResponseHeader};
 
@@ -13,6 +14,9 @@ use bytes::BytesMut;
 use std::ops::RangeInclusive;
 
 include!(concat!(env!("OUT_DIR"), "/api.rs"));
+
+/// The name that Heliograph gives in its ApiVersions requests (KIP-511).
+pub const SOFTWARE_NAME: &str = "heliograph";
 
 /// The first private key.
 const PRIVATE_KEY_FIRST: i16 = 1000;

@@ -192,10 +192,10 @@ impl ChunkWriter {
             })?;
         }
         if self.version >= 19 && !partition.compaction_reaches.is_empty() {
-            tags.put(4, |out| put_compaction_reaches(out, &partition.compaction_reaches))?;
+            tags.put(10_000, |out| put_compaction_reaches(out, &partition.compaction_reaches))?;
         }
         if self.version >= 19 && !partition.newer_epochs.is_empty() {
-            tags.put(5, |out| {
+            tags.put(10_001, |out| {
                 put_array_len(out, true, partition.newer_epochs.len())?;
                 let mut epochs = partition.newer_epochs.iter();
                 epochs.try_for_each(|one| {

@@ -8,8 +8,7 @@
 //!
 //! After the last entry, 32 blanks encode the CRC-32C of the text before them, highest bit first:
 //! a tab for each 1, a space for each 0. Kafka's readers ignore blanks at the end of a line, but
-//! reject any other addition. Files without a checksum, as written by Kafka and earlier versions,
-//! are accepted.
+//! reject any other addition. Only a file without entries has no checksum.
 //!
 //! `partition.metadata` is in a partition's directory: `version: 0`, `topic_id: <22 characters>`,
 //! and a line of our own that Kafka does not read, `mirror_incarnation: <number> <number>`. The
@@ -179,12 +178,12 @@ fn checksum(text: &str) -> String {
     (0..u32::BITS).rev().map(|bit| if crc >> bit & 1 == 1 { '\t' } else { ' ' }).collect()
 }
 
-/// Checks that the text is complete and that its checksum, if it has one, matches.
+/// Checks that the text is complete and that its checksum matches.
 fn check(text: &str) -> Result<(), String> {
     let text = text.strip_suffix('\n').ok_or("the last line is incomplete")?;
     let checked = text.trim_end_matches([' ', '\t']);
     let blanks = &text[checked.len()..];
-    if blanks.is_empty() || blanks == checksum(checked) {
+    if text.split_once('\n') == Some((VERSION, "0")) || blanks == checksum(checked) {
         return Ok(());
     }
     Err("the checksum does not match the text".to_owned())
@@ -283,9 +282,8 @@ mod tests {
         let kafkas = "0\n2\na 12 0\nb 0 7";
         assert_eq!(text, format!("{kafkas}{}\n", checksum(kafkas)));
         assert_eq!(read_offsets(&disk, &path).unwrap(), offsets);
-        // As Kafka and earlier versions write it.
         disk.write_atomically(&path, format!("{kafkas}\n").as_bytes()).unwrap();
-        assert_eq!(read_offsets(&disk, &path).unwrap(), offsets);
+        assert!(read_offsets(&disk, &path).is_err(), "the checksum is missing");
     }
 
     #[test]
@@ -294,7 +292,8 @@ mod tests {
         let path = dir.join(HIGH_WATERMARK_FILE);
         let texts =
             ["", "1\n0\n", "0\n", "0\nx\n", "0\n2\na 0 1\n", "0\n1\na 0\n", "0\n1\na 0 -1\n"];
-        for text in texts {
+        for text in texts.map(str::trim_end) {
+            let text = format!("{text}{}\n", checksum(text));
             disk.write_atomically(&path, text.as_bytes()).unwrap();
             let read = read_offsets(&disk, &path);
             assert!(matches!(read, Err(Error::CorruptFile { .. })), "{text:?}");

@@ -300,11 +300,11 @@ mod tests {
     fn the_file_has_kafkas_text() {
         let epochs = epochs(&[(0, 0), (3, 17)]);
         assert_eq!(epochs.to_text().trim_end(), "0\n2\n0 0\n3 17");
-        assert_eq!(Epochs::parse("0\n2\n0 0\n3 17\n"), Ok(epochs.clone()));
         assert_eq!(Epochs::parse(&epochs.to_text()), Ok(epochs));
         assert_eq!(Epochs::parse("0\n0\n"), Ok(Epochs::new()));
-        for text in ["", "0\n1\n", "0\n1\n1 -1\n", "0\n2\n3 1\n2 5\n", "0\n2\n3 5\n4 5\n"] {
-            assert!(Epochs::parse(text).is_err(), "{text:?}");
+        for entries in [["0 0", "1 -1"], ["3 1", "2 5"], ["3 5", "4 5"]] {
+            let text = checkpoint::to_text(entries.iter());
+            assert!(Epochs::parse(&text).is_err(), "{text:?}");
         }
     }
 

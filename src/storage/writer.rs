@@ -411,6 +411,7 @@ impl Writer {
         let log = self.logs[slot].as_mut().expect("a named slot holds a log");
         let found = log.id.topic_id;
         let is_unknown = found == TopicId::ZERO || is_damaged_id(found, id.topic_id);
+        // A truncated `partition.metadata` may have lost only its last line.
         let is_unnumbered = found == id.topic_id && log.id.incarnation.is_none();
         if is_unknown || (is_unnumbered && id.incarnation.is_some()) {
             log.adopt(id)?;

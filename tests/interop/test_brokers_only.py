@@ -18,7 +18,8 @@ TOPIC_AUTHORIZATION_FAILED = 29
 def mirror_state(mirror, topic, leader_epoch):
     """WriteMirrorStates v0 with one row: MIRRORING, written by the leader of that epoch."""
     epoch = struct.pack(">i", leader_epoch)
-    row = struct.pack(">iib", 0, -1, 2) + b"\1\3" + wire.varint(len(epoch)) + epoch
+    tagged = b"\1" + wire.varint(10_003) + wire.varint(len(epoch)) + epoch
+    row = struct.pack(">iib", 0, -1, 2) + tagged
     topics = [wire.compact_string(topic) + wire.compact_array([row]) + wire.TAGS]
     return (wire.compact_string(mirror) + wire.compact_array(topics) + wire.compact_array([])
             + wire.TAGS)

@@ -46,7 +46,9 @@ def both(cluster, *arguments):
 
 
 def test_both_tools_agree(single):
-    assert "SupportedMinVersion: 3.3-IV3 " in both(single, "describe")
+    described = both(single, "describe")
+    assert "SupportedMinVersion: 3.3-IV3 " in described
+    assert re.search(r"heliograph.version\s.*FinalizedVersionLevel: 1\s", described)
     assert both(single, "downgrade", "--feature", "mirror.version=0", "--dry-run") == (
         "mirror.version can be downgraded to 0.\n")
     refused = both(single, "upgrade", "--feature", "group.version=1", "--feature",

@@ -1,5 +1,4 @@
-//! How a cluster treats the folders it finds: those of an earlier release, of another cluster, and
-//! damaged ones.
+//! How a cluster treats the folders it finds: those of another cluster, and damaged ones.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,115 +8,8 @@ use actors::dev::DevCluster;
 use actors::peers::LinkMode;
 use actors::process::ProcessHandle;
 use protocol::ids::{NodeId, TopicName};
-use protocol::messages::offset_fetch_request::{
-    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
-};
-use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 
 use crate::fixture::{Fixture, eventually, spec};
-
-/// Unpacks a folder that an earlier release left behind after a clean stop. It holds node 1 of a
-/// cluster with the topics below and the mirror `standby`, whose source is gone.
-fn unpack(release: &str, to: &Path) {
-    let packed = format!("{}/tests/it/folders/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
-    let status = Command::new("tar").arg("-xzf").arg(packed).arg("-C").arg(to).status().unwrap();
-    assert!(status.success());
-}
-
-/// Every record is `<topic>-<partition>-<number>`, some followed by dots.
-async fn check_records(fixture: &Fixture, topic: &str, partitions: i32, records: usize) {
-    for partition in 0..partitions {
-        let id = fixture.id(topic, partition);
-        let read = fixture.read(id).await;
-        assert_eq!(read.len(), records, "{topic}-{partition}");
-        for (offset, value) in read {
-            assert_eq!(value.trim_end_matches('.'), format!("{topic}-{partition}-{offset}"));
-        }
-    }
-}
-
-async fn committed(fixture: &Fixture, group: &str, topic: &str, partitions: i32) -> Vec<i64> {
-    let topic = OffsetFetchRequestTopics {
-        name: topic.to_owned(),
-        topic_id: fixture.id(topic, 0).topic_id.0,
-        partition_indexes: (0..partitions).collect(),
-    };
-    let group = OffsetFetchRequestGroup {
-        group_id: group.to_owned(),
-        topics: Some(vec![topic]),
-        ..OffsetFetchRequestGroup::default()
-    };
-    let request = OffsetFetchRequest { groups: vec![group], ..OffsetFetchRequest::default() };
-    let mut offsets = Vec::new();
-    eventually("the coordinator answers", async || {
-        let answer: OffsetFetchResponse = fixture.ask(1, request.clone()).await;
-        let group = &answer.groups[0];
-        offsets = match group.error_code {
-            0 => group.topics[0].partitions.iter().map(|one| one.committed_offset).collect(),
-            _ => Vec::new(),
-        };
-        !offsets.is_empty()
-    })
-    .await;
-    offsets
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_folder_of_an_earlier_release_opens_with_everything() {
-    for release in ["d7730b5", "f394b21", "9dc9a15"] {
-        let dir = tempfile::tempdir().unwrap();
-        unpack(release, dir.path());
-        check_everything(dir, release == "9dc9a15").await;
-    }
-}
-
-/// The topics that only the latest folder has. One is compacted. The mirror had stopped two, which
-/// got records of their own, and then started one of them again.
-async fn check_stopped_and_compacted(fixture: &Fixture) {
-    let latest = fixture.read(fixture.id("latest", 0)).await;
-    assert!(latest.keys().copied().eq(34..40), "{latest:?}");
-    assert!(latest.iter().all(|(offset, value)| *value == format!("latest-0-{offset}")));
-
-    let moved = fixture.wait_for_mirror_state("moved", 0, "STOPPED").await;
-    assert_eq!(moved.last_mirrored_offset, 29);
-    let records = fixture.read(fixture.id("moved", 0)).await;
-    assert_eq!(records.len(), 36);
-    // The stop itself has written offset 30.
-    for offset in (0..30).chain(31..36) {
-        assert_eq!(records[&offset], format!("moved-0-{offset}"));
-    }
-
-    let returned = fixture.wait_for_mirror_state("returned", 0, "MIRRORING").await;
-    assert_eq!((returned.last_mirrored_offset, returned.records_cut), (29, 2));
-    check_records(fixture, "returned", 1, 30).await;
-}
-
-async fn check_everything(dir: tempfile::TempDir, is_latest: bool) {
-    let mut fixture = Fixture::open("old", 1, LinkMode::Local, dir, &[]).await;
-    // The second time it is a folder of this release.
-    for _ in 0..2 {
-        check_records(&fixture, "orders", 3, 40).await;
-        check_records(&fixture, "rolled", 1, 1_300).await;
-        check_records(&fixture, "copied", 2, 30).await;
-        assert_eq!(committed(&fixture, "billing", "orders", 3).await, [12, 0, 40]);
-        assert_eq!(committed(&fixture, "audit", "rolled", 1).await, [1_299]);
-        let image = fixture.any().host.image();
-        let copied = image.topics.by_name("copied").unwrap();
-        assert_eq!(copied.mirror.as_ref().unwrap().mirror.to_string(), "standby");
-        for partition in 0..2 {
-            fixture.wait_for_mirror_state("copied", partition, "MIRRORING").await;
-        }
-        if is_latest {
-            check_stopped_and_compacted(&fixture).await;
-        }
-        fixture.cluster.stop().await;
-        fixture = Fixture::open("old", 1, LinkMode::Local, fixture.dir, &[]).await;
-    }
-    fixture.stop_mirroring_in("standby", "copied").await;
-    fixture.wait_for_mirror_state("copied", 0, "STOPPED").await;
-    fixture.produce(fixture.id("copied", 0), "written without the source").await;
-    fixture.cluster.stop().await;
-}
 
 /// Copies a folder with its contents.
 pub fn copy(from: &Path, to: &Path) {

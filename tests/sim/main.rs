@@ -24,6 +24,7 @@ mod nemesis;
 mod acknowledged_is_kept;
 mod clock_jumps;
 mod failing_logs;
+mod formats;
 mod lost_records;
 mod new_controller;
 mod power_loss;

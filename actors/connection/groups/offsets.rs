@@ -157,15 +157,7 @@ async fn fetch_group(
 
 /// Drops offsets of deleted topics, even if the name is in use again.
 fn keep_existing(image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopics>) {
-    topics.retain_mut(|topic| {
-        let Some(id) = image.topics.id_of(&topic.name) else {
-            return false;
-        };
-        // Records of older releases have no topic id.
-        let is_current = topic.topic_id == id.0 || topic.topic_id.is_nil();
-        topic.topic_id = id.0;
-        is_current
-    });
+    topics.retain(|topic| image.topics.id_of(&topic.name) == Some(TopicId(topic.topic_id)));
     topics.dedup_by(|next, kept| {
         let is_same = next.topic_id == kept.topic_id;
         if is_same {

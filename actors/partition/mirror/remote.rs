@@ -171,8 +171,9 @@ impl MirrorRunner {
         }
         crash_point_of("mirror-stop-record", &self.shared.topic);
         let answer = self.answer();
-        let stop = StopRecord { leader_epoch, last_mirror_epoch, last_mirrored_offset };
-        let lowered = self.lower_offsets_to(self.lease.view.log_end());
+        let log_end = self.lease.view.log_end();
+        let stop = StopRecord { leader_epoch, last_mirror_epoch, last_mirrored_offset, log_end };
+        let lowered = self.lower_offsets_to(log_end);
         let recorded = self.services.record_stop(&self.mirror, self.shared.id(), stop);
         let partition = self.shared.id();
         let recording = self.host.runtimes.spawn_data(async move {

@@ -74,7 +74,6 @@ pub(super) struct CommittedOffset {
     pub leader_epoch: i32,
     pub metadata: String,
     pub commit_timestamp: i64,
-    /// Nil in records of Kafka releases that did not store it.
     pub topic_id: Uuid,
 }
 
@@ -82,7 +81,7 @@ impl CommittedOffset {
     /// Whether the offset was committed for the topic with this id. A recreated topic has another
     /// one.
     pub(super) fn belongs_to(&self, topic_id: Uuid) -> bool {
-        self.topic_id == topic_id || self.topic_id.is_nil()
+        self.topic_id == topic_id
     }
 }
 

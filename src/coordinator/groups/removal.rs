@@ -265,13 +265,9 @@ impl Group {
         retention_ms: i64,
         pending: &BTreeSet<OffsetName>,
     ) -> Vec<OffsetName> {
-        let since = TimestampMs(self.state_since.0);
         let (emptied, subscriptions) = match (&self.protocol_type, &self.state) {
             (None, _) => (None, Subscriptions::Topics(BTreeSet::new())),
-            // Records of old releases do not have the time.
-            (Some(_), GroupState::Empty) => {
-                (Some(since).filter(|since| since.0 >= 0), self.subscriptions())
-            }
+            (Some(_), GroupState::Empty) => (Some(self.state_since), self.subscriptions()),
             (Some(_), GroupState::Stable { .. }) if self.has_consumers() => {
                 (None, self.subscriptions())
             }

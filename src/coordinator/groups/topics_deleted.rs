@@ -13,8 +13,7 @@ use super::{GroupMachine, OffsetName};
 use crate::machine::{Effects, RequestId};
 
 impl GroupMachine {
-    /// The topics with committed offsets: each name with the id it had at the commit, which is nil
-    /// in records of Kafka releases that did not store it.
+    /// The topics with committed offsets: each name with the id it had at the commit.
     #[must_use]
     pub fn topics_with_offsets(&self) -> BTreeSet<(String, Uuid)> {
         let offsets = self.groups.values().flat_map(|group| &group.offsets);

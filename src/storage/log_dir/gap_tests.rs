@@ -60,7 +60,7 @@ fn a_gap_of_any_size_is_kept_and_survives_every_stop() {
 
 #[test]
 fn a_segment_with_a_batch_out_of_its_indexes_reach_goes_on() {
-    // Earlier versions wrote such a batch before they failed.
+    // A batch's checksum does not cover its base offset, so damage can look like this.
     let mut bench = Bench::new();
     bench.append(&bench.lease(), replica(batch_at(0, 3, 1))).unwrap();
     bench.dir.crash();

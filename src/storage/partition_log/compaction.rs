@@ -5,10 +5,8 @@
 //! another leader has replaced it before it was copied, the log must be copied again. So the log
 //! remembers how far compaction has read, here and in the logs it was copied from.
 //!
-//! `compaction-checkpoint` begins with the entry `compacted read mirrored`: records below the
-//! first offset were compacted together, and compaction may have read the records below the second
-//! here, and those below the third at the source of a mirror. Earlier releases have only this
-//! entry. Each further one is `offset epoch kind`: see [`READ`], [`MIRRORED`] and [`EMPTIED`].
+//! Each entry of `compaction-checkpoint` is `offset epoch kind`: see [`COMPACTED`], [`READ`],
+//! [`MIRRORED`] and [`EMPTIED`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,7 +31,9 @@ use crate::segment::{Segment, read_file};
 /// The file with the checkpoint. Kafka has one for the whole directory.
 pub(super) const COMPACTION_FILE: &str = "compaction-checkpoint";
 
-/// A checkpoint entry: compaction here, or at the leader that the log was copied from, may have
+/// A checkpoint entry: the records below the offset were compacted together.
+const COMPACTED: &str = "compacted";
+/// Compaction here, or at the leader that the log was copied from, may have
 /// read the records below the offset, up to that leader epoch.
 const READ: &str = "read";
 /// The same for compaction at the source of a mirror.
@@ -77,7 +77,7 @@ impl CompactionState {
         let Some(bytes) = read_file(files, &path)? else { return Ok(Self::default()) };
         let state = Self::parse(&String::from_utf8_lossy(&bytes)).unwrap_or_else(|reason| {
             tracing::warn!(path = %path.display(), reason, "the log will be compacted anew");
-            Self::of_earlier_release(Offset::ZERO, log_end, log_end)
+            Self::unknown(log_end)
         });
         if state.emptied_to.is_some() {
             return Ok(Self { is_lowered: true, ..Self::default() });
@@ -94,27 +94,24 @@ impl CompactionState {
         Ok(state.and_then(|state| state.emptied_to))
     }
 
-    fn of_earlier_release(compacted_to: Offset, read_to: Offset, mirrored_to: Offset) -> Self {
-        let mut reaches = Vec::new();
-        for (end, at_source) in [(read_to, false), (mirrored_to, true)] {
-            let reach = CompactionReach::new(end, LeaderEpoch::NONE, at_source);
-            reach.add_to(&mut reaches, Offset::ZERO, &[]);
-        }
-        Self { compacted_to, reaches, ..Self::default() }
+    /// The state after a damaged checkpoint: compaction may have read the whole log.
+    fn unknown(log_end: Offset) -> Self {
+        let mut state = Self::default();
+        let reach = CompactionReach::new(log_end, LeaderEpoch::NONE, false);
+        reach.add_to(&mut state.reaches, Offset::ZERO, &[]);
+        state
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        let entries = checkpoint::parse_text::<3>(text)?;
-        let (first, others) = entries.split_first().ok_or("no entry")?;
-        let [compacted_to, read_to, mirrored_to] = first.map(checkpoint::number);
-        let (read_to, mirrored_to) = (Offset(read_to?), Offset(mirrored_to?));
-        let mut state = Self::of_earlier_release(Offset(compacted_to?), read_to, mirrored_to);
-        for [offset, epoch, kind] in others {
+        let mut state = Self::default();
+        for [offset, epoch, kind] in checkpoint::parse_text::<3>(text)? {
             let (end, epoch) = (Offset(checkpoint::number(offset)?), checkpoint::number(epoch)?);
-            if *kind == EMPTIED {
+            if kind == COMPACTED {
+                state.compacted_to = end;
+            } else if kind == EMPTIED {
                 state.emptied_to = Some(end);
-            } else if [READ, MIRRORED].contains(kind) {
-                let reach = CompactionReach::new(end, LeaderEpoch(epoch), *kind == MIRRORED);
+            } else if [READ, MIRRORED].contains(&kind) {
+                let reach = CompactionReach::new(end, LeaderEpoch(epoch), kind == MIRRORED);
                 reach.add_to(&mut state.reaches, Offset::ZERO, &[]);
             } else {
                 return Err(format!("unknown entry {kind:?}"));
@@ -124,11 +121,7 @@ impl CompactionState {
     }
 
     fn to_text(&self) -> String {
-        let reach_to = |at_source| {
-            let reaches = self.reaches.iter().filter(|reach| reach.at_source == at_source);
-            reaches.map(|reach| reach.end).max().unwrap_or_default()
-        };
-        let first = format!("{} {} {}", self.compacted_to, reach_to(false), reach_to(true));
+        let first = format!("{} 0 {COMPACTED}", self.compacted_to);
         let reaches = self.reaches.iter().map(|CompactionReach { end, epoch, at_source }| {
             format!("{end} {epoch} {}", if *at_source { MIRRORED } else { READ })
         });

@@ -257,6 +257,25 @@ fn kafka_takes_none_of_our_keys_but_the_shared_one() {
     assert_eq!(shared, ["UnregisterControllerRequest", "UnregisterControllerResponse"]);
 }
 
+/// Kafka counts its tags from 0, so its next fields cannot collide with ours.
+#[test]
+fn our_tags_start_at_10000() {
+    for message in tables() {
+        let name = message.name.as_str();
+        let shared = message.structs.iter().flat_map(|each| &each.fields);
+        let mut fields: Vec<&Field> = message.fields.iter().chain(shared).collect();
+        while let Some(field) = fields.pop() {
+            fields.extend(&field.fields);
+            let is_ours =
+                ONLY_OURS.contains(&name) || OUR_FIELDS.contains(&(name, field.name.as_str()));
+            // KIP-1279 defines the tags of MirrorLeaderEpoch.
+            if is_ours && field.name != "MirrorLeaderEpoch" {
+                assert!(field.tag.is_none_or(|tag| tag >= 10_000), "{name}.{}", field.name);
+            }
+        }
+    }
+}
+
 /// `NOT_COORDINATOR` from `NotCoordinator`.
 fn upper_snake(name: &str) -> String {
     let mut out = String::new();

@@ -112,7 +112,7 @@ fn mirror_state_records_have_the_proposals_bytes() {
     };
     assert_eq!(value.to_bytes(0).unwrap(), b"\x09my-topic\x00\x00\x00\x00\x00\x00"[..]);
     value.transition = 3;
-    let tail = b"\x01\x04\x08\x00\x00\x00\x00\x00\x00\x00\x03";
+    let tail = b"\x01\x94\x4e\x08\x00\x00\x00\x00\x00\x00\x00\x03";
     assert!(value.to_bytes(0).unwrap().ends_with(tail));
 }
 

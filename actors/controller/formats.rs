@@ -1,0 +1,51 @@
+//! Asks the other voters which formats the cluster writes. A voter of an older release may be
+//! unable to decode the very Raft calls that carry the level of `heliograph.version`, but every
+//! release understands ApiVersions.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use protocol::ids::NodeId;
+use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+
+use crate::controller_client::voters;
+use crate::host::Host;
+use crate::peers::Plane;
+
+/// Pause before the first round of requests. It doubles up to the limit.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Deadline for a voter's response.
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Runs for as long as this release can read what the cluster writes.
+///
+/// # Errors
+/// A voter reports a level that is too high: the node has to end for the reason given.
+pub async fn watch(host: &Host) -> Result<Infallible, String> {
+    let mut pause = PAUSE_MIN;
+    loop {
+        tokio::time::sleep(pause).await;
+        for voter in voters(host).into_iter().filter(|voter| *voter != host.node_id()) {
+            if let Some(Err(unreadable)) = level_at(host, voter).await.map(raft::check_formats) {
+                return Err(unreadable.to_string());
+            }
+        }
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+/// The finalized level; `None` if the voter does not respond or knows none yet.
+async fn level_at(host: &Host, voter: NodeId) -> Option<i16> {
+    let request = ApiVersionsRequest {
+        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..ApiVersionsRequest::default()
+    };
+    let link = host.peers.link(voter, Plane::Control);
+    let response = link.call(request.into(), RESPONSE_DEADLINE).await.ok()?;
+    let features = ApiVersionsResponse::try_from(response).ok()?.finalized_features;
+    let ours = features.iter().find(|feature| feature.name == raft::HELIOGRAPH_VERSION)?;
+    Some(ours.max_version_level)
+}

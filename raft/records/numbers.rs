@@ -1,0 +1,44 @@
+//! The numbers under which records, and the enums in them, are stored. A number is never changed
+//! or reused.
+
+use super::{Listing, MetadataRecord, MirrorDesired, ResourceKind};
+use crate::numbered::numbered;
+
+numbered!(MetadataRecord {
+    0 => ClusterCreated(record),
+    1 => FeatureLevel(record),
+    2 => RegisterBroker(record),
+    3 => BrokerChanged(record),
+    4 => UnregisterBroker(record),
+    5 => Topic(record),
+    6 => RemoveTopic(record),
+    7 => Partition(record),
+    8 => PartitionChange(record),
+    9 => Config(record),
+    10 => ProducerIds(record),
+    11 => MirrorSourceClusterId(record),
+    12 => MirrorTopicState(record),
+    13 => MirrorTopicRemoved(record),
+    14 => MirrorPartitionStopped(record),
+    15 => MirrorPartitionStarted(record),
+    16 => MirrorTopicListing(record),
+    17 => RequestAnswered(record),
+    18 => DeletedMirrorTopics(record),
+});
+
+numbered!(ResourceKind {
+    2 => Topic,
+    4 => Broker,
+    64 => Mirror,
+});
+
+numbered!(MirrorDesired {
+    0 => Active,
+    1 => Paused,
+    2 => Stopped,
+});
+
+numbered!(Listing {
+    0 => Explicit,
+    1 => Excluded,
+});
