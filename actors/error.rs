@@ -71,7 +71,7 @@ pub enum Refusal {
         partition: String,
         /// How many there are.
         in_sync: usize,
-        /// The topic's `min.insync.replicas`.
+        /// The effective `min.insync.replicas`.
         required: usize,
     },
     /// Replicas left the ISR while a write with acks=all was in progress. It may stay in the log.

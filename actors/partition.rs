@@ -7,6 +7,7 @@
 pub mod handle;
 pub mod isr;
 pub mod isr_change;
+pub mod min_isr;
 pub mod mirror;
 pub mod pending;
 pub mod reads;
@@ -67,9 +68,9 @@ pub enum Acks {
     Leader,
     /// Every member of the ISR has it, and there are at least min.insync.replicas of them.
     All,
-    /// Every member of the ISR has it, however few they are. For the abort and reset batches of a
-    /// failover, which must not depend on min.insync.replicas.
-    IsrOnly,
+    /// As `All`, but fails as soon as the ISR is too small, instead of waiting for it to grow. For
+    /// the broker's own writes, which have no timeout.
+    AllFailFast,
 }
 
 /// A write by a client or a coordinator.

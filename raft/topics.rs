@@ -61,6 +61,8 @@ pub struct TopicDefaults {
 pub struct CreationArgs<'a> {
     /// The size where the request does not specify it.
     pub defaults: TopicDefaults,
+    /// `default.replication.factor` if it is set: mirror topics have a default of their own.
+    pub mirror_replication_factor: Option<i16>,
     /// The sizes and settings of internal topics, which clients may create too.
     pub internal: &'a [InternalTopic],
     /// New ids, at least one for each topic of the request.
@@ -224,6 +226,13 @@ impl MetadataImage {
         TopicDefaults { partitions: topic.partitions, replication_factor }
     }
 
+    /// The replication factor of a new mirror topic. Kafka's default of 1 would leave a standby
+    /// without redundancy, so it is 3 unless one is configured or fewer brokers are registered.
+    pub(crate) fn mirror_replication_factor(&self, configured: Option<i16>) -> i16 {
+        let registered = i16::try_from(self.cluster.brokers.len()).unwrap_or(i16::MAX);
+        configured.unwrap_or(registered.clamp(1, 3))
+    }
+
     /// The size of a topic with this name if its creator does not specify it.
     fn defaults_of(&self, name: &str, args: CreationArgs<'_>) -> TopicDefaults {
         internal(name, args).map_or(args.defaults, |topic| self.size_of(topic))
@@ -251,7 +260,11 @@ impl MetadataImage {
         };
         let own = internal(&topic.name, args).map(InternalTopic::configs).unwrap_or_default();
         let configs = checked_configs(&topic.configs, own)?;
-        let defaults = self.defaults_of(&topic.name, args);
+        let mut defaults = self.defaults_of(&topic.name, args);
+        if topic.mirror_info.is_some() {
+            defaults.replication_factor =
+                self.mirror_replication_factor(args.mirror_replication_factor);
+        }
         let assignments = self.new_assignments(topic, defaults, args.seed)?;
         if topic.mirror_info.is_some() {
             self.check_all_active(&assignments, !topic.assignments.is_empty())?;

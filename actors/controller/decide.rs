@@ -138,6 +138,7 @@ fn decide_request(
         Request::CreateTopics(request) => {
             let args = CreationArgs {
                 defaults: defaults(inputs),
+                mirror_replication_factor: configured_factor(&inputs.config),
                 internal: &internal_topics(&inputs.config),
                 topic_ids: &inputs.topic_ids,
                 seed: inputs.seed,
@@ -166,7 +167,7 @@ fn decide_request(
         Request::StartMirrorTopics(request) => {
             let configs = topic_configs(&forward.topic_configs);
             let args = StartArgs {
-                replication_factor: defaults(inputs).replication_factor,
+                replication_factor: configured_factor(&inputs.config),
                 topic_ids: &inputs.topic_ids,
                 configs: &configs,
                 seed: inputs.seed,
@@ -237,6 +238,10 @@ fn defaults(inputs: &Inputs) -> TopicDefaults {
         partitions: inputs.config.num_partitions,
         replication_factor: factor(inputs.config.default_replication_factor),
     }
+}
+
+fn configured_factor(config: &BrokerConfig) -> Option<i16> {
+    config.is_set("default.replication.factor").then(|| factor(config.default_replication_factor))
 }
 
 fn factor(configured: i32) -> i16 {

@@ -489,7 +489,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let append = AppendRequest {
             batches: appends::batches(records, self.host.clock.wall_time()),
             origin: Origin::Coordinator,
-            acks: Acks::All,
+            acks: Acks::AllFailFast,
             expected_epoch: Some(self.leader_epoch),
             permit: AppendPermit::internal(),
             taken: None,

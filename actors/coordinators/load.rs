@@ -1,9 +1,12 @@
 //! Loads a shard: reads its partition's log from start to end and rebuilds the state machine. It
 //! runs beside the actor and answers no request.
 //!
-//! Only committed records are read: a new leader's log may end with records that its predecessor
-//! never acknowledged, so the load first waits until the high watermark has passed them. The log
-//! cannot grow meanwhile, because only the shard writes to it.
+//! A new leader's log may end with records that its predecessor never acknowledged, so the load
+//! first waits until the high watermark has passed them. The log cannot grow meanwhile, because
+//! only the shard writes to it.
+//!
+//! Below `min.insync.replicas` the high watermark stands still, perhaps below acknowledged
+//! records. The whole log is then loaded without waiting, so that offsets can still be fetched.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +20,7 @@ use tokio::time::Instant;
 use super::appends::InFlight;
 use super::coordinator_shard::ShardMachine;
 use crate::host::Host;
+use crate::partition::min_isr::is_under_min_isr;
 use crate::partition::{PartitionShared, Partitions};
 
 /// Bytes of the log to read and replay at a time.
@@ -117,7 +121,7 @@ async fn try_load<M: ShardMachine>(
     let (shared, view) = wait_until_leader(source).await;
     let (incarnation, serving) = (view.incarnation(), view.serving());
     let end = view.log_end();
-    wait_until_committed(&shared, &view, end, serving).await;
+    wait_until_committed(&source.host, &shared, &view, end, serving).await;
     let started = Instant::now();
     let mut machine = Box::new(M::start(&source.host));
     let mut offset = view.log_start();
@@ -167,8 +171,10 @@ async fn wait_until_leader(source: &LoadSource) -> (Arc<PartitionShared>, Arc<Re
     }
 }
 
-/// Waits until the high watermark has reached `end`, or the partition's role or epoch changes.
+/// Waits until the high watermark has reached `end` or cannot advance, or the partition's role or
+/// epoch changes.
 async fn wait_until_committed(
+    host: &Host,
     shared: &Arc<PartitionShared>,
     view: &ReadView,
     end: Offset,
@@ -179,7 +185,10 @@ async fn wait_until_committed(
     let subscription = shared.waiters.subscribe(ReadUpTo::HighWatermark, &moves, 0);
     loop {
         subscription.wait_from(last);
-        if view.high_watermark() >= end || view.serving() != serving {
+        if view.high_watermark() >= end
+            || view.serving() != serving
+            || is_under_min_isr(host, &host.image(), shared.id())
+        {
             return;
         }
         // Woken or not, the conditions above decide.
@@ -193,7 +202,7 @@ async fn read_chunk(
     from: Offset,
     bytes: usize,
 ) -> Result<ReadBatches, storage::Error> {
-    let up_to = ReadUpTo::HighWatermark;
+    let up_to = ReadUpTo::LogEnd;
     match view.read(from, bytes, up_to, true, ReadMode::CachedOnly) {
         Err(storage::Error::WouldBlock) => {}
         read => return read,

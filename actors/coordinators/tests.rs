@@ -407,6 +407,22 @@ async fn offsets_of_a_deleted_topic_go_once_they_can() {
     cluster.stop().await;
 }
 
+/// The new leader's high watermark may be below the last commit, and cannot advance.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_coordinator_under_min_isr_serves_committed_offsets() {
+    let dir = tempfile::tempdir().unwrap();
+    let all_in_sync = [("min.insync.replicas", "3")];
+    let mut cluster = start_with("few", LinkMode::Local, dir.path(), &all_in_sync).await;
+    create_topic(&cluster, "t", 1).await;
+    let code = |r: &OffsetCommitResponse| r.topics[0].partitions[0].error_code;
+    let response: OffsetCommitResponse = ask(&cluster, 9, commit("", -1, &["t"], 7), code).await;
+    assert_eq!(code(&response), 0);
+    let first = coordinator(&cluster).await.host.node_id();
+    cluster.crash_node(first).await;
+    assert_eq!(committed(&cluster).await, BTreeMap::from([(("t".to_owned(), 0), 7)]));
+    cluster.stop().await;
+}
+
 async fn delete_topic(cluster: &DevCluster, name: &str) {
     let request = DeleteTopicsRequest {
         topic_names: vec![name.to_owned()],

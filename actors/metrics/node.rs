@@ -2,6 +2,7 @@
 
 use super::families::{Definition, Families};
 use crate::connection::broker::Broker;
+use crate::partition::min_isr::is_under_min_isr;
 
 const PARTITIONS: Definition =
     Definition { name: "heliograph_partitions", help: "Replicas on this node.", labels: &[] };
@@ -75,7 +76,7 @@ pub fn collect(broker: &Broker, families: &mut Families) {
 
 fn collect_partitions(broker: &Broker, families: &mut Families) {
     let host = &broker.host;
-    let (image, settings) = (host.image(), host.settings());
+    let image = host.image();
     let (mut led, mut under_replicated, mut under_min_isr) = (0_u32, 0_u32, 0_u32);
     let running = broker.partitions.all();
     for partition in &running {
@@ -87,8 +88,7 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
         let in_sync = agreed.isr.len();
         led += 1;
         under_replicated += u32::from(in_sync < agreed.replicas.len());
-        let min = settings.topic(&shared.topic).min_insync_replicas;
-        under_min_isr += u32::from(in_sync < min);
+        under_min_isr += u32::from(is_under_min_isr(host, &image, shared.id()));
     }
     families.add(&PARTITIONS, &[], running.len() as f64);
     families.add(&LEADER_PARTITIONS, &[], f64::from(led));

@@ -15,6 +15,7 @@ use storage::epochs::EpochStart;
 use storage::{CompactionReach, Origin};
 
 use super::isr::ReplicaSet;
+use super::min_isr::MinIsr;
 use super::mirror::MirrorInput;
 use super::pending::PendingAcks;
 use super::{
@@ -45,8 +46,8 @@ pub struct LeaderState {
     pub pending: PendingAcks,
     /// Deletions that wait for the followers.
     pub deletions: PendingDeletions,
-    /// The topic's min.insync.replicas.
-    pub min_isr: usize,
+    /// The effective min.insync.replicas.
+    pub min_isr: MinIsr,
     /// Where this epoch begins in the log; followers below it may not join the ISR. `None` until
     /// the log has recorded the epoch.
     epoch_start: Option<Offset>,
@@ -87,7 +88,7 @@ impl LeaderState {
         isr: BTreeSet<NodeId>,
         epoch: LeaderEpoch,
         partition_epoch: PartitionEpoch,
-        min_isr: usize,
+        min_isr: MinIsr,
         now: TimestampMs,
     ) -> LeaderState {
         LeaderState {
@@ -218,11 +219,11 @@ impl PartitionState {
             mirror.check_writable()?;
         }
         let isr = leader.replicas.isr().len();
-        if append.acks == Acks::All && isr < leader.min_isr {
+        if append.acks != Acks::Leader && isr < leader.min_isr.replicas {
             let refusal = Refusal::TooFewInSync {
                 partition: format!("{}-{}", self.shared.topic, self.shared.partition),
                 in_sync: isr,
-                required: leader.min_isr,
+                required: leader.min_isr.replicas,
             };
             return Err(refusal.into());
         }
@@ -257,7 +258,7 @@ impl PartitionState {
                         respond(reply, result.clone());
                         None
                     }
-                    Acks::All | Acks::IsrOnly => Some(reply),
+                    Acks::All | Acks::AllFailFast => Some(reply),
                 };
                 let appended =
                     PartitionMsg::Appended { leader_epoch, acks, result, permit, reply, taken };
@@ -284,14 +285,7 @@ impl PartitionState {
             }
         };
         match (result, reply) {
-            (Ok(result), Some(reply)) => {
-                let isr = leader.replicas.isr().len();
-                if acks == Acks::All && isr < leader.min_isr {
-                    respond(reply, Err(Refusal::TooFewInSyncAfterAppend.into()));
-                } else {
-                    leader.pending.push(acks, result, reply, permit);
-                }
-            }
+            (Ok(result), Some(reply)) => leader.pending.push(acks, result, reply, permit),
             (Err(error), Some(reply)) => {
                 respond(reply, Err(leader.answer(error, self.host.clock.now())));
             }
@@ -404,18 +398,20 @@ impl PartitionState {
     }
 
     /// Raises the high watermark to what every counting replica has, and completes pending writes.
+    /// It stands still while the committed ISR is smaller than the minimum (KIP-966).
     pub(super) fn maybe_advance_high_watermark(&mut self) {
         let view = &self.lease.view;
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
         leader.replicas.on_leader_end(view.log_end());
-        if let Some(end) = leader.replicas.committed_end()
+        let enough = leader.replicas.isr().len() >= leader.min_isr.replicas;
+        let limit = if enough { view.log_end() } else { leader.min_isr.applies_from };
+        if let Some(end) = leader.replicas.committed_end().map(|end| end.min(limit))
             && end > view.high_watermark()
         {
             view.advance_high_watermark(self.lease.incarnation, end);
         }
-        let enough = leader.replicas.isr().len() >= leader.min_isr;
         leader.pending.complete_up_to(view.high_watermark(), enough);
         if self.mirror.is_some() {
             self.on_mirror(MirrorInput::HighWatermarkMoved);
@@ -492,7 +488,7 @@ mod tests {
         let isr = BTreeSet::from([me]);
         let lead = |epoch| {
             let epoch = LeaderEpoch(epoch);
-            LeaderState::new(me, [me], isr.clone(), epoch, PartitionEpoch(1), 1, began)
+            LeaderState::new(me, [me], isr.clone(), epoch, PartitionEpoch(1), MinIsr::ONE, began)
         };
         let mut leader = lead(1);
         let gap = storage::Error::from(storage::producers::Error::OutOfOrderSequence {

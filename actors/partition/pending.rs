@@ -46,18 +46,22 @@ impl PendingAcks {
         self.entries.insert(place, entry);
     }
 
-    /// Completes every pending write below the high watermark. That may have risen because a
-    /// member left the ISR: unless `enough` members remain for min.insync.replicas, writes with
-    /// acks=all fail although they are in the log.
+    /// Completes every pending write below the high watermark. Unless `enough` replicas are in
+    /// sync for min.insync.replicas, they fail although they are in the log, and so do later ones
+    /// with [`Acks::AllFailFast`]. The rest wait for the ISR to grow, as in Kafka.
     pub fn complete_up_to(&mut self, high_watermark: Offset, enough: bool) {
-        while self.entries.front().is_some_and(|entry| entry.committed_at <= high_watermark) {
-            if let Some(entry) = self.entries.pop_front() {
-                let answer = if enough || entry.acks != Acks::All {
-                    Ok(entry.result)
-                } else {
-                    Err(Refusal::TooFewInSyncAfterAppend.into())
-                };
-                respond(entry.reply, answer);
+        if enough {
+            let count = self.entries.partition_point(|entry| entry.committed_at <= high_watermark);
+            for entry in self.entries.drain(..count) {
+                respond(entry.reply, Ok(entry.result));
+            }
+            return;
+        }
+        for entry in std::mem::take(&mut self.entries) {
+            if entry.committed_at <= high_watermark || entry.acks == Acks::AllFailFast {
+                respond(entry.reply, Err(Refusal::TooFewInSyncAfterAppend.into()));
+            } else {
+                self.entries.push_back(entry);
             }
         }
     }
@@ -130,14 +134,16 @@ mod tests {
     }
 
     #[test]
-    fn too_few_replicas_in_sync_fail_only_writes_that_need_them() {
+    fn under_min_isr_a_client_waits_and_a_coordinator_fails() {
         let mut pending = PendingAcks::default();
         let mut client = push(&mut pending, 1, Acks::All);
-        let mut failover = push(&mut pending, 2, Acks::IsrOnly);
-        pending.complete_up_to(Offset(3), false);
-        let refused = client.try_recv().unwrap().unwrap_err();
+        let mut coordinator = push(&mut pending, 2, Acks::AllFailFast);
+        pending.complete_up_to(Offset(1), false);
+        let refused = coordinator.try_recv().unwrap().unwrap_err();
         assert!(matches!(refused, Error::Refused(Refusal::TooFewInSyncAfterAppend)));
-        assert_eq!(offset(&mut failover), Some(2));
+        assert_eq!(offset(&mut client), None);
+        pending.complete_up_to(Offset(3), true);
+        assert_eq!(offset(&mut client), Some(1));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::isr_change::{IsrChange, IsrUnchanged};
 use super::leader::LeaderState;
+use super::min_isr::MinIsr;
 use super::{PartitionMsg, PartitionState, Role};
 use crate::error::{Error, Refusal};
 
@@ -63,7 +64,7 @@ impl PartitionState {
         let mirror_role = image
             .mirror_of(id.topic_id, id.partition)
             .unwrap_or(MirrorRole::Ordinary { last_stop: None });
-        let min_isr = self.min_insync_replicas();
+        let min_isr = MinIsr::of(&self.host, image, id);
         match &mut self.role {
             Role::Leader(leader) if leader.epoch() == registration.leader_epoch => {
                 if registration.partition_epoch > leader.partition_epoch() {
@@ -76,6 +77,7 @@ impl PartitionState {
                 // A bump: the same leader in a new epoch. Pending writes keep waiting.
                 leader.on_raised(registration.leader_epoch);
                 leader.on_registration(replicas, isr, registration.partition_epoch, now);
+                leader.min_isr = min_isr;
                 self.enter_epoch(registration.leader_epoch, mirror_role.is_read_only());
             }
             Role::Leader(_) | Role::Follower { .. } | Role::Idle => {
@@ -106,10 +108,6 @@ impl PartitionState {
         self.maybe_advance_high_watermark();
         self.complete_deletions();
         self.maybe_expand_isr(None);
-    }
-
-    fn min_insync_replicas(&self) -> usize {
-        self.host.settings().topic(&self.shared.topic).min_insync_replicas
     }
 
     /// A mirror's copy that lost records leads while it copies them again. After a failover

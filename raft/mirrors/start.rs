@@ -34,8 +34,8 @@ use crate::topics::{NewTopic, check_room, is_internal};
 /// Input for a Start besides its request.
 #[derive(Clone, Copy, Debug)]
 pub struct StartArgs<'a> {
-    /// The replication factor of new topics, `default.replication.factor`.
-    pub replication_factor: i16,
+    /// The replication factor of new topics: `default.replication.factor`, if it is set.
+    pub replication_factor: Option<i16>,
     /// New ids, at least one per topic, for a source that has no topic ids.
     pub topic_ids: &'a [TopicId],
     /// The topic settings that are explicitly set on the source, by topic.
@@ -157,8 +157,8 @@ impl MetadataImage {
         self.check_new_name(&name)?;
         let source_id = TopicId(requested.topic_id);
         let topic_id = if source_id.is_zero() { fresh_id } else { self.free_id(source_id)? };
-        let assignments =
-            self.place_partitions(requested.num_partitions, start.args.replication_factor, seed)?;
+        let factor = self.mirror_replication_factor(start.args.replication_factor);
+        let assignments = self.place_partitions(requested.num_partitions, factor, seed)?;
         self.check_all_active(&assignments, false)?;
         let (configs, note) = start.copied_settings(&name);
         let new = NewTopic { topic_id, name, configs, assignments };

@@ -20,12 +20,13 @@ use crate::topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, TopicDefaults,
 };
 
-const KEYS: [&str; 26] = [
+const KEYS: [&str; 27] = [
     "keep",
     "dir",
     "incarnation",
     "epoch",
     "prev",
+    "without",
     "offset",
     "partitions",
     "rf",
@@ -281,6 +282,7 @@ fn create(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let topic_ids = script.fresh_ids(request.topics.len());
     let creation = CreationArgs {
         defaults: TopicDefaults { partitions: 1, replication_factor: 3 },
+        mirror_replication_factor: None,
         internal: &[OFFSETS_TOPIC],
         topic_ids: &topic_ids,
         seed: args.get("seed").unwrap_or(0),
@@ -562,7 +564,8 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     }
     let topic_ids = script.fresh_ids(request.topics.len());
     let args = StartArgs {
-        replication_factor: args.get("rf").unwrap_or(2),
+        replication_factor: (args.text("rf") != Some("unset"))
+            .then(|| args.get("rf").unwrap_or(2)),
         topic_ids: &topic_ids,
         configs: &configs,
         seed: 0,

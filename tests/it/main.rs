@@ -21,6 +21,7 @@ mod mirror_epochs;
 mod mirror_failback;
 mod mirror_life;
 mod mirror_log_start;
+mod mirror_min_isr;
 mod mirror_refusals;
 mod mirror_rounds;
 mod mirror_same_epochs;

@@ -26,6 +26,7 @@ mod clock_jumps;
 mod failing_logs;
 mod formats;
 mod lost_records;
+mod min_isr;
 mod new_controller;
 mod power_loss;
 mod settings;

@@ -31,6 +31,7 @@ use crate::leader_client;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
+use crate::partition::min_isr::MinIsr;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport};
 
@@ -372,11 +373,27 @@ async fn complete(
         let stored = mirror_states::read(&broker.shards, mirror, requested, STATES_DEADLINE).await;
         for (key, at, role) in unanswered {
             let reported = rows.get(&key);
-            let row = stored_row(at, &role, stored.get(&at), reported);
+            let mut row = stored_row(at, &role, stored.get(&at), reported);
+            if !role.is_read_only() {
+                row.reason = missing_replicas(&broker.host, image, at);
+            }
             rows.insert(key, row);
         }
     }
     rows
+}
+
+/// Why a partition that failed over is not fully writable, if too few replicas are in sync.
+fn missing_replicas(host: &Host, image: &MetadataImage, at: TopicIdPartition) -> Option<String> {
+    let in_sync = image.topics.partition(at)?.isr.len();
+    let required = MinIsr::of(host, image, at).replicas;
+    (in_sync < required).then(|| {
+        format!(
+            "cannot take writes with acks=all yet, and consumers see no new records, because only \
+             {in_sync} of the {required} required replicas are in sync: bring a broker back, or \
+             lower min.insync.replicas"
+        )
+    })
 }
 
 /// A leader that is still loading does not know its state, and one that is STOPPED keeps no row.

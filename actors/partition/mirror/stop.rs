@@ -1,6 +1,6 @@
 //! The steps of a failover that write to the log: ABORT markers, the search for an earlier reset,
-//! and MIRROR_PID_RESET. Each waits until the whole ISR has it, but is never refused for too few
-//! in-sync replicas: a failover must work with whatever replicas are left.
+//! and MIRROR_PID_RESET. Each waits until the whole ISR has it, which may be the leader alone:
+//! `min.insync.replicas` does not apply until the partition is STOPPED.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,7 +88,7 @@ fn append_control(partition: &mut PartitionState, batches: bytes::Bytes) -> Answ
     let append = AppendRequest {
         batches,
         origin: Origin::Coordinator,
-        acks: Acks::IsrOnly,
+        acks: Acks::All,
         expected_epoch: None,
         permit: AppendPermit::internal(),
         taken: None,

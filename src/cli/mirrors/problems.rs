@@ -91,6 +91,21 @@ fn ranges(partitions: &BTreeSet<i32>) -> String {
     ranges.iter().map(range).collect::<Vec<_>>().join(",")
 }
 
+/// A warning for each problem of a STOPPED topic, such as too few replicas for acks=all. Unlike
+/// [`lines`], it names every topic.
+pub fn of_stopped(rows: &[PartitionRow]) -> Vec<String> {
+    let mut affected: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for row in rows.iter().filter(|row| row.is(MirroringState::Stopped)) {
+        if let Some(reason) = &row.reason {
+            affected.entry(reason).or_default().insert(&row.topic);
+        }
+    }
+    let warning = |(reason, topics): (&str, BTreeSet<&str>)| {
+        format!("Warning: {}: {reason}.", Vec::from_iter(topics).join(", "))
+    };
+    affected.into_iter().map(warning).collect()
+}
+
 /// A warning for each stopped topic that is known to lack records of the source.
 pub fn missing_records(rows: &[PartitionRow]) -> Vec<String> {
     let mut topics: BTreeMap<&str, Missing> = BTreeMap::new();
@@ -141,6 +156,19 @@ impl Missing {
 mod tests {
     use super::*;
     use crate::cli::mirrors::render::row;
+
+    #[test]
+    fn stop_names_every_stopped_topic_with_a_problem() {
+        let short = |topic, state: &str| PartitionRow {
+            state: state.to_owned(),
+            reason: Some("too few replicas".to_owned()),
+            ..row(topic, 0, 0)
+        };
+        let mut rows = ["a", "a", "b", "c", "d", "e", "f"].map(|t| short(t, "STOPPED")).to_vec();
+        rows.push(short("late", "STOPPING"));
+        rows.push(PartitionRow { reason: None, ..short("fine", "STOPPED") });
+        assert_eq!(of_stopped(&rows), ["Warning: a, b, c, d, e, f: too few replicas."]);
+    }
 
     #[test]
     fn partitions_with_the_same_problem_share_a_line() {

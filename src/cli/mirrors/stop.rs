@@ -27,6 +27,7 @@ pub async fn briefly(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let problem = match admin.wait_stopped(request.mirror, &names, PATIENCE).await {
         Ok(rows) => {
             outcome.notes.extend(problems::missing_records(&rows));
+            outcome.notes.extend(problems::of_stopped(&rows));
             match rows.iter().filter(|row| !row.is(MirroringState::Stopped)).count() {
                 0 => return Ok(outcome),
                 count => format!("{count} partition(s) are not STOPPED yet"),
@@ -69,6 +70,7 @@ pub async fn until_stopped(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> R
     });
     outcome.output.push_str(&offsets.unwrap_or_default());
     outcome.notes.extend(problems::missing_records(&rows));
+    outcome.notes.extend(problems::of_stopped(&rows));
     Ok(outcome)
 }
 

@@ -1,0 +1,48 @@
+//! How many replicas of a partition must be in sync for its high watermark to advance, and for
+//! writes with acks=all.
+
+use protocol::ids::{Offset, TopicIdPartition};
+use raft::MetadataImage;
+
+use crate::host::Host;
+
+/// The effective `min.insync.replicas` of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MinIsr {
+    /// The topic's setting, capped by the number of replicas as in Kafka. A failover must work
+    /// with one replica left, so it is 1 for `__mirror_state`, and for a mirror partition until it
+    /// is STOPPED.
+    pub replicas: usize,
+    /// Records below were committed before a failover raised the minimum. They stay readable under
+    /// a leader that starts with an older high watermark, however small its ISR is.
+    pub applies_from: Offset,
+}
+
+impl MinIsr {
+    /// The leader alone is enough.
+    pub const ONE: MinIsr = MinIsr { replicas: 1, applies_from: Offset::ZERO };
+
+    /// The minimum of a partition; [`MinIsr::ONE`] if it does not exist.
+    pub fn of(host: &Host, image: &MetadataImage, id: TopicIdPartition) -> MinIsr {
+        let found = image.topics.by_id(id.topic_id).zip(image.topics.partition(id));
+        let Some((topic, partition)) = found else { return MinIsr::ONE };
+        if &*topic.name == raft::MIRROR_STATE || topic.mirror_role(partition).is_read_only() {
+            return MinIsr::ONE;
+        }
+        let configured = host.settings().topic(&topic.name).min_insync_replicas;
+        MinIsr {
+            replicas: configured.min(partition.replicas.len()),
+            applies_from: partition.stop.last().map_or(Offset::ZERO, |stop| stop.log_end),
+        }
+    }
+}
+
+/// Whether the ISR of a partition is smaller than its minimum.
+pub fn is_under_min_isr(host: &Host, image: &MetadataImage, id: TopicIdPartition) -> bool {
+    let partition = image.topics.partition(id);
+    partition.is_some_and(|partition| partition.isr.len() < MinIsr::of(host, image, id).replicas)
+}
+
+#[cfg(test)]
+#[path = "min_isr_tests.rs"]
+mod tests;
