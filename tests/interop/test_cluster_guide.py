@@ -25,7 +25,7 @@ SHOWN = [
     [],
     [r"(?s)(Ready:.*){3}"],
     ["Created mirror from-main", CAUGHT_UP],
-    [r"orders 0 +EQUAL +0-1999 "],
+    ["(?m)^2000$", r"orders 0 +EQUAL +0-1999 "],
     ["Ready:"],
     ["Stopped mirroring for 1 topic", r"orders +0 +1999 +\d+ +0\n"],
     ["Ready:"],
