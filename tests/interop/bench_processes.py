@@ -13,7 +13,7 @@ RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))
 LATENCY_SECONDS = int(os.environ.get("BENCH_LATENCY_SECONDS", 10))
 FAILOVER_TOPICS = int(os.environ.get("BENCH_FAILOVER_TOPICS", 1000))
 FAILOVER_ROUNDS = 3
-SETTINGS = {"min.insync.replicas": 2}
+SETTINGS = {"default.replication.factor": 3, "min.insync.replicas": 2}
 
 
 def three_nodes(together=()):
