@@ -26,7 +26,7 @@ use crate::client::{Client, partition_id};
 use crate::simulation::{self, Simulation};
 
 /// A setting's name for a topic, its name for all brokers, and a value whose effect shows.
-const SETTINGS: [(Option<&str>, &str, &str); 23] = [
+const SETTINGS: [(Option<&str>, &str, &str); 22] = [
     (Some("cleanup.policy"), "log.cleanup.policy", "compact"),
     (Some("compression.type"), "compression.type", "gzip"),
     (Some("delete.retention.ms"), "log.cleaner.delete.retention.ms", "0"),
@@ -42,7 +42,6 @@ const SETTINGS: [(Option<&str>, &str, &str); 23] = [
     (Some("message.timestamp.type"), "log.message.timestamp.type", "LogAppendTime"),
     (Some("min.cleanable.dirty.ratio"), "log.cleaner.min.cleanable.ratio", "1"),
     (Some("min.compaction.lag.ms"), "log.cleaner.min.compaction.lag.ms", "2592000000"),
-    (Some("min.insync.replicas"), "min.insync.replicas", "2"),
     (Some("retention.bytes"), "log.retention.bytes", "0"),
     (Some("retention.ms"), "log.retention.ms", "-1"),
     (Some("segment.bytes"), "log.segment.bytes", "1048576"),
@@ -53,9 +52,11 @@ const SETTINGS: [(Option<&str>, &str, &str); 23] = [
 ];
 
 /// Settings without an effect on this workload. Controllers read the first from the metadata at
-/// each election. The others limit mirrors, and tests/interop/test_throttles.py changes them.
-const OTHERS: [&str; 3] = [
+/// each election. The second needs several replicas: actors/partition/min_isr_tests.rs changes it.
+/// The others limit mirrors, and tests/interop/test_throttles.py changes them.
+const OTHERS: [&str; 4] = [
     "unclean.leader.election.enable",
+    "min.insync.replicas",
     "mirror.replication.throttled.rate",
     "mirror.replication.throttled.replicas",
 ];
