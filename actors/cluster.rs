@@ -298,8 +298,8 @@ impl ClusterState {
         let mut running = self.running.iter();
         let Some((&node, _)) = running.find(|(_, handle)| handle.id() == actor) else { return };
         tracing::error!(
-            cluster = self.name, %node, ?ending,
-            "a node ended; it stays stopped until it is started again"
+            cluster = self.name, %node,
+            "the node has ended: {}", ending.why()
         );
         let why = ending.why().to_owned();
         self.running.remove(&node);

@@ -15,7 +15,7 @@ pub mod admin;
 pub mod api_versions;
 mod delete_records;
 mod describe_client_quotas;
-mod describe_cluster;
+pub mod describe_cluster;
 pub mod describe_configs;
 mod describe_log_dirs;
 mod describe_quorum;

@@ -376,7 +376,6 @@ impl NodeState {
             return Ok(());
         }
         if let Some(why) = self.host.failure() {
-            tracing::error!(node = %self.host.node_id(), "the node stops: {why}");
             return Err(why.to_owned().into());
         }
         ended.escalate().map_err(|why| {

@@ -6,8 +6,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::BrokerConfig;
+use config::{BrokerConfig, HostPort, Voter};
+use net::{Connection, ConnectionOptions, TcpConnector};
 use protocol::ids::NodeId;
+use protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use raft::consensus::Store;
 use storage::Driver;
 use storage::disk::Disk;
@@ -16,7 +19,9 @@ use tokio::time::Instant;
 use crate::clock::Clock;
 use crate::cluster::{self, ClusterHandle};
 use crate::connection::broker::Broker;
+use crate::connection::describe_cluster::CONTROLLERS;
 use crate::controller::voters;
+use crate::controller_client::retry_pauses;
 use crate::edge::http::why_not_ready;
 use crate::entropy::Entropy;
 use crate::host::Host;
@@ -38,6 +43,9 @@ const REPORT_POLL: Duration = Duration::from_secs(1);
 
 /// Interval for logging the same obstacle again.
 const REPORT_REPEAT: Duration = Duration::from_secs(30);
+
+/// Deadline for connecting to a controller and learning the voters from it.
+const DESCRIBE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The running nodes of this process.
 #[derive(Debug)]
@@ -149,7 +157,7 @@ async fn waiting_for(host: &Host) -> Option<String> {
     why_not_ready(host)?;
     let states = voters::survey(host).await;
     why_not_ready(host)?;
-    let mut up = states.values().flatten();
+    let up = states.values().flatten();
     if let Some(leader) = up.clone().find(|state| state.leads) {
         let leader = leader.node_id;
         let own_address = host.peers.controller_address(host.node_id());
@@ -163,12 +171,70 @@ async fn waiting_for(host: &Host) -> Option<String> {
             ),
         });
     }
-    let needed = match up.any(|state| state.empty) {
-        true => "a new cluster needs all its controllers",
-        false => "the cluster needs a majority of its controllers",
-    };
+    let is_new = up.clone().any(|state| state.empty);
     Some(match voters::missing(host, &states) {
-        Some(missing) => format!("{missing}: {needed}"),
-        None => "the controllers to elect a leader".to_owned(),
+        Some(missing) if is_new => format!("{missing}: a new cluster needs all its controllers"),
+        Some(missing) if up.count() * 2 <= states.len() => {
+            format!("{missing}: the cluster needs a majority of its controllers")
+        }
+        _ => "the controllers to elect a leader".to_owned(),
     })
+}
+
+/// Fills in the voters of brokers that only know the address of a controller: from another node of
+/// this process, or from that controller, however long it takes to respond.
+///
+/// # Errors
+/// A broker has the id of a controller.
+pub async fn find_voters(configs: &mut [Arc<BrokerConfig>]) -> Result<(), cluster::Error> {
+    let known = configs.iter().map(|config| config.voters.clone()).find(|all| !all.is_empty());
+    for config in configs {
+        let Some(address) = &config.bootstrap_controller else { continue };
+        let voters = match &known {
+            Some(known) => known.clone(),
+            None => wait_for_voters(config.node_id, address).await,
+        };
+        if voters.iter().any(|voter| voter.node_id == config.node_id) {
+            let why = format!("'node.id' is {}, as on a controller: change it", config.node_id);
+            return Err(cluster::Error::Failed(why));
+        }
+        Arc::make_mut(config).voters = voters;
+    }
+    Ok(())
+}
+
+async fn wait_for_voters(node: i32, address: &HostPort) -> Vec<Voter> {
+    let (mut pauses, mut next_report) = (retry_pauses(), Instant::now() + REPORT_POLL);
+    loop {
+        let described = tokio::time::timeout(DESCRIBE_DEADLINE, describe_voters(address)).await;
+        match described.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+            Ok(voters) => return voters,
+            Err(error) if Instant::now() >= next_report => {
+                next_report = Instant::now() + REPORT_REPEAT;
+                tracing::warn!(node, "waiting for the controller at {address} ({error})");
+            }
+            Err(_reported_recently) => {}
+        }
+        tokio::time::sleep(pauses()).await;
+    }
+}
+
+async fn describe_voters(
+    address: &HostPort,
+) -> Result<Vec<Voter>, Box<dyn std::error::Error + Send + Sync>> {
+    let peer = address.to_string();
+    let stream = TcpConnector::shared().connect(&peer).await?;
+    let connection = Connection::open(stream, &peer, &ConnectionOptions::default()).await?;
+    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
+    let response = connection.call(&request.into(), DESCRIBE_DEADLINE).await?;
+    let voter = |one: &DescribeClusterBroker| {
+        let address = HostPort::new(&one.host, one.port.try_into()?);
+        Ok(Voter { node_id: one.broker_id, address })
+    };
+    match DescribeClusterResponse::try_from(response)?.brokers.as_slice() {
+        [] => Err("that is not a controller listener".into()),
+        // The only controller may know itself as localhost.
+        [only] => Ok(vec![Voter { node_id: only.broker_id, address: address.clone() }]),
+        several => several.iter().map(voter).collect(),
+    }
 }

@@ -60,6 +60,9 @@ pub struct BrokerConfig {
     /// `controller.quorum.voters`, or this node if `controller.quorum.bootstrap.servers` names
     /// only it. Never empty.
     pub voters: Vec<Voter>,
+    /// The only entry of `controller.quorum.bootstrap.servers` on a broker without voters. It must
+    /// request `voters` from there before it starts.
+    pub bootstrap_controller: Option<HostPort>,
     /// `log.dirs`, or `log.dir`.
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or the log directory.
@@ -119,6 +122,7 @@ impl BrokerConfig {
             node_id: values.int("node.id"),
             roles,
             voters: quorum::voters(&values, &listeners.bound, &mut faults),
+            bootstrap_controller: quorum::bootstrap_controller(&values),
             inter_broker_listener: listeners.inter_broker,
             listeners: listeners.bound,
             mirror_admin_listeners: listener_names(&values, "mirror.admin.listeners"),

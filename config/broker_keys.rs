@@ -70,7 +70,7 @@ const NODE: &[Key] = &[
         "controller.quorum.bootstrap.servers",
         List,
         Some(""),
-        "The only controller of a cluster may name itself here, as host:port, instead of in \
+        "The only controller of a cluster may be named here, as host:port, instead of in \
          controller.quorum.voters.",
     ),
     Key::new(

@@ -1,15 +1,19 @@
-//! Replica placement for new partitions: striped over the brokers, as in Kafka.
+//! Replica placement for new partitions: striped over racks and brokers, as in Kafka.
 //!
-//! Owns the order of replicas, and so the preferred leaders. Ignores racks so far. Depends only on
-//! the brokers and the seed.
+//! Owns the order of replicas, and so the preferred leaders. Depends only on the brokers and the
+//! seed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use protocol::ids::NodeId;
 
 use crate::error::Error;
 use crate::image::ClusterImage;
+use crate::records::BrokerRegistration;
 
-/// Places partitions one by one. A fenced broker gets a replica only if there are too few unfenced
-/// ones, and never the first.
+/// Places partitions one by one. A rack gets a second replica only when every rack has one. A
+/// fenced broker gets one only if its rack has too few unfenced ones, and never the first.
 #[derive(Debug)]
 pub(crate) struct Placement {
     unfenced: Stripe,
@@ -22,8 +26,8 @@ impl Placement {
     /// No broker is registered, or all are fenced.
     pub(crate) fn new(cluster: &ClusterImage, seed: u64) -> Result<Self, Error> {
         let brokers = |fenced: bool| {
-            let ids = cluster.brokers.values().filter(move |broker| broker.fenced == fenced);
-            ids.map(|broker| broker.id).collect::<Vec<_>>()
+            let chosen = cluster.brokers.values().filter(move |broker| broker.fenced == fenced);
+            chosen.cloned().collect::<Vec<_>>()
         };
         let mut random = Random(seed);
         let unfenced = Stripe::new(brokers(false), &mut random);
@@ -51,44 +55,55 @@ impl Placement {
                 ),
             });
         }
-        let mut replicas = self.unfenced.next(needed, &mut self.random);
-        if replicas.len() < needed {
-            replicas.extend(self.fenced.next(needed - replicas.len(), &mut self.random));
-        }
+        let mut candidates = self.unfenced.next(&mut self.random);
+        candidates.extend(self.fenced.next(&mut self.random));
+        let spread = alternate_racks(candidates);
+        let replicas: Vec<NodeId> = spread.iter().take(needed).map(|broker| broker.id).collect();
         assert_eq!(replicas.len(), needed, "there are as many brokers as replicas");
         Ok(replicas)
     }
 }
 
+type Brokers = Vec<Arc<BrokerRegistration>>;
+
+/// Reorders brokers so that the racks take turns. Brokers without a rack count as one rack.
+fn alternate_racks(brokers: Brokers) -> Brokers {
+    // For each rack: its place in a round, and its brokers so far.
+    let mut racks: BTreeMap<Option<&str>, (usize, usize)> = BTreeMap::new();
+    let mut turns = BTreeMap::new();
+    for broker in &brokers {
+        let next_place = racks.len();
+        let (place, round) = racks.entry(broker.rack.as_deref()).or_insert((next_place, 0));
+        turns.insert((*round, *place), Arc::clone(broker));
+        *round += 1;
+    }
+    turns.into_values().collect()
+}
+
 /// Brokers in a shuffled order; each partition starts one broker further.
 #[derive(Debug)]
 struct Stripe {
-    brokers: Vec<NodeId>,
-    start: usize,
+    brokers: Brokers,
     placed: usize,
 }
 
 impl Stripe {
-    fn new(mut brokers: Vec<NodeId>, random: &mut Random) -> Self {
+    fn new(mut brokers: Brokers, random: &mut Random) -> Self {
         random.shuffle(&mut brokers);
-        Self { brokers, start: 0, placed: 0 }
+        Self { brokers: alternate_racks(brokers), placed: 0 }
     }
 
-    fn next(&mut self, count: usize, random: &mut Random) -> Vec<NodeId> {
-        let len = self.brokers.len();
-        if len == 0 {
-            return Vec::new();
-        }
-        if self.placed == len {
+    /// All brokers, in the order of preference for the next partition.
+    fn next(&mut self, random: &mut Random) -> Brokers {
+        if self.placed >= self.brokers.len() {
             // Each broker leads one partition now: reshuffle, to vary which brokers share
             // partitions.
-            random.shuffle(&mut self.brokers);
-            self.placed = 0;
+            *self = Stripe::new(std::mem::take(&mut self.brokers), random);
         }
-        let chosen = (0..count.min(len)).map(|i| self.brokers[(self.start + i) % len]).collect();
-        self.start = (self.start + 1) % len;
+        let mut brokers = self.brokers.clone();
+        brokers.rotate_left(self.placed);
         self.placed += 1;
-        chosen
+        brokers
     }
 }
 
@@ -117,8 +132,7 @@ impl Random {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeMap, BTreeSet};
-    use std::sync::Arc;
+    use std::collections::BTreeSet;
 
     use proptest::prelude::*;
 
@@ -129,13 +143,31 @@ mod tests {
         let mut cluster = ClusterImage::default();
         for id in 0..unfenced + fenced {
             let (id, fenced) = (NodeId(id), id >= unfenced);
-            let broker = crate::records::BrokerRegistration { id, fenced, ..registration() };
+            let broker = BrokerRegistration { id, fenced, ..registration() };
             cluster.brokers.insert(id, Arc::new(broker));
         }
         cluster
     }
 
     proptest! {
+        #[test]
+        fn partition_spans_as_many_racks_as_possible(
+            racks in prop::collection::vec(0u8..4, 6), fenced in 0i32..4, rf in 1u8..6, seed: u64
+        ) {
+            let mut cluster = cluster(6 - fenced, fenced);
+            for (id, rack) in (0..).zip(&racks) {
+                Arc::make_mut(&mut cluster.brokers[&NodeId(id)]).rack = Some(rack.to_string());
+            }
+            let possible = BTreeSet::from_iter(&racks).len().min(rf.into());
+            let mut placement = Placement::new(&cluster, seed).unwrap();
+            for _ in 0..13 {
+                let replicas = placement.place(rf.into()).unwrap();
+                let used = replicas.iter().map(|id| &cluster.brokers[id].rack);
+                prop_assert_eq!(BTreeSet::from_iter(used).len(), possible);
+                prop_assert!(!cluster.brokers[&replicas[0]].fenced);
+            }
+        }
+
         /// Replicas are distinct, fenced brokers come last and only where they must, and no broker
         /// leads more than one partition more than another.
         #[test]

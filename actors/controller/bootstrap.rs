@@ -15,7 +15,8 @@ use super::voters::survey;
 use crate::controller_client::{retry_pauses, voters};
 use crate::host::Host;
 
-/// How often to log what prevents the first start.
+/// How long an obstacle to the first start must last to be logged, and logged again. The voter that
+/// creates the cluster briefly looks like one.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until this node is a member of an initialised quorum.
@@ -25,7 +26,7 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// tells the operator what to do.
 pub async fn run(host: &Host, consensus: &Consensus) -> Result<(), String> {
     let is_first = voters(host).first() == Some(&host.node_id());
-    let (mut pauses, mut next_warning) = (retry_pauses(), Instant::now() + WARNING_INTERVAL / 5);
+    let (mut pauses, mut next_warning) = (retry_pauses(), Instant::now() + WARNING_INTERVAL);
     while let Ok(false) = consensus.is_initialised().await {
         let states = survey(host).await;
         let up: Vec<_> = states.values().flatten().collect();
@@ -33,12 +34,14 @@ pub async fn run(host: &Host, consensus: &Consensus) -> Result<(), String> {
             return Err(not_a_member(host.node_id(), state.node_id));
         }
         let obstacle = up.iter().find_map(|state| obstacle(host, state));
+        if obstacle.is_none() {
+            next_warning = Instant::now() + WARNING_INTERVAL;
+        }
         if is_first && obstacle.is_none() && up.len() == states.len() {
             let members = up.iter().map(|one| (raft_id(one.directory_id), NodeId(one.node_id)));
             initialise(consensus, members.collect()).await;
         } else if let Some(why) = obstacle
             && Instant::now() >= next_warning
-            && let Ok(false) = consensus.is_initialised().await
         {
             next_warning = Instant::now() + WARNING_INTERVAL;
             tracing::warn!(node = %host.node_id(), "no new cluster is created: {why}");

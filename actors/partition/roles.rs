@@ -84,7 +84,7 @@ impl PartitionState {
                 self.step_down();
                 let epoch = registration.leader_epoch;
                 tracing::info!(
-                    partition = %id, topic = %self.shared.topic, ?epoch,
+                    partition = %id, topic = %self.shared.topic, %epoch,
                     log_end = %self.lease.view.log_end(), "leading"
                 );
                 let partition_epoch = registration.partition_epoch;

@@ -41,6 +41,7 @@ pub(super) fn voters(
 ) -> Vec<Voter> {
     let node_id = values.int("node.id");
     let voters = match values.entries(VOTERS) {
+        [] if bootstrap_controller(values).is_some() => Ok(Vec::new()),
         [] => sole_voter(node_id, values.entries(BOOTSTRAP_SERVERS), listeners).map(|v| vec![v]),
         entries => entries.iter().map(|entry| parse_voter(entry)).collect(),
     };
@@ -55,6 +56,14 @@ pub(super) fn voters(
         )));
     }
     voters
+}
+
+/// The one controller that a broker names instead of the voters.
+pub(super) fn bootstrap_controller(values: &Resolved) -> Option<HostPort> {
+    match (values.entries(VOTERS), values.entries(BOOTSTRAP_SERVERS)) {
+        ([], [address]) if !roles(values).controller => address.parse().ok(),
+        _ => None,
+    }
 }
 
 fn parse_voter(entry: &str) -> Result<Voter, Fault> {

@@ -118,6 +118,11 @@ impl Folder {
                  delete them: restore node-{first}/metadata, or choose another --dir"
             );
         }
+        // Only voters store metadata, and two voters mean that there were three.
+        if held == 2 && has_metadata(first + 1) {
+            let (path, last) = (path.display(), first + 2);
+            bail!("folder {path} lacks node-{last}: restore its folder, or choose another --dir");
+        }
         if held > 0 && (nodes < held || voters(nodes) != voters(held)) {
             let path = path.display();
             let missing_folder = match nodes > held {

@@ -58,6 +58,10 @@ fn directives(rust_log: &str, level: &str) -> String {
             directives.push_str(&format!(",{library}={quiet}"));
         }
     }
+    if rust_log.is_empty() {
+        // Its spans would prefix every line with the number of an actor.
+        directives.push_str(",ractor=error");
+    }
     directives
 }
 
@@ -67,7 +71,7 @@ mod tests {
 
     #[test]
     fn libraries_stay_quiet_unless_they_are_named() {
-        assert_eq!(directives("", "warn"), "warn,openraft=off,sled=off");
+        assert_eq!(directives("", "warn"), "warn,openraft=off,sled=off,ractor=error");
         assert_eq!(directives("info", "warn"), "info,openraft=warn,sled=warn");
         assert_eq!(directives("warn,openraft=debug", "error"), "warn,openraft=debug,sled=warn");
     }

@@ -1,5 +1,6 @@
 //! `heliograph server`: runs the nodes that properties files describe, until it is stopped.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::time::Instant;
 
 use actors::folder::{self, MetaProperties};
 use actors::process::ProcessHandle;
-use actors::server::Server;
+use actors::server::{Server, find_voters};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use config::{BrokerConfig, Properties};
 use storage::disk::Disk;
@@ -87,7 +88,7 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
         return Ok(());
     }
     let runtime = super::main_runtime()?;
-    let outcome = runtime.block_on(serve(arguments, &configs, cluster_id.as_deref(), started));
+    let outcome = runtime.block_on(serve(arguments, configs, cluster_id.as_deref(), started));
     // The remaining tasks have been asked to stop: do not wait for them.
     runtime.shutdown_background();
     outcome
@@ -95,18 +96,22 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
 
 async fn serve(
     arguments: &Arguments,
-    configs: &[Arc<BrokerConfig>],
+    mut configs: Vec<Arc<BrokerConfig>>,
     cluster_id: Option<&str>,
     started: Instant,
 ) -> Result<()> {
     let interrupt = Interrupt::listen(|| ()).context("cannot install the signal handlers")?;
     let process = ProcessHandle::start().await.context("cannot start the root actor")?;
-    for config in configs {
+    for config in &configs {
         let (version, directory) = (env!("CARGO_PKG_VERSION"), folder::path_of(config).display());
         tracing::info!(version, %directory, "starting {}", describe(config));
     }
+    tokio::select! {
+        found = find_voters(&mut configs) => found?,
+        () = interrupt.received() => return Ok(()),
+    }
     let threads = super::data_threads(configs.iter().filter(|one| one.roles.broker).count());
-    let server = Server::start(&process, configs, cluster_id, threads).await?;
+    let server = Server::start(&process, &configs, cluster_id, threads).await?;
     let outcome = tokio::select! {
         Err(error) = announce(&server, arguments, started) => Err(error),
         never = server.report_waiting() => match never {},
@@ -165,9 +170,15 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
 fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
     let id = one.node_id;
     ensure!(id != other.node_id, "both describe node {id}: give each its own 'node.id'");
-    let same_voters = one.voters.len() == other.voters.len()
-        && one.voters.iter().all(|voter| other.voters.contains(voter));
-    ensure!(same_voters, "differ in 'controller.quorum.voters': a process serves one cluster");
+    let controllers = |config: &BrokerConfig| -> BTreeSet<_> {
+        let voters = config.voters.iter().map(|voter| voter.address.clone());
+        voters.chain(config.bootstrap_controller.clone()).collect()
+    };
+    ensure!(
+        controllers(one) == controllers(other),
+        "name different controllers, but a process serves one cluster: give both the same \
+         'controller.quorum.voters'"
+    );
     let path = folder::path_of(one);
     ensure!(
         path != folder::path_of(other),

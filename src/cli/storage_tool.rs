@@ -110,7 +110,7 @@ fn format(arguments: &FormatArguments) -> Result<String> {
     }
     let config = node_settings::read(&arguments.config, &Properties::new())?;
     ensure!(
-        !arguments.standalone || config.voters.iter().all(|one| one.node_id == config.node_id),
+        !arguments.standalone || config.roles.controller && config.voters.len() == 1,
         "--standalone is for the only controller of a cluster, but the file names others"
     );
     let (disk, path, id) = (Disk::os(), folder::path_of(&config), &arguments.cluster_id);

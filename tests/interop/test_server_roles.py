@@ -186,6 +186,16 @@ def test_single_node_known_only_by_bootstrap_servers_starts(formatted):
         assert_serves_clients(cluster.start(), "quickstart")
 
 
+def test_broker_finds_the_only_controller_by_bootstrap_servers():
+    """As in the broker.properties and controller.properties that come with Kafka 4."""
+    with Cluster([CONTROLLER, BROKER], start=False) as cluster:
+        for node in cluster.nodes.values():
+            node.settings.update({
+                VOTERS: None,
+                "controller.quorum.bootstrap.servers": cluster.nodes[1].controller_address})
+        assert_serves_clients(cluster.start(), "found")
+
+
 def test_several_controllers_known_only_by_bootstrap_servers_are_refused_with_the_line_to_write():
     with Cluster(start=False) as cluster:
         addresses = [node.controller_address for node in cluster.nodes.values()]
