@@ -125,7 +125,9 @@ build_failpoints() {
 
 # Apache Kafka's own tests.
 kafka() {
-  build_failpoints && "$root/.venv/bin/python" tests/interop/kafka_own.py ${long:+--long}
+  build_failpoints || return
+  HELIOGRAPH_BIN="$HELIOGRAPH_FAILPOINTS_BIN" \
+    "$root/.venv/bin/python" tests/interop/kafka_own.py ${long:+--long}
 }
 
 interop() {

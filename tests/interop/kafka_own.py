@@ -9,8 +9,8 @@
 kafka-own/expected.txt says for each test that it passes, or why it cannot. A worse result fails
 the run, and so does a better one until the list is updated. If a test passes only by chance, its
 reason begins with "sometimes passes:". --update records a new test with JUnit's reason: put that
-into plain words. HELIOGRAPH_FAILPOINTS_BIN names the binary, a build with fail points, because
-tests stop and start single nodes.
+into plain words. HELIOGRAPH_BIN names the binary, by default the newest build; each node is a
+`heliograph server` process. A test whose reason begins with "not run:" is always left out.
 
 Classes in kafka-own/cluster replace those of Kafka that start a cluster in the JVM; classes in
 kafka-own/results write a line per test. If a test reads something from the JVM's broker that a
@@ -38,8 +38,8 @@ SERVICES = {
     "org.junit.platform.launcher.TestExecutionListener": "heliograph.ResultLines",
     "org.junit.jupiter.api.extension.Extension": "heliograph.OneClusterType",
 }
-BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN", "")
 PASS = "pass"
+NOT_RUN = "not run: "
 CHANCE = "sometimes passes: "
 # The worst invocation of a test counts: Kafka runs some on several clusters.
 SEVERITY = {PASS: 0, "n/a": 1, "fail": 2}
@@ -154,7 +154,7 @@ def compile_java(kafka):
     return ":".join([*map(str, reversed(folders)), jars])
 
 
-def run_jvm(on_path, selection, seconds, name):
+def run_jvm(binary, on_path, selection, seconds, name):
     """Runs JUnit once and returns the results; its output goes to target/kafka-own."""
     log, lines = BUILT / f"{name}.log", BUILT / f"{name}.tsv"
     lines.unlink(missing_ok=True)
@@ -163,7 +163,7 @@ def run_jvm(on_path, selection, seconds, name):
     with tempfile.TemporaryDirectory(prefix="kafka-own-") as folder, log.open("wb") as output:
         command = ["java", "-Xmx1g", *harness.QUICK_START, f"-javaagent:{agent}", "-cp", on_path,
                    f"-Djava.io.tmpdir={folder}", f"-Dheliograph.results={lines}",
-                   f"-Dheliograph.binary={os.path.abspath(BINARY)}",
+                   f"-Dheliograph.binary={binary}",
                    "org.junit.platform.console.ConsoleLauncher", "execute", *selection,
                    "--details=none", "--disable-banner", *JUNIT_SETTINGS]
         process = subprocess.Popen(command, cwd=folder, stdout=output, stderr=output,
@@ -195,6 +195,10 @@ class Plan:
             self.jvms.append(("gate", {
                 of_class: expected.methods(of_class, passing=False)
                 for of_class, in_gate in expected.in_gate.items() if in_gate}))
+        for _, classes in self.jvms:
+            for of_class, left_out in classes.items():
+                tests = expected.tests.get(of_class, {}).items()
+                left_out.update(method_of(name) for name, why in tests if why.startswith(NOT_RUN))
 
     def selects(self, of_class, method):
         if self.only:
@@ -219,16 +223,15 @@ def main():
     for option in ("--long", "--kafka", "--update"):
         parser.add_argument(option, action="store_true")
     arguments = parser.parse_args()
-    if not arguments.kafka and not os.path.isfile(BINARY):
-        parser.error("HELIOGRAPH_FAILPOINTS_BIN must name a binary: build one with "
-                     "`cargo build --features failpoints`")
+    binary = "" if arguments.kafka else harness.heliograph_binary().resolve(strict=True)
     started = time.monotonic()
     expected = Expected(EXPECTED.read_text())
     on_path = compile_java(arguments.kafka)
     found = {}
     plan = Plan(expected, arguments)
     with ThreadPoolExecutor(JVMS_MAX) as jvms:
-        runs = [jvms.submit(run_jvm, on_path, plan.junit_arguments(classes), JVM_SECONDS, name)
+        runs = [jvms.submit(run_jvm, binary, on_path, plan.junit_arguments(classes), JVM_SECONDS,
+                            name)
                 for name, classes in plan.jvms]
     for run in runs:
         found.update(run.result())

@@ -1,5 +1,7 @@
 """The expected results of Kafka's own tests: the list may only get better."""
 
+from argparse import Namespace
+
 import kafka_own
 
 LIST = """# Read this first.
@@ -41,6 +43,14 @@ def test_either_result_is_right_where_chance_decides():
     for outcome in ("pass", "fail"):
         luck = (outcome, "a.Served", "luck", "luck [1] Isolated")
         assert compare(ONE, CLASSIC, luck) == ([], [])
+
+
+def test_a_test_marked_not_run_is_left_out_even_if_its_class_is_named():
+    expected = kafka_own.Expected(LIST + "  far: not run: connects to another machine\n")
+    for tests in ([], ["a.Other"]):
+        plan = kafka_own.Plan(expected, Namespace(tests=tests, long=True))
+        _, classes = plan.jvms[-1]
+        assert r"--exclude-methodname=a\.Other#(far)" in plan.junit_arguments(classes)
 
 
 def test_better_results_belong_into_the_list():

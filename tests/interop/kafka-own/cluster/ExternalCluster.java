@@ -4,16 +4,15 @@ import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Proxy;
 import java.util.Collection;
-import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Set;
 import java.util.TreeMap;
-import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutionException;
 import java.util.stream.Collectors;
+import java.util.stream.IntStream;
 import kafka.server.ControllerServer;
 import kafka.server.KafkaBroker;
 import org.apache.kafka.clients.admin.Admin;
@@ -35,16 +34,14 @@ import org.apache.kafka.server.fault.FaultHandlerException;
 import org.apache.kafka.test.TestUtils;
 import org.opentest4j.TestAbortedException;
 
-/** The cluster of a {@code @ClusterTest}, in another process. */
-public final class ExternalCluster implements ClusterInstance, Nodes {
-    /** The defaults of Kafka's own test clusters. */
-    static final Map<String, String> DEFAULTS =
-        Map.of("default.replication.factor", "1", "min.insync.replicas", "1");
+/** The cluster of a {@code @ClusterTest}, with the node ids of Kafka's own. */
+public final class ExternalCluster implements ClusterInstance {
+    private static final int FIRST_ISOLATED_CONTROLLER = 3000;
 
     private final ClusterConfig config;
-    private final Set<Integer> down = new HashSet<>();
     private final Map<String, Throwable> notCreated = new ConcurrentHashMap<>();
-    private DevProcess process;
+    private Nodes nodes;
+    private boolean started;
     private boolean stopped;
     private Map<Integer, KafkaBroker> brokers;
     private Map<Integer, ControllerServer> controllers;
@@ -53,36 +50,52 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
         this.config = config;
     }
 
+    /** Created on first use: JUnit also creates clusters for invocations that it skips. */
+    private Nodes nodes() {
+        if (nodes == null) {
+            int first = type() == Type.KRAFT ? FIRST_ISOLATED_CONTROLLER : 0;
+            nodes = new Nodes(clientListener().value(), controllerListenerName().value(),
+                IntStream.range(first, first + config.numControllers()).boxed().toList());
+            IntStream.range(0, config.numBrokers()).forEach(nodes::addBroker);
+            nodes.controllerIds().forEach(this::configure);
+            nodes.brokerIds().forEach(this::configure);
+        }
+        return nodes;
+    }
+
+    private void configure(int id) {
+        int replicas = Math.max(1, Math.min(3, config.numBrokers()));
+        nodes.configure(id, Map.of("offsets.topic.replication.factor", replicas));
+        nodes.configure(id, config.serverProperties());
+        nodes.configure(id, config.perServerOverrideProperties().getOrDefault(id, Map.of()));
+    }
+
     @Override
     public void start() {
-        if (process != null) {
+        if (started) {
             return;
         }
         if (config.brokerSecurityProtocol() != SecurityProtocol.PLAINTEXT) {
             throw new TestAbortedException(
                 "needs a listener with " + config.brokerSecurityProtocol());
         }
-        process = DevProcess.start(Math.max(1, config.numBrokers()), 0, settings());
-    }
-
-    /** All nodes of a process share their settings, so those of single servers apply to all. */
-    private Map<String, String> settings() {
-        Map<String, String> all = new TreeMap<>(DEFAULTS);
-        all.putAll(config.serverProperties());
-        config.perServerOverrideProperties().values().forEach(all::putAll);
-        return all;
+        if (config.standalone() && config.numControllers() > 1) {
+            throw new TestAbortedException("needs controllers that join a running quorum");
+        }
+        started = true;
+        controllerIds().forEach(nodes()::start);
+        brokerIds().forEach(nodes()::start);
+        nodes().awaitReady();
     }
 
     @Override
     public boolean started() {
-        return process != null;
+        return started;
     }
 
     @Override
     public void stop() {
-        if (process != null && !stopped) {
-            process.stop();
-        }
+        nodes().killAll();
         stopped = true;
     }
 
@@ -94,24 +107,21 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
     /** Tests ask another broker right away what it knows of the partitions here. */
     @Override
     public void shutdownBroker(int id) {
-        running().stopNode(id);
-        down.add(id);
-        try {
-            waitForReadyBrokers();
-        } catch (InterruptedException interrupted) {
-            Thread.currentThread().interrupt();
-        }
+        nodes().stop(id);
+        waitForReadyBrokers();
     }
 
     @Override
     public void startBroker(int id) {
-        running().startNode(id);
-        down.remove(id);
+        nodes().start(id);
+        nodes().awaitReady();
     }
 
     @Override
     public void restartBroker(int id, Map<String, Object> settings) {
-        throw new TestAbortedException("needs a broker restarted with other settings");
+        shutdownBroker(id);
+        nodes().configure(id, settings);
+        startBroker(id);
     }
 
     @Override
@@ -119,26 +129,10 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
         throw new TestAbortedException("needs brokers with swapped ports");
     }
 
-    @Override
-    public boolean isDown(int id) {
-        return down.contains(id);
-    }
-
-    @Override
-    public int port(int id) {
-        return running().ports.get(id);
-    }
-
-    private DevProcess running() {
-        if (process == null) {
-            throw new IllegalStateException("the cluster is not started");
-        }
-        return process;
-    }
-
+    /** Isolated if the test allows it: a combined node cannot stop only its broker. */
     @Override
     public Type type() {
-        return config.clusterTypes().contains(Type.CO_KRAFT) ? Type.CO_KRAFT : Type.KRAFT;
+        return config.clusterTypes().contains(Type.KRAFT) ? Type.KRAFT : Type.CO_KRAFT;
     }
 
     @Override
@@ -148,12 +142,12 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
 
     @Override
     public Set<Integer> brokerIds() {
-        return new TreeSet<>(running().ports.keySet());
+        return nodes().brokerIds();
     }
 
     @Override
     public Set<Integer> controllerIds() {
-        return brokerIds();
+        return nodes().controllerIds();
     }
 
     @Override
@@ -161,7 +155,7 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
         if (brokers == null) {
             brokers = new TreeMap<>();
             brokerIds().forEach(id -> brokers.put(id,
-                StandIns.broker(this, StandIns.config(id, config.serverProperties()))));
+                StandIns.broker(nodes(), nodes().config(id), () -> shutdownBroker(id))));
         }
         return brokers;
     }
@@ -170,20 +164,19 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
     public Map<Integer, ControllerServer> controllers() {
         if (controllers == null) {
             controllers = new TreeMap<>();
-            controllerIds().forEach(id ->
-                controllers.put(id, StandIns.controller(this, id, config.serverProperties())));
+            controllerIds().forEach(id -> controllers.put(id, StandIns.controller(nodes(), id)));
         }
         return controllers;
     }
 
     @Override
     public List<Integer> brokerBoundPorts() {
-        return List.copyOf(running().ports.values());
+        return brokerIds().stream().map(nodes()::port).toList();
     }
 
     @Override
     public List<Integer> controllerBoundPorts() {
-        throw noControllerListener();
+        return controllerIds().stream().map(nodes()::controllerPort).toList();
     }
 
     @Override
@@ -193,26 +186,22 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
 
     @Override
     public ListenerName controllerListenerName() {
-        throw noControllerListener();
+        return config.controllerListenerName();
     }
 
     @Override
     public String bootstrapServers() {
-        return running().bootstrap;
+        return Nodes.addresses(brokerBoundPorts());
     }
 
     @Override
     public String bootstrapControllers() {
-        throw noControllerListener();
-    }
-
-    private static TestAbortedException noControllerListener() {
-        return new TestAbortedException("needs a controller's listener");
+        return Nodes.addresses(controllerBoundPorts());
     }
 
     @Override
     public String clusterId() {
-        return running().clusterId;
+        return nodes().clusterId();
     }
 
     @Override
@@ -222,8 +211,7 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
 
     @Override
     public Set<GroupProtocol> supportedGroupProtocols() {
-        int port = running().ports.values().iterator().next();
-        return Wire.serves(port, ApiKeys.CONSUMER_GROUP_HEARTBEAT)
+        return Wire.serves(nodes().anyPort(), ApiKeys.CONSUMER_GROUP_HEARTBEAT)
             ? Set.of(GroupProtocol.CLASSIC, GroupProtocol.CONSUMER)
             : Set.of(GroupProtocol.CLASSIC);
     }
@@ -239,12 +227,8 @@ public final class ExternalCluster implements ClusterInstance, Nodes {
     }
 
     @Override
-    public void waitForReadyBrokers() throws InterruptedException {
-        int alive = brokerIds().size() - down.size();
-        TestUtils.waitForCondition(() -> running().ports.entrySet().stream()
-            .filter(node -> !isDown(node.getKey()))
-            .allMatch(node -> Wire.metadata(node.getValue(), null).brokers().size() == alive),
-            "not every node knows " + alive + " brokers");
+    public void waitForReadyBrokers() {
+        nodes().awaitBrokers(Set::equals);
     }
 
     /**

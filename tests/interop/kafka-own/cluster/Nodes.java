@@ -1,26 +1,196 @@
 package heliograph;
 
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
 import java.util.Set;
+import java.util.SortedMap;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.function.BiPredicate;
+import java.util.stream.Collectors;
+import kafka.server.KafkaConfig;
+import org.apache.kafka.common.Uuid;
+import org.apache.kafka.common.errors.InterruptException;
+import org.apache.kafka.test.TestUtils;
 
-/** The nodes of the external cluster, as the stand-ins for its brokers see them. */
-interface Nodes {
-    String clusterId();
+/** The brokers and controllers of a test, each in a process of its own: their roles and ports. */
+final class Nodes {
+    /** Settings that this class chooses, whatever a test says. */
+    static final Set<String> TOPOLOGY = Set.of("node.id", "broker.id", "process.roles",
+        "listeners", "advertised.listeners", "listener.security.protocol.map",
+        "inter.broker.listener.name", "security.inter.broker.protocol", "log.dir", "log.dirs",
+        "metadata.log.dir", "controller.listener.names", "controller.quorum.voters",
+        "controller.quorum.bootstrap.servers");
 
-    Set<Integer> brokerIds();
+    /** Shorter waits than Kafka's, unless a test sets its own. */
+    private static final Map<String, String> TIMING = Map.of(
+        "controller.quorum.election.timeout.ms", "300",
+        "broker.heartbeat.interval.ms", "100",
+        "broker.session.timeout.ms", "2000",
+        "replica.fetch.backoff.ms", "100",
+        "group.initial.rebalance.delay.ms", "0");
 
-    int port(int brokerId);
+    private static final String HOST = "localhost";
+    private static final long WAIT_MS = 15_000;
+    private static final long POLL_MS = 5;
 
-    boolean isDown(int brokerId);
+    private final String clusterId = Uuid.randomUuid().toString();
+    private final String clientListener;
+    private final String controllerListener;
+    private final SortedMap<Integer, Integer> brokerPorts = new TreeMap<>();
+    private final SortedMap<Integer, Integer> controllerPorts = new TreeMap<>();
+    private final Map<Integer, ServerProcess> processes = new TreeMap<>();
+    private final List<ServerProcess> starting = new ArrayList<>();
 
-    void shutdownBroker(int brokerId);
+    Nodes(String clientListener, String controllerListener, Collection<Integer> controllerIds) {
+        this.clientListener = clientListener;
+        this.controllerListener = controllerListener;
+        controllerIds.forEach(id -> controllerPorts.put(id, Ports.next()));
+    }
 
-    void startBroker(int brokerId);
+    /** Gives a node the broker role. It may be a controller, too. */
+    void addBroker(int id) {
+        brokerPorts.computeIfAbsent(id, any -> Ports.next());
+    }
 
-    /** The port of a broker or, while it is down, of another one that can answer for it. */
-    default int answeringPort(int brokerId) {
-        int answering = isDown(brokerId)
-            ? brokerIds().stream().filter(id -> !isDown(id)).findFirst().orElse(brokerId)
-            : brokerId;
-        return port(answering);
+    /** Changes a node's settings for its next start. Its roles must be known by now. */
+    void configure(int id, Map<?, ?> settings) {
+        Map<String, String> changes = new HashMap<>();
+        settings.forEach((key, value) -> changes.put(key.toString(), String.valueOf(value)));
+        changes.keySet().removeAll(TOPOLOGY);
+        processes.computeIfAbsent(id, this::newProcess).configure(changes);
+    }
+
+    private ServerProcess newProcess(int id) {
+        ServerProcess process = new ServerProcess(clusterId);
+        Map<String, String> listenerByRole = new TreeMap<>();
+        if (brokerPorts.containsKey(id)) {
+            listenerByRole.put("broker", clientListener + "://" + address(brokerPorts.get(id)));
+            process.configure(Map.of("inter.broker.listener.name", clientListener));
+        }
+        if (controllerPorts.containsKey(id)) {
+            listenerByRole.put(
+                "controller", controllerListener + "://" + address(controllerPorts.get(id)));
+        }
+        process.configure(TIMING);
+        process.configure(Map.of(
+            "node.id", String.valueOf(id),
+            "process.roles", String.join(",", listenerByRole.keySet()),
+            "listeners", String.join(",", listenerByRole.values()),
+            "listener.security.protocol.map",
+            clientListener + ":PLAINTEXT," + controllerListener + ":PLAINTEXT",
+            "controller.listener.names", controllerListener,
+            "controller.quorum.voters", controllerPorts.entrySet().stream()
+                .map(voter -> voter.getKey() + "@" + address(voter.getValue()))
+                .collect(Collectors.joining(","))));
+        return process;
+    }
+
+    /** Uses a directory that the test has chosen, and deletes itself. */
+    void setLogDir(int id, String directory) {
+        processes.get(id).configure(Map.of("log.dirs", directory));
+    }
+
+    KafkaConfig config(int id) {
+        return new KafkaConfig(processes.get(id).settings(), false);
+    }
+
+    /** Starts a node unless it runs. Whatever needs its port waits until it is ready. */
+    synchronized void start(int id) {
+        if (isDown(id)) {
+            processes.get(id).start();
+            starting.add(processes.get(id));
+        }
+    }
+
+    /** Waits until the started nodes are ready, and every running broker knows the others. */
+    synchronized void awaitReady() {
+        if (starting.isEmpty()) {
+            return;
+        }
+        try {
+            while (!starting.isEmpty()) {
+                starting.removeIf(ServerProcess::pollReady);
+            }
+        } finally {
+            starting.clear();
+        }
+        awaitBrokers(Set::containsAll);
+    }
+
+    /** Waits until each running broker passes a test of the brokers it lists and those running. */
+    void awaitBrokers(BiPredicate<Set<Integer>, Set<Integer>> agree) {
+        Set<Integer> running = runningBrokers();
+        try {
+            TestUtils.waitForCondition(
+                () -> running.stream().allMatch(id -> agree.test(Wire.brokers(port(id)), running)),
+                WAIT_MS, POLL_MS, () -> "not every broker lists the brokers " + running);
+        } catch (InterruptedException interrupted) {
+            throw new InterruptException(interrupted);
+        }
+    }
+
+    void stop(int id) {
+        awaitReady();
+        processes.get(id).stop();
+    }
+
+    synchronized void kill(int id) {
+        starting.remove(processes.get(id));
+        processes.get(id).kill();
+    }
+
+    void killAll() {
+        processes.keySet().forEach(this::kill);
+    }
+
+    boolean isDown(int id) {
+        return !processes.get(id).isStarted();
+    }
+
+    String clusterId() {
+        return clusterId;
+    }
+
+    Set<Integer> brokerIds() {
+        return new TreeSet<>(brokerPorts.keySet());
+    }
+
+    Set<Integer> controllerIds() {
+        return new TreeSet<>(controllerPorts.keySet());
+    }
+
+    private Set<Integer> runningBrokers() {
+        return brokerIds().stream().filter(id -> !isDown(id)).collect(Collectors.toSet());
+    }
+
+    int port(int brokerId) {
+        awaitReady();
+        return brokerPorts.get(brokerId);
+    }
+
+    int controllerPort(int controllerId) {
+        awaitReady();
+        return controllerPorts.get(controllerId);
+    }
+
+    /** The port of a running broker: this node if it is one, else one that can answer for it. */
+    int answeringPort(int id) {
+        return runningBrokers().contains(id) ? port(id) : anyPort();
+    }
+
+    int anyPort() {
+        return port(runningBrokers().stream().findFirst().orElse(brokerPorts.firstKey()));
+    }
+
+    static String addresses(List<Integer> ports) {
+        return ports.stream().map(Nodes::address).collect(Collectors.joining(","));
+    }
+
+    private static String address(int port) {
+        return HOST + ":" + port;
     }
 }

@@ -38,7 +38,7 @@ public abstract class QuorumTestHarness implements Logging {
     @BeforeEach
     public void setUp(TestInfo info) {
         testInfo = info;
-        cluster = new HarnessCluster();
+        cluster = new HarnessCluster(kraftControllerConfigs(info).head());
         Exit.setExitProcedure((code, message) -> {
             throw new IllegalStateException("the test would exit with " + code + ": " + message);
         });
@@ -51,7 +51,7 @@ public abstract class QuorumTestHarness implements Logging {
 
     public KafkaBroker createBroker(
             KafkaConfig config, Time time, boolean startup, Option<String> threads) {
-        return cluster.add(config);
+        return cluster.add(config, startup);
     }
 
     public Time createBroker$default$2() {
@@ -75,7 +75,7 @@ public abstract class QuorumTestHarness implements Logging {
     }
 
     public void shutdownKRaftController() {
-        throw new TestAbortedException("needs a controller apart from the brokers");
+        cluster.shutdownController();
     }
 
     /** Called during setup: aborts a test whose group protocol is not served. */

@@ -10,8 +10,8 @@ import org.junit.jupiter.api.extension.Extension;
 import org.junit.jupiter.api.extension.TestTemplateInvocationContext;
 
 /**
- * Replaces Kafka's class of the same name: each {@code @ClusterTest} gets a cluster in another
- * process. Kafka's own extension creates and calls it.
+ * Replaces Kafka's class of the same name: each {@code @ClusterTest} gets a cluster in other
+ * processes. Kafka's own extension creates and calls it.
  */
 public final class RaftClusterInvocationContext implements TestTemplateInvocationContext {
     private final String name;

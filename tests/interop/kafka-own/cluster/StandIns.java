@@ -2,11 +2,11 @@ package heliograph;
 
 import static org.mockito.Mockito.withSettings;
 
+import java.io.File;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Properties;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Collectors;
 import kafka.cluster.Partition;
@@ -33,6 +33,7 @@ import org.apache.kafka.metadata.LeaderAndIsr;
 import org.apache.kafka.metadata.LeaderRecoveryState;
 import org.apache.kafka.raft.LogOffsetMetadata;
 import org.apache.kafka.raft.RaftLog;
+import org.apache.kafka.storage.internals.log.LogManager;
 import org.apache.kafka.storage.internals.log.UnifiedLog;
 import org.mockito.Mockito;
 import org.mockito.stubbing.Answer;
@@ -48,7 +49,7 @@ final class StandIns {
     private StandIns() {
     }
 
-    static BrokerServer broker(Nodes nodes, KafkaConfig config) {
+    static BrokerServer broker(Nodes nodes, KafkaConfig config, Runnable shutdown) {
         int id = config.brokerId();
         KRaftMetadataCache cache = metadataCache(nodes, id);
         SocketServer sockets =
@@ -72,6 +73,7 @@ final class StandIns {
         answers.put("groupCoordinator", call -> groups);
         answers.put("sharedServer", call -> shared);
         answers.put("replicaManager", call -> replicas);
+        answers.put("logManager", call -> logManager(config));
         answers.put("dataPlaneRequestProcessor", call -> apis);
         answers.put("clusterId", call -> nodes.clusterId());
         answers.put("isShutdown", call -> nodes.isDown(id));
@@ -79,18 +81,21 @@ final class StandIns {
         answers.put("brokerState",
             call -> nodes.isDown(id) ? BrokerState.NOT_RUNNING : BrokerState.RUNNING);
         answers.put("shutdown", call -> {
-            nodes.shutdownBroker(id);
+            shutdown.run();
             return null;
         });
         answers.put("startup", call -> {
-            nodes.startBroker(id);
+            nodes.start(id);
+            nodes.awaitReady();
             return null;
         });
         return mock(BrokerServer.class, answers);
     }
 
-    static ControllerServer controller(Nodes nodes, int id, Map<String, String> settings) {
-        KafkaConfig config = config(id, settings);
+    static ControllerServer controller(Nodes nodes, int id) {
+        SocketServer sockets = mock(SocketServer.class, Map.of(
+            "boundPort", call -> nodes.controllerPort(id),
+            "config", call -> nodes.config(id)));
         Controller controller = mock(Controller.class, Map.of(
             "findAllTopicIds", call -> CompletableFuture.completedFuture(topicIds(nodes, id)),
             "findTopicIds", call -> {
@@ -103,21 +108,20 @@ final class StandIns {
             mock(RaftLog.class, Map.of("endOffset", call -> new LogOffsetMetadata(0)));
         KafkaRaftManager<?> raft = mock(KafkaRaftManager.class, Map.of("raftLog", call -> log));
         return mock(ControllerServer.class, Map.of(
-            "config", call -> config,
+            "config", call -> nodes.config(id),
+            "socketServer", call -> sockets,
             "controller", call -> controller,
             "raftManager", call -> raft,
             "clusterId", call -> nodes.clusterId()));
     }
 
-    static KafkaConfig config(int id, Map<String, String> settings) {
-        Properties all = new Properties();
-        all.putAll(settings);
-        all.put("node.id", String.valueOf(id));
-        all.put("process.roles", "broker");
-        all.put("listeners", "PLAINTEXT://127.0.0.1:0");
-        all.put("controller.listener.names", "CONTROLLER");
-        all.put("controller.quorum.voters", "9999@127.0.0.1:1");
-        return new KafkaConfig(all, false);
+    /** Finds logs by their directories. */
+    private static LogManager logManager(KafkaConfig config) {
+        return mock(LogManager.class, Map.of("getLog", call -> {
+            File directory = new File(config.logDirs().get(0), call.getArgument(0).toString());
+            return Optional.of(directory.getAbsoluteFile()).filter(File::isDirectory)
+                .map(found -> mock(UnifiedLog.class, Map.of("dir", any -> found)));
+        }));
     }
 
     private static KRaftMetadataCache metadataCache(Nodes nodes, int id) {

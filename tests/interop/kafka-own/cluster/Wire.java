@@ -7,7 +7,8 @@ import java.net.InetAddress;
 import java.net.Socket;
 import java.nio.ByteBuffer;
 import java.util.List;
-import java.util.Optional;
+import java.util.Set;
+import java.util.stream.Collectors;
 import org.apache.kafka.common.Node;
 import org.apache.kafka.common.message.ListGroupsRequestData;
 import org.apache.kafka.common.protocol.ApiKeys;
@@ -37,14 +38,9 @@ final class Wire {
         return (MetadataResponse) send(port, request.build(METADATA_VERSION));
     }
 
-    /** A broker as the node at this port knows it; empty if nothing responds there. */
-    static Optional<Node> broker(int port, int id) {
-        try {
-            return metadata(port, null).brokers().stream()
-                .filter(broker -> broker.id() == id).findFirst();
-        } catch (UncheckedIOException down) {
-            return Optional.empty();
-        }
+    /** The ids of the brokers that this node lists. */
+    static Set<Integer> brokers(int port) {
+        return metadata(port, null).brokers().stream().map(Node::id).collect(Collectors.toSet());
     }
 
     static boolean serves(int port, ApiKeys key) {

@@ -7,9 +7,9 @@ import org.junit.jupiter.api.extension.ExecutionCondition;
 import org.junit.jupiter.api.extension.ExtensionContext;
 
 /**
- * Kafka runs most tests twice, with separate controllers and with controllers in the brokers. That
- * makes no difference here, so of two consecutive runs that differ in nothing else, only the first
- * happens.
+ * Kafka runs most tests twice, with separate controllers and with controllers in the brokers. Both
+ * get separate controllers here, so of two consecutive runs that differ in nothing else, only the
+ * first happens.
  */
 public final class OneClusterType implements ExecutionCondition {
     static final String REASON = "ran with the other cluster type";
