@@ -115,7 +115,7 @@ impl ControllerHandle {
             None => Default::default(),
         };
         QuorumHelloResponse {
-            directory_id: host.identity.directory_id.0,
+            directory_id: host.identity.voter_id.0,
             node_id: host.node_id().0,
             cluster_id: host.identity.cluster_id.clone(),
             voters: bootstrap::ids(&voters(host)),
@@ -270,7 +270,7 @@ async fn start_consensus(
     store: Store,
     progress: ProgressPath,
 ) -> Result<Consensus, raft::consensus::Error> {
-    let raft_id = RaftId::of_directory(host.identity.directory_id);
+    let raft_id = RaftId::of_directory(host.identity.voter_id);
     let mut options = ConsensusOptions::new(raft_id, host.node_id(), store);
     options.progress = Some(progress);
     options.only_voter = voters(host) == [host.node_id()];

@@ -9,7 +9,7 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::ForwardRequest;
-use protocol::messages::forward_request::TopicConfigs;
+use protocol::messages::forward_request::{SizeSetting, TopicConfigs};
 use tokio::time::Instant;
 
 use crate::error::{Error, Refusal};
@@ -110,6 +110,7 @@ pub async fn forward(
         body: body.freeze(),
         for_mirror: forwarding.for_mirror,
         topic_configs: forwarding.topic_configs,
+        sizes: mirror_sizes(&host.config),
         request_id: host.entropy.next_uuid(),
     };
     let deadline = host.config.network.request_timeout;
@@ -123,6 +124,19 @@ pub async fn forward(
     }
     let mut reader = Reader::new(response.body).with_legal_budget();
     Response::decode(key, version, &mut reader).map_err(codec_error)
+}
+
+/// The explicit settings that size mirror topics and the topic of their states. They are forwarded
+/// because a dedicated controller's file may not have them, and replicas cannot be added later.
+pub fn mirror_sizes(config: &config::BrokerConfig) -> Vec<SizeSetting> {
+    let sizes = [
+        ("default.replication.factor", config.default_replication_factor),
+        ("offsets.topic.replication.factor", config.groups.offsets_topic_replication_factor),
+        ("mirror.topic.replication.factor", config.mirror.topic_replication_factor),
+        ("mirror.topic.num.partitions", config.mirror.topic_num_partitions),
+    ];
+    let explicit = sizes.into_iter().filter(|(name, _)| config.is_set(name));
+    explicit.map(|(name, value)| SizeSetting { name: name.to_owned(), value }).collect()
 }
 
 /// The voters as the settings list them.

@@ -5,6 +5,9 @@
 //! The keys are Kafka's plus `written.by`, which marks folders as ours: Apache Kafka's logs have
 //! the same format, but a node would not find their topics in its metadata. `instance.id` is the
 //! cluster's random id: people copy `cluster.id` from examples, so it does not identify a cluster.
+//!
+//! A voter with a separate `metadata.log.dir` keeps a copy of the file there, so that it stays a
+//! member of the quorum if either disk is replaced.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,6 +28,9 @@ const FORMAT: &str = "1";
 
 /// The file that records how far the metadata store got, see `raft::consensus::ProgressPath`.
 pub const PROGRESS_FILE: &str = "metadata-progress";
+
+/// The directory of Raft's store, in `metadata.log.dir`.
+pub const STORE_DIRECTORY: &str = "__cluster_metadata";
 
 /// Why a node cannot use a folder.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +148,8 @@ pub struct MetaProperties {
     pub node_id: i32,
     /// Random, chosen when the directory is formatted.
     pub directory_id: DirectoryId,
+    /// Identifies the node in the quorum: the id of the first directory that it had.
+    pub voter_id: DirectoryId,
     /// Set by `kafka-storage format`, or when the node finds its cluster.
     pub cluster_id: Option<String>,
     /// The cluster's random id; `None` until the node has found its cluster.
@@ -179,11 +187,18 @@ impl MetaProperties {
         cluster_id: Option<&str>,
         entropy: &Entropy,
     ) -> Result<MetaProperties, Error> {
-        let meta = MetaProperties {
-            node_id: config.node_id,
-            directory_id: DirectoryId(entropy.next_uuid()),
-            cluster_id: cluster_id.map(str::to_owned),
-            instance_id: None,
+        let directory_id = DirectoryId(entropy.next_uuid());
+        let store = config.metadata_log_dir.join(STORE_DIRECTORY);
+        let has_store = disk.exists(&store).map_err(|source| io_error(&store, source))?;
+        let meta = match read(disk, &config.metadata_log_dir, config.node_id)? {
+            Some(copy) if has_store => MetaProperties { directory_id, ..copy },
+            _ => MetaProperties {
+                node_id: config.node_id,
+                directory_id,
+                voter_id: directory_id,
+                cluster_id: cluster_id.map(str::to_owned),
+                instance_id: None,
+            },
         };
         let path = path_of(config);
         create_durably(disk, path).map_err(|source| io_error(path, source))?;
@@ -200,6 +215,7 @@ impl MetaProperties {
             ("instance.id", self.instance_id.map(|id| id.to_string())),
             ("node.id", Some(self.node_id.to_string())),
             ("version", Some("1".to_owned())),
+            ("voter.id", Some(self.voter_id.to_string())),
             ("written.by", Some(WRITER.to_owned())),
         ];
         entries.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
@@ -237,6 +253,17 @@ impl Folder {
             Some(found) => found,
             None => MetaProperties::format(disk, config, None, entropy)?,
         };
+        let separate = &config.metadata_log_dir;
+        if config.roles.controller && separate != path_of(config) {
+            let store = separate.join(STORE_DIRECTORY);
+            // The copy beside an existing store names that store's member.
+            if !disk.exists(&store).map_err(|source| io_error(&store, source))?
+                || read(disk, separate, config.node_id)?.is_none()
+            {
+                create_durably(disk, separate).map_err(|source| io_error(separate, source))?;
+                stored.write(disk, &separate.join(FILE))?;
+            }
+        }
         Ok(Folder {
             disk: disk.clone(),
             file: path_of(config).join(FILE),
@@ -355,15 +382,16 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error
     if found != node_id {
         return Err(Error::OtherNode { path: path.to_string(), found, expected: node_id });
     }
-    let directory_id = entry("directory.id")?
-        .parse()
-        .map_err(|_| invalid("directory.id is not a 22-character id".to_string()))?;
     if entries.get("directory.format").is_none_or(|format| format != FORMAT) {
         return Err(Error::OtherFormat { path: path.to_string() });
     }
     let instance_id = entries.get("instance.id").map(|id| id.parse()).transpose();
     let instance_id = instance_id.map_err(|_| invalid("instance.id is not a UUID".to_string()))?;
-    Ok(MetaProperties { node_id, directory_id, cluster_id, instance_id })
+    let id = |key: &str| -> Result<DirectoryId, Error> {
+        entry(key)?.parse().map_err(|_| invalid(format!("{key} is not a 22-character id")))
+    };
+    let (directory_id, voter_id) = (id("directory.id")?, id("voter.id")?);
+    Ok(MetaProperties { node_id, directory_id, voter_id, cluster_id, instance_id })
 }
 
 #[cfg(test)]

@@ -35,8 +35,10 @@ pub struct Identity {
     pub cluster_id: Option<String>,
     /// The node's id.
     pub node_id: NodeId,
-    /// Id of its log and metadata directory, generated once.
+    /// Id of its log directory, generated once.
     pub directory_id: DirectoryId,
+    /// Identifies it in the quorum. Differs from `directory_id` once only its logs were lost.
+    pub voter_id: DirectoryId,
     /// Whether its folder belonged to a cluster at startup. If so, the node is not new, whatever
     /// its metadata store says.
     pub had_cluster: bool,

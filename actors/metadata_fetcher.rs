@@ -106,9 +106,9 @@ async fn fetch_from(
             Ok(Response::FetchMetadata(response)) if response.error_code == 0 => response,
             Ok(refusal) if refusal.error_code() == ErrorCode::InconsistentClusterId.code() => {
                 return Err(format!(
-                    "controller {leader} now belongs to another cluster than node {node}, whose \
-                     logs are left unchanged. Restore the controllers' directories, or start this \
-                     node with an empty one"
+                    "controller {leader} now belongs to another cluster than node {node}, or has \
+                     lost metadata. The logs are left unchanged. Restore the newest copy of the \
+                     controllers' directories, then start this node again"
                 ));
             }
             failed => {

@@ -218,6 +218,7 @@ impl Actor for Node {
                 cluster_id: meta.cluster_id,
                 node_id,
                 directory_id: meta.directory_id,
+                voter_id: meta.voter_id,
                 had_cluster: meta.instance_id.is_some(),
             },
             config: Arc::clone(&args.config),

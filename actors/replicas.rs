@@ -257,7 +257,7 @@ impl ReplicasState {
             // successor.
             let incarnation = image.topics.by_id(id.topic_id).map(|topic| topic.log_incarnation);
             if self.shared.get(id).is_none_or(|shared| Some(shared.incarnation) != incarnation) {
-                self.remove(*id);
+                self.remove(*id, delta.from_snapshot);
             }
         }
         for id in &delta.partitions {
@@ -325,7 +325,7 @@ impl ReplicasState {
             return;
         };
         if !partition.is_replica(me) {
-            return self.remove(id);
+            return self.remove(id, false);
         }
         if let Some(handle) = self.partitions.get(&id) {
             handle.image_changed();
@@ -379,7 +379,8 @@ impl ReplicasState {
         }
     }
 
-    fn remove(&mut self, id: TopicIdPartition) {
+    /// Ends a replica. Its log is deleted, or set aside if `keep_log`.
+    fn remove(&mut self, id: TopicIdPartition, keep_log: bool) {
         if let Some(leader) = self.assigned.remove(&id)
             && let Some(fetcher) = self.fetchers.get(&leader)
         {
@@ -395,8 +396,10 @@ impl ReplicasState {
         shared.fence();
         self.waiters.remove(&id);
         self.isr_changes.forget(id);
-        if let Ok(log_dir) = self.host.log_dir() {
-            delete_log(&log_dir, shared.log_id());
+        let Ok(log_dir) = self.host.log_dir() else { return };
+        match keep_log {
+            true => strays::set_aside(&log_dir, shared.log_id(), self.host.clock.wall_time()),
+            false => delete_log(&log_dir, shared.log_id()),
         }
     }
 

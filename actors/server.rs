@@ -24,6 +24,7 @@ use crate::controller::voters;
 use crate::controller_client::retry_pauses;
 use crate::edge::http::why_not_ready;
 use crate::entropy::Entropy;
+use crate::folder::STORE_DIRECTORY;
 use crate::host::Host;
 use crate::node::{NodeArgs, StopScope};
 use crate::peers::LinkMode;
@@ -31,9 +32,6 @@ use crate::process::ProcessHandle;
 
 /// The cluster's name within the process, and the prefix of its threads' names.
 const NAME: &str = "node";
-
-/// The directory of Raft's store, in `metadata.log.dir`.
-const STORE_DIRECTORY: &str = "__cluster_metadata";
 
 /// Interval for checking whether the nodes have become ready.
 const READY_POLL: Duration = Duration::from_millis(5);

@@ -33,6 +33,9 @@ pub struct MetadataDelta {
     pub configs: BTreeSet<ConfigResource>,
     /// Mirrors whose configuration, source, or topics changed.
     pub mirrors: BTreeSet<MirrorName>,
+    /// Whether a snapshot replaced the image. What it lacks was probably deleted, but lost metadata
+    /// looks the same.
+    pub from_snapshot: bool,
 }
 
 impl MetadataDelta {
@@ -41,9 +44,15 @@ impl MetadataDelta {
         *self == Self::default()
     }
 
+    /// What changes when `snapshot` replaces the image `before`.
+    pub(crate) fn of_snapshot(before: &MetadataImage, snapshot: &MetadataImage) -> Self {
+        Self { from_snapshot: true, ..Self::between(before, snapshot) }
+    }
+
     /// Merges a later delta into this one.
     pub fn merge(&mut self, later: Self) {
         self.cluster |= later.cluster;
+        self.from_snapshot |= later.from_snapshot;
         self.brokers.extend(later.brokers);
         self.topics.retain(|id| !later.removed_topics.contains_key(id));
         self.topics.extend(later.topics);

@@ -18,7 +18,7 @@ use raft::{
     MetadataRecord, RegistrationArgs, RequestAnswered, StartArgs, TopicDefaults,
 };
 
-use crate::controller_client::codec_error;
+use crate::controller_client::{codec_error, mirror_sizes};
 use crate::error::{Error, Refusal};
 
 /// What a decision needs besides image and request.
@@ -138,8 +138,8 @@ fn decide_request(
         Request::CreateTopics(request) => {
             let args = CreationArgs {
                 defaults: defaults(inputs),
-                mirror_replication_factor: configured_factor(&inputs.config),
-                internal: &internal_topics(&inputs.config),
+                mirror_replication_factor: configured_factor(&inputs.config, forward),
+                internal: &internal_topics(&inputs.config, forward),
                 topic_ids: &inputs.topic_ids,
                 seed: inputs.seed,
             };
@@ -159,7 +159,7 @@ fn decide_request(
         Request::UnregisterBroker(request) => answer(key, image.decide_unregister_broker(request)),
         Request::UpdateFeatures(request) => answer(key, image.decide_update_features(request)),
         Request::CreateMirror(request) => {
-            let (topic, seed) = (mirror_state_topic(&inputs.config), inputs.seed);
+            let (topic, seed) = (mirror_state_topic(&inputs.config, forward), inputs.seed);
             let topic_id = inputs.topic_ids.first().copied().unwrap_or(TopicId::ZERO);
             answer(key, image.decide_create_mirror(request, topic, topic_id, seed))
         }
@@ -167,7 +167,7 @@ fn decide_request(
         Request::StartMirrorTopics(request) => {
             let configs = topic_configs(&forward.topic_configs);
             let args = StartArgs {
-                replication_factor: configured_factor(&inputs.config),
+                replication_factor: configured_factor(&inputs.config, forward),
                 topic_ids: &inputs.topic_ids,
                 configs: &configs,
                 seed: inputs.seed,
@@ -240,8 +240,14 @@ fn defaults(inputs: &Inputs) -> TopicDefaults {
     }
 }
 
-fn configured_factor(config: &BrokerConfig) -> Option<i16> {
-    config.is_set("default.replication.factor").then(|| factor(config.default_replication_factor))
+fn configured_factor(config: &BrokerConfig, forward: &ForwardRequest) -> Option<i16> {
+    explicit_size(config, forward, "default.replication.factor").map(factor)
+}
+
+/// One of the [`mirror_sizes`]: the forwarding broker's, else this node's.
+fn explicit_size(config: &BrokerConfig, forward: &ForwardRequest, name: &str) -> Option<i32> {
+    let own = mirror_sizes(config);
+    forward.sizes.iter().chain(&own).find(|size| size.name == name).map(|size| size.value.max(1))
 }
 
 fn factor(configured: i32) -> i16 {
@@ -249,7 +255,7 @@ fn factor(configured: i32) -> i16 {
 }
 
 /// The internal topics in which coordinators keep their state.
-fn internal_topics(config: &BrokerConfig) -> [InternalTopic; 2] {
+fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [InternalTopic; 2] {
     [
         InternalTopic {
             name: raft::CONSUMER_OFFSETS,
@@ -257,27 +263,32 @@ fn internal_topics(config: &BrokerConfig) -> [InternalTopic; 2] {
             replication_factor: factor(config.groups.offsets_topic_replication_factor),
             // Any client may cause this topic's creation, as soon as the first broker is up. The
             // number of dedicated controllers says too little about how many will follow.
-            brokers_min: if config.roles.broker { brokers_expected(config) } else { i16::MAX },
+            brokers_min: if config.roles.broker {
+                brokers_expected(config, forward)
+            } else {
+                i16::MAX
+            },
             segment_bytes: Some(config.groups.offsets_topic_segment_bytes),
         },
-        mirror_state_topic(config),
+        mirror_state_topic(config, forward),
     ]
 }
 
 /// How many brokers the cluster will have at least, judging by the settings.
-fn brokers_expected(config: &BrokerConfig) -> i16 {
-    match config.is_set("offsets.topic.replication.factor") {
-        true => factor(config.groups.offsets_topic_replication_factor),
-        false => i16::try_from(config.voters.len()).unwrap_or(i16::MAX),
-    }
+fn brokers_expected(config: &BrokerConfig, forward: &ForwardRequest) -> i16 {
+    let offsets = explicit_size(config, forward, "offsets.topic.replication.factor").map(factor);
+    let voters = i16::try_from(config.voters.len()).unwrap_or(i16::MAX);
+    offsets.unwrap_or(voters).max(configured_factor(config, forward).unwrap_or(1))
 }
 
-fn mirror_state_topic(config: &BrokerConfig) -> InternalTopic {
+fn mirror_state_topic(config: &BrokerConfig, forward: &ForwardRequest) -> InternalTopic {
+    let size = |name, default| explicit_size(config, forward, name).unwrap_or(default);
+    let replicas = size("mirror.topic.replication.factor", config.mirror.topic_replication_factor);
     InternalTopic {
         name: raft::MIRROR_STATE,
-        partitions: config.mirror.topic_num_partitions,
-        replication_factor: factor(config.mirror.topic_replication_factor),
-        brokers_min: brokers_expected(config),
+        partitions: size("mirror.topic.num.partitions", config.mirror.topic_num_partitions),
+        replication_factor: factor(replicas),
+        brokers_min: brokers_expected(config, forward),
         segment_bytes: None,
     }
 }
@@ -435,10 +446,28 @@ mod tests {
             );
             let properties = config::parse_properties(&text).unwrap();
             let config = BrokerConfig::from_settings(properties, config::Profile::Server).unwrap();
-            for topic in internal_topics(&config) {
+            for topic in internal_topics(&config, &ForwardRequest::default()) {
                 let created = image.decide_create_internal_topic(topic, TopicId(Uuid::max()), 0);
                 assert_eq!(created.is_ok(), is_created, "{} with {more}", topic.name);
             }
         }
+    }
+
+    #[test]
+    fn mirror_sizes_of_the_forwarding_broker_take_precedence() {
+        let config = |more: &str| {
+            let text = format!(
+                "node.id=1\nprocess.roles=controller\nlisteners=C://:2\n\
+                 controller.listener.names=C\ncontroller.quorum.voters=1@a:2\n{more}"
+            );
+            let properties = config::parse_properties(&text).unwrap();
+            BrokerConfig::from_settings(properties, config::Profile::Server).unwrap()
+        };
+        let own = config("default.replication.factor=1\nmirror.topic.num.partitions=7");
+        let sizes = mirror_sizes(&config("default.replication.factor=3"));
+        let forward = ForwardRequest { sizes, ..ForwardRequest::default() };
+        assert_eq!(configured_factor(&own, &forward), Some(3));
+        let states = mirror_state_topic(&own, &forward);
+        assert_eq!((states.brokers_min, states.partitions), (3, 7));
     }
 }

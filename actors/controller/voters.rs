@@ -62,7 +62,7 @@ pub fn missing(host: &Host, states: &VoterStates) -> Option<String> {
 }
 
 async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, String> {
-    let request = QuorumHelloRequest { directory_id: host.identity.directory_id.0 };
+    let request = QuorumHelloRequest { directory_id: host.identity.voter_id.0 };
     let link = host.peers.link(voter, Plane::Control);
     match link.call(Request::from(request), DEADLINE).await {
         Ok(Response::QuorumHello(state)) if state.node_id == voter.0 => Ok(state),

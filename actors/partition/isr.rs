@@ -203,6 +203,13 @@ impl ReplicaSet {
         })
     }
 
+    /// Whether a follower has the leader's whole log, or had it within the last `within_ms`.
+    pub fn is_near_end(&self, follower: NodeId, now: TimestampMs, within_ms: i64) -> bool {
+        self.followers.get(&follower).is_some_and(|one| {
+            one.log_end == Some(self.leader_end) || now.0 - one.caught_up_at.0 <= within_ms
+        })
+    }
+
     /// Whether a follower's fetch session still has this partition.
     pub fn is_in_session(&self, follower: NodeId) -> bool {
         self.followers.get(&follower).is_some_and(|one| one.session.last_fetch().is_some())

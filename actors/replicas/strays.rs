@@ -56,7 +56,7 @@ fn is_unreadable(log: &LogId, image: &MetadataImage) -> bool {
         || known.is_some_and(|known| storage::lease::is_damaged_id(log.topic_id, known))
 }
 
-fn set_aside(log_dir: &LogDir, log: LogId, now: TimestampMs) {
+pub(super) fn set_aside(log_dir: &LogDir, log: LogId, now: TimestampMs) {
     let name = log.to_string();
     log_dir.set_aside(
         log,

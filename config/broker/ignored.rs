@@ -5,7 +5,7 @@
 
 use crate::broker_keys;
 use crate::error::{Fault, nearest};
-use crate::listener::ListenerConfig;
+use crate::listener::{ListenerConfig, ListenerKind};
 use crate::properties::Properties;
 use crate::schema::{Function, Key, Scope, split_list};
 
@@ -26,6 +26,8 @@ enum Reason {
     NotBuilt,
     /// It takes effect only when set through the admin API.
     ClusterDefaultOnly,
+    /// Kafka's controllers pass it on to the brokers; here only a broker's own value counts.
+    BrokersOnly,
     /// Kafka does not know it either.
     Unknown,
 }
@@ -37,6 +39,9 @@ impl IgnoredSetting {
         match self.reason {
             Reason::NotBuilt => Fault::NotBuilt { name, default: None },
             Reason::ClusterDefaultOnly => Fault::ClusterDefaultOnly { name },
+            Reason::BrokersOnly => Fault::conflict(format!(
+                "'{name}' has no effect on a controller: set it on brokers"
+            )),
             Reason::Unknown => Fault::unknown(&name, broker_keys::names()),
         }
     }
@@ -48,6 +53,7 @@ impl IgnoredSetting {
             Reason::ClusterDefaultOnly => {
                 format!("{name} (set it with kafka-configs, for a topic or for all brokers)")
             }
+            Reason::BrokersOnly => format!("{name} (it counts only in the files of brokers)"),
             Reason::Unknown => match nearest(name, broker_keys::names()) {
                 Some(known) => format!("{name} (unknown; did you mean {known}?)"),
                 None => format!("{name} (unknown)"),
@@ -70,6 +76,10 @@ pub(super) fn remove(
     faults: &mut Vec<Fault>,
 ) -> Vec<IgnoredSetting> {
     let mut ignored = Vec::new();
+    let is_broker = listeners.iter().any(|listener| listener.kind == ListenerKind::Broker);
+    if !is_broker && let Some((name, _)) = settings.get_key_value("min.insync.replicas") {
+        ignored.push(IgnoredSetting { name: name.clone(), reason: Reason::BrokersOnly });
+    }
     settings.retain(|name, raw| {
         let Some(reason) = reason_to_ignore(name, raw) else { return true };
         match key_in_use(name, listeners).and_then(|key| risk(key, raw)) {

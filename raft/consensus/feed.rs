@@ -23,6 +23,9 @@ use crate::{MetadataImage, MetadataRecord};
 /// The layout of a payload: a list of records, whether it holds entries or a snapshot.
 pub(super) const VERSION: u16 = 1;
 
+/// The term of an observer that knows only its index. It gets a snapshot.
+pub(super) const UNKNOWN_TERM: i64 = -1;
+
 /// Limits the recent entries, and so the size of a response.
 const RECENT_BYTES_MAX: u64 = 4 << 20;
 const RECENT_ENTRIES_MAX: usize = 1_000;
@@ -42,8 +45,9 @@ pub enum FetchError {
     /// This member does not lead, or the observer has newer metadata than it.
     #[error("this node is not the active controller")]
     NotLeader,
-    /// The observer has the metadata of another cluster.
-    #[error("the node belongs to another cluster")]
+    /// The observer has metadata that this quorum never had or has lost: the quorum was created
+    /// again, or restored from a backup.
+    #[error("the node's metadata is not that of this quorum")]
     OtherCluster,
     /// The metadata cannot be encoded.
     #[error("the metadata cannot be sent: {0}")]
@@ -221,8 +225,15 @@ impl State {
             return Err(FetchError::OtherCluster);
         }
         // A deposed leader may not have noticed yet.
-        if from.index > self.last.index {
+        let is_ahead = from.index > self.last.index;
+        if from.term > self.last.term || is_ahead && from.term == UNKNOWN_TERM {
             return Err(FetchError::NotLeader);
+        }
+        // A leader has every entry that was committed up to its term.
+        let oldest = self.recent.front().map_or(self.last, |entry| entry.previous);
+        let must_be_known = from.term != UNKNOWN_TERM && from.index >= oldest.index;
+        if must_be_known && self.first_after(from).is_none() {
+            return Err(FetchError::OtherCluster);
         }
         let (node_id, now) = (NodeId(request.node_id), Instant::now());
         let earlier = self.observers.remove(&node_id).and_then(|one| one.last_caught_up);

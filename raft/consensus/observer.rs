@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::{FetchMetadataRequest, FetchMetadataResponse};
 
-use super::feed::{Position, VERSION, signed};
+use super::feed::{Position, UNKNOWN_TERM, VERSION, signed};
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::published::Published;
 use super::snapshot::off_thread;
@@ -36,8 +36,7 @@ impl Observer {
     #[must_use]
     pub fn new(image: Arc<MetadataImage>, index: u64, in_place: bool) -> Observer {
         let last = match image.cluster.id() {
-            // No entry has this term, so the leader responds with a snapshot.
-            Some(_) => Position { term: -1, index: signed(index) },
+            Some(_) => Position { term: UNKNOWN_TERM, index: signed(index) },
             None => Position::START,
         };
         let (unpublished, chunks) = (None, Vec::new());
@@ -86,7 +85,7 @@ impl Observer {
             None => self.replay((*self.published).clone(), response.payload).await?,
             Some(snapshot) => {
                 let (image, _delta) = self.replay(snapshot, response.payload).await?;
-                let delta = MetadataDelta::between(&self.published, &image);
+                let delta = MetadataDelta::of_snapshot(&self.published, &image);
                 (image, delta)
             }
         };
@@ -136,13 +135,14 @@ mod tests {
     struct Leader {
         feed: Feed,
         image: MetadataImage,
+        term: i64,
         index: i64,
     }
 
     impl Leader {
         fn new(instance: u128) -> Leader {
             let (feed, image) = (Feed::new(true), MetadataImage::default());
-            let mut leader = Leader { feed, image, index: -1 };
+            let mut leader = Leader { feed, image, term: 1, index: -1 };
             leader.commit(crate::bootstrap_records("same", Uuid::from_u128(instance)));
             leader
         }
@@ -150,7 +150,7 @@ mod tests {
         fn commit(&mut self, records: Vec<MetadataRecord>) {
             self.image.replay_batch(&records).unwrap();
             self.index += 1;
-            let position = Position { term: 1, index: self.index };
+            let position = Position { term: self.term, index: self.index };
             self.feed.append(position, Arc::new(records), Arc::new(self.image.clone()));
         }
 
@@ -178,16 +178,29 @@ mod tests {
         }
         let published = leader.serve(&mut observer).await.unwrap().unwrap();
         assert_eq!((&*published.image, published.index), (&leader.image, leader.index));
-        assert!(published.delta.cluster);
+        assert!(published.delta.cluster && published.delta.from_snapshot);
     }
 
     #[tokio::test]
     async fn image_never_goes_back_to_that_of_a_deposed_leader() {
         let (deposed, mut leader) = (Leader::new(1), Leader::new(1));
+        leader.term = 2;
         leader.commit(vec![record("later", 1)]);
         let restarted = Observer::new(Arc::new(leader.image.clone()), 1, true);
         for mut observer in [caught_up(&leader).await, restarted] {
             assert_eq!(deposed.serve(&mut observer).await.unwrap_err(), FetchError::NotLeader);
+        }
+    }
+
+    #[tokio::test]
+    async fn quorum_restored_from_a_backup_refuses_the_observer() {
+        let (mut restored, mut leader) = (Leader::new(1), Leader::new(1));
+        (1..=3).for_each(|level| leader.commit(vec![record("lost", level)]));
+        let mut observer = caught_up(&leader).await;
+        restored.term = 2;
+        for level in 1..=5 {
+            restored.commit(vec![record("other", level)]);
+            assert_eq!(restored.serve(&mut observer).await.unwrap_err(), FetchError::OtherCluster);
         }
     }
 

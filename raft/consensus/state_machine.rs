@@ -109,7 +109,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     ) -> Result<(), io::Error> {
         let image = snapshot::decode(&self.store, meta, bytes.clone()).await?;
         snapshot::save(&self.store, meta, bytes).await?;
-        let delta = MetadataDelta::between(&self.publisher.image(), &image);
+        let delta = MetadataDelta::of_snapshot(&self.publisher.image(), &image);
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         let index = meta.last_log_id.map_or(0, |log_id| log_id.index);

@@ -158,8 +158,9 @@ impl MetadataImage {
         let source_id = TopicId(requested.topic_id);
         let topic_id = if source_id.is_zero() { fresh_id } else { self.free_id(source_id)? };
         let factor = self.mirror_replication_factor(start.args.replication_factor);
+        // Unlike in KIP-1279, a replica may be down, so that mirroring goes on through an outage.
+        // If it returns with an earlier log of this topic id, that has another incarnation.
         let assignments = self.place_partitions(requested.num_partitions, factor, seed)?;
-        self.check_all_active(&assignments, false)?;
         let (configs, note) = start.copied_settings(&name);
         let new = NewTopic { topic_id, name, configs, assignments };
         let mut records = new.records();

@@ -165,6 +165,31 @@ def test_metadata_log_dir_holds_the_metadata_log_and_no_partitions():
         assert len(load.read_all(cluster.start().bootstrap, "apart", 3)) == 30
 
 
+def test_voter_with_two_disks_survives_the_loss_of_either():
+    with Cluster(start=False) as cluster:
+        node = cluster.nodes[3]
+        metadata = node.settings["metadata.log.dir"] = node.folder / "metadata"
+        assert_serves_clients(cluster.start(), "kept")
+        for disk in (node.data, metadata):
+            cluster.stop(3)
+            shutil.rmtree(disk)
+            cluster.start(3).wait_in_sync()
+        cluster.kill(1)
+        cluster.controller(among=[2, 3])
+        assert len(load.read_all(cluster.bootstrap, "kept", 3)) == 30
+
+
+def test_of_two_processes_with_copies_of_one_directory_the_earlier_ends():
+    with Cluster([CONTROLLER, BROKER]) as cluster:
+        clone = cluster.add_broker()
+        shutil.copytree(cluster.data(2), clone.data, dirs_exist_ok=True)
+        clone.settings["node.id"] = 2
+        cluster.start(3)
+        earlier = cluster.processes[2]
+        harness.eventually(lambda: not earlier.alive())
+        assert "another process has registered as node 2" in earlier.logged()
+
+
 @pytest.mark.parametrize("formatted", [False, True])
 def test_single_node_known_only_by_bootstrap_servers_starts(formatted):
     """The addresses are written as in the server.properties that comes with Kafka 4."""

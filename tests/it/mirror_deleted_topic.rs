@@ -45,18 +45,23 @@ async fn a_deleted_mirror_topic_starts_again() {
     here.cluster.crash_node(away).await;
     here.reconnect().await;
     delete(&here).await;
+    here.wait_for_images("the node is fenced", |image| !image.cluster.is_active(away)).await;
+    here.start_mirroring_in("other", "t").await;
+    // It returns with the logs of the topic's earlier life.
     here.cluster.start_node(away).await.unwrap();
     here.reconnect().await;
-    // Waits until it has registered again: every replica of a new mirror topic must be active.
     here.wait_for_images("the node is back", |image| {
         let broker = image.cluster.broker(away);
         broker.is_some_and(|broker| broker.epoch > before && broker.is_active())
     })
     .await;
-    here.start_mirroring_in("other", "t").await;
     here.wait_for_replicas("t", 3).await;
     write(&source, "third", &mut written).await;
     here.wait_for_copy("t", &written).await;
+    for partition in 0..PARTITIONS {
+        here.wait_for_isr(here.id("t", partition), &[1, 2, 3]).await;
+        here.wait_for_equal_segments(&[1, 2, 3].map(NodeId), "t", partition).await;
+    }
 
     // Back to the first mirror; then its leaders move, and it fails over.
     delete(&here).await;

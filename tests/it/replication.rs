@@ -218,3 +218,24 @@ fn cut(fixture: &Fixture, one: NodeId, others: &[NodeId], cut: bool) {
         }
     }
 }
+
+/// Below `min.insync.replicas` the high watermark stands still, and says nothing about lag.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_joins_a_small_isr_only_with_the_writes_above_the_high_watermark() {
+    let settings = [("min.insync.replicas", "2"), ("replica.fetch.max.bytes", "1")];
+    let mut fixture = Fixture::start("behind", 2, LinkMode::Local, &settings).await;
+    fixture.create("t", 1, 2).await;
+    let (id, leader, follower) = (fixture.id("t", 0), NodeId(1), NodeId(2));
+    fixture.cluster.crash_node(follower).await;
+    fixture.wait_for_isr(id, &[1]).await;
+    for _ in 0..40 {
+        let write = async || fixture.produce_to(leader, id, "alone", 1).await;
+        eventually("it is written", async || matches!(write().await, Some(Ok(_)))).await;
+    }
+    let delay = std::time::Duration::from_millis(30);
+    fixture.cluster.handle().neighbours().faults(follower, leader).delay(delay, delay);
+    fixture.cluster.start_node(follower).await.unwrap();
+    fixture.wait_for_isr(id, &[1, 2]).await;
+    assert_eq!(fixture.log(follower, "t").len(), fixture.log(leader, "t").len());
+    fixture.cluster.stop().await;
+}

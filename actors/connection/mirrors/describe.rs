@@ -391,7 +391,8 @@ fn missing_replicas(host: &Host, image: &MetadataImage, at: TopicIdPartition) ->
         format!(
             "cannot take writes with acks=all yet, and consumers see no new records, because only \
              {in_sync} of the {required} required replicas are in sync: bring a broker back, or \
-             lower min.insync.replicas"
+             lower min.insync.replicas on this topic and, for consumer groups, on \
+             __consumer_offsets"
         )
     })
 }

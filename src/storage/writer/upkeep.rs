@@ -196,7 +196,8 @@ fn is_due(
     at_once: bool,
 ) -> bool {
     let is_due = match *last {
-        Some(last) => now.0.saturating_sub(last.0) >= interval_ms,
+        // The wall clock may have been set back.
+        Some(last) => now.0.saturating_sub(last.0).saturating_abs() >= interval_ms,
         None => at_once,
     };
     if is_due || last.is_none() {
