@@ -33,8 +33,8 @@ pub struct MetadataDelta {
     pub configs: BTreeSet<ConfigResource>,
     /// Mirrors whose configuration, source, or topics changed.
     pub mirrors: BTreeSet<MirrorName>,
-    /// Whether a snapshot replaced the image. What it lacks was probably deleted, but lost metadata
-    /// looks the same.
+    /// Whether a snapshot replaced the image. What it lacks was probably deleted, but lost
+    /// metadata looks the same.
     pub from_snapshot: bool,
 }
 

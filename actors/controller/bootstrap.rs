@@ -15,8 +15,8 @@ use super::voters::survey;
 use crate::controller_client::{retry_pauses, voters};
 use crate::host::Host;
 
-/// How long an obstacle to the first start must last to be logged, and logged again. The voter that
-/// creates the cluster briefly looks like one.
+/// How long an obstacle to the first start must last to be logged, and logged again. The voter
+/// that creates the cluster briefly looks like one.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs until this node is a member of an initialised quorum.
