@@ -47,3 +47,16 @@ pub fn panic_point(name: &str, of: impl std::fmt::Display) {
 /// Does nothing: this build has no fail points.
 #[cfg(not(feature = "failpoints"))]
 pub fn panic_point(_name: &str, _of: impl std::fmt::Display) {}
+
+/// Whether the fail point `name` for `of` is set to `return`: a test takes periodic work out of a
+/// race that way.
+#[cfg(feature = "failpoints")]
+pub fn is_skipped(name: &str, of: impl std::fmt::Display) -> bool {
+    fail::eval(&format!("{name}-{of}"), drop).is_some()
+}
+
+/// Always false: this build has no fail points.
+#[cfg(not(feature = "failpoints"))]
+pub fn is_skipped(_name: &str, _of: impl std::fmt::Display) -> bool {
+    false
+}

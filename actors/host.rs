@@ -191,6 +191,7 @@ impl Host {
                 own.name
             );
         }
+        registered.into_iter().for_each(|broker| warn_of_shared_address(image, broker));
         let address = listener.map(|at| config::HostPort::new(at.host.clone(), at.port));
         self.peers.set_broker_address(broker, address);
     }
@@ -315,5 +316,22 @@ async fn wait_until(changes: &Notify, holds: impl Fn() -> bool) {
             return;
         }
         changed.await;
+    }
+}
+
+/// Reports a settings file that was copied without changing its addresses. It is not refused: the
+/// other broker may have just died, and left its port to this one.
+fn warn_of_shared_address(image: &MetadataImage, broker: &raft::BrokerRegistration) {
+    for other in image.cluster.unfenced().filter(|other| other.id != broker.id && !broker.fenced) {
+        if let Some(shared) = other.listeners.iter().find(|at| broker.listeners.contains(at)) {
+            tracing::warn!(
+                "brokers {} and {} both advertise {}:{}, so one of them is unreachable: give each \
+                 its own 'advertised.listeners'",
+                other.id,
+                broker.id,
+                shared.host,
+                shared.port
+            );
+        }
     }
 }

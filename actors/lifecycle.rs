@@ -271,7 +271,8 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
                     Err(Error::answer_with(code, why))
                 }
                 code @ ErrorCode::DuplicateBrokerRegistration => {
-                    let why = "a live broker with another directory has this 'node.id'";
+                    let why = "a broker with this 'node.id' and another directory still has a \
+                               session: it is running, or has only just stopped";
                     Err(Error::answer_with(code, why))
                 }
                 code => Err(Error::answer(code)),

@@ -330,7 +330,7 @@ impl NodeState {
             .filter(|listener| listener.kind == config::ListenerKind::Broker)
             .map(|listener| raft::AdvertisedListener {
                 name: listener.name.clone(),
-                host: "simulated".to_string(),
+                host: format!("simulated-{}", self.host.node_id()),
                 port: 1,
                 security_protocol: 0,
             });

@@ -204,7 +204,8 @@ impl BrokerConfig {
             faults.push(Fault::missing("node.id", "give each node of a cluster its own number"));
         }
         if self.layers.given("process.roles").is_none_or(|raw| split_list(raw).is_empty()) {
-            faults.push(Fault::missing("process.roles", "write broker, controller, or both"));
+            let advice = "write broker, controller, or both; ZooKeeper is not supported";
+            faults.push(Fault::missing("process.roles", advice));
         }
     }
 
@@ -216,6 +217,20 @@ impl BrokerConfig {
                     "'mirror.admin.listeners' names {name}, which is not in 'listeners'"
                 ));
             }
+        }
+        let on_port = |port| self.listeners.iter().find(|at| port != 0 && at.bind.port == port);
+        if let Some(listener) = self.http_listener.as_ref().and_then(|at| on_port(at.port)) {
+            conflict(format!("'http.listener' has the port of listener {}", listener.name));
+        }
+        let own = self.voters.iter().find(|voter| voter.node_id == self.node_id);
+        if let Some(listener) = own.and_then(|voter| on_port(voter.address.port))
+            && listener.kind == ListenerKind::Broker
+        {
+            conflict(format!(
+                "'controller.quorum.voters' lists this node with the port of listener {}: write \
+                 that of its controller listener",
+                listener.name
+            ));
         }
         // Brokers read the interval and controllers the timeout: only a combined node has both.
         let is_combined = self.roles.broker && self.roles.controller;

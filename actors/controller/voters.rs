@@ -70,6 +70,9 @@ async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, String
             Err(format!("node {} responds there: check 'controller.quorum.voters'", state.node_id))
         }
         Ok(other) => Err(unexpected(&other).to_string()),
+        Err(net::LinkError::Unsupported { .. }) => {
+            Err("that is not a controller listener of Heliograph".to_owned())
+        }
         Err(net::LinkError::Unreachable { reason }) => Err(reason),
         Err(error) => Err(error.to_string()),
     }

@@ -215,7 +215,9 @@ async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
         let why = why.unwrap_or_else(|| code.message().to_owned());
         host.log_limits.internal_topics.admit(host.clock.now(), |suppressed| {
             let topic = kind.topic();
-            tracing::warn!(topic, ?code, why, suppressed, "the internal topic was not created");
+            let advice = (code == ErrorCode::InvalidReplicationFactor)
+                .then_some("start more brokers, or lower 'offsets.topic.replication.factor'");
+            tracing::warn!(topic, why, advice, suppressed, "the internal topic was not created");
         });
     }
 }

@@ -102,6 +102,11 @@ impl SyncStatus {
         self.steps.lock().clear();
     }
 
+    /// The step has nothing to do, so it neither fails nor succeeds.
+    fn skip(&self, step: Step) {
+        self.steps.lock().entry(step).or_default().error = None;
+    }
+
     /// No step could run.
     fn fail_all(&self, error: &str) {
         let mut steps = self.steps.lock();
@@ -164,7 +169,12 @@ pub async fn run(context: SyncContext) {
     let copied = locate::copied_topics(&context).await;
     record(Step::Partitions, partitions::sync(&context, &survey, &copied).await.map(|()| None));
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
-    record(Step::Groups, groups::sync(&context, &config).await);
+    if context.host.image().active_topics(context.mirror()).next().is_some() {
+        record(Step::Groups, groups::sync(&context, &config).await);
+    } else {
+        // A success would be reported as the age of offsets that were never copied.
+        context.shared.syncs.skip(Step::Groups);
+    }
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
 }
 

@@ -50,6 +50,11 @@ pub(super) fn voters(
     if ids.len() != voters.len() {
         faults.push(Fault::conflict(format!("'{VOTERS}' lists a node twice")));
     }
+    let mut seen = BTreeSet::new();
+    let mut addresses = voters.iter().map(|voter| &voter.address).filter(|at| at.port != 0);
+    if let Some(shared) = addresses.find(|at| !seen.insert(*at)) {
+        faults.push(Fault::conflict(format!("'{VOTERS}' lists the address {shared} twice")));
+    }
     if !ids.is_empty() && roles(values).controller != ids.contains(&node_id) {
         faults.push(Fault::conflict(format!(
             "Node {node_id} must be in '{VOTERS}' exactly if 'process.roles' has controller"

@@ -208,8 +208,10 @@ async fn serve(
         // ready.
         mirror::create(&bootstrap, mirror).await?;
     }
-    if let Some(file) = &arguments.ready_file {
-        ready_file::write(file, &Ready::of(cluster.brokers(), facts.ready))?;
+    let (file, ready) = (arguments.ready_file.as_ref(), Ready::of(cluster.brokers(), facts.ready));
+    let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
+    if arguments.advertise.is_some() && arguments.listen.is_none() {
+        tracing::warn!("only this machine can connect: add --listen 0.0.0.0 to serve others");
     }
     say(&banner::text(&facts));
     if let Some(address) = &arguments.container_listener {

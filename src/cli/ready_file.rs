@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
@@ -78,6 +79,9 @@ pub fn remove(file: Option<&Path>) -> Result<()> {
     if std::fs::symlink_metadata(file).is_ok_and(|found| !found.is_file()) {
         bail!("--ready-file {} exists and is not a regular file: choose another", file.display());
     }
+    if let Ok(Err(TryLockError::WouldBlock)) = File::open(file).map(|open| open.try_lock()) {
+        bail!("--ready-file {} belongs to a process that is still running", file.display());
+    }
     match std::fs::remove_file(file) {
         Err(error) if error.kind() != ErrorKind::NotFound => {
             let file = file.display();
@@ -87,15 +91,22 @@ pub fn remove(file: Option<&Path>) -> Result<()> {
     }
 }
 
-/// Writes to a temporary name and renames it, so that readers never see half a file.
+/// Writes to a temporary name and renames it, so that readers never see half a file. The file is
+/// locked until the result is dropped, so that a second start by mistake does not remove it.
 ///
 /// # Errors
 /// One sentence, when the file cannot be written.
-pub fn write(file: &Path, ready: &Ready) -> Result<()> {
+pub fn write(file: &Path, ready: &Ready) -> Result<File> {
     let mut temporary: OsString = file.as_os_str().to_owned();
     temporary.push(format!(".{}", std::process::id()));
     std::fs::write(&temporary, serde_json::to_string(ready)? + "\n")
-        .and_then(|()| std::fs::rename(&temporary, file))
+        .and_then(|()| File::open(&temporary))
+        .and_then(|open| {
+            if let Err(error) = open.try_lock() {
+                tracing::debug!(%error, "the ready file cannot be locked");
+            }
+            std::fs::rename(&temporary, file).map(|()| open)
+        })
         .with_context(|| format!("--ready-file {} cannot be written", file.display()))
 }
 
@@ -134,7 +145,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ready.json");
         remove(Some(&file)).unwrap();
-        write(&file, &ready()).unwrap();
+        let lock = write(&file, &ready()).unwrap();
+        assert!(remove(Some(&file)).unwrap_err().to_string().contains("still running"));
+        lock.unlock().unwrap();
         let text = std::fs::read_to_string(&file).unwrap();
         assert_eq!(
             text,

@@ -83,7 +83,9 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
     }
     if arguments.check {
         for (file, config) in arguments.files.iter().zip(&configs) {
-            say(&format!("{} is valid: {}\n", file.display(), describe(config)));
+            let (file, node) = (file.display(), describe(config));
+            let directory = std::path::absolute(folder::path_of(config))?;
+            say(&format!("{file} is valid: {node}, data in {}\n", directory.display()));
         }
         return Ok(());
     }
@@ -128,13 +130,16 @@ async fn serve(
     outcome
 }
 
+/// Announces that the nodes are ready, and stays pending until dropped.
 async fn announce(server: &Server, arguments: &Arguments, started: Instant) -> Result<()> {
     server.wait_until_ready().await;
     let ready = Ready::of(server.nodes(), started.elapsed());
     let nodes: Vec<String> =
         ready.nodes.iter().map(|node| format!("node {} at {}", node.id, node.address)).collect();
     say(&format!("Ready: {}, in cluster {}\n", nodes.join(", "), ready.cluster_id));
-    arguments.ready_file.as_ref().map_or(Ok(()), |file| ready_file::write(file, &ready))
+    let file = arguments.ready_file.as_ref();
+    let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
+    std::future::pending().await
 }
 
 /// Reads all files, and reports the faults of all of them together.
@@ -154,6 +159,11 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
             faults.extend(refused.map(|error| node_settings::faults(file, &error).to_string()));
         } else if let Some(warning) = config.ignored_warning() {
             tracing::warn!("{}: {warning}", file.display());
+        }
+        let directory = folder::path_of(&config);
+        if directory == config.log_dir && !config.is_set("log.dirs") && !config.is_set("log.dir") {
+            let (file, directory) = (file.display(), directory.display());
+            tracing::warn!("{file}: 'log.dirs' is not set, and a reboot may empty {directory}");
         }
         for (earlier, other) in &configs {
             if let Err(conflict) = check_pair(other, &config) {
@@ -191,6 +201,11 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
     };
     if let Some(shared) = addresses(one).iter().find(|at| addresses(other).contains(at)) {
         bail!("both listen on {shared}: give each its own ports");
+    }
+    let mut advertised = one.listeners.iter().map(|listener| &listener.advertised);
+    let is_shared = |at| other.listeners.iter().any(|listener| &listener.advertised == at);
+    if let Some(shared) = advertised.find(|at| at.port != 0 && is_shared(*at)) {
+        bail!("both advertise {shared}: give each its own 'advertised.listeners'");
     }
     Ok(())
 }

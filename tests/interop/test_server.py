@@ -238,3 +238,19 @@ def test_directory_of_a_running_broker_is_refused():
         twin = cluster.add_broker()
         twin.settings.update({"node.id": 2, "log.dirs": cluster.data(2)})
         assert str(cluster.data(2)) in refusal("server", twin.file())
+
+
+def test_check_finds_addresses_that_cannot_work(node):
+    voters, controller = "controller.quorum.voters", node.controller_address
+    for setting, fault in [(f"http.listener={node.address}", "'http.listener' has the port"),
+                           (f"{voters}=1@{node.address}", "that of its controller listener"),
+                           (f"{voters}=1@{controller},2@{controller}", f"{controller} twice")]:
+        assert fault in refusal("server", node.file(), "--check", "--override", setting)
+
+
+def test_brokers_that_advertise_the_same_address_are_reported(cluster, node):
+    copy = cluster.add_broker()
+    copy.settings["advertised.listeners"] = f"PLAINTEXT://{node.address}"
+    assert "both advertise" in refusal("server", node.file(), copy.file(), "--check")
+    process = cluster.start().processes[2]
+    harness.eventually(lambda: f"both advertise {node.address}" in process.logged())

@@ -13,6 +13,7 @@ use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 
 use super::{SyncContext, join_errors};
 use crate::controller_client;
+use crate::crash_point::is_skipped;
 use crate::mirrors::survey::Survey;
 
 /// Deadline for the controller.
@@ -30,7 +31,7 @@ pub(super) async fn sync(context: &SyncContext, survey: &Survey) -> Result<(), S
             })
         });
         let partitions: Vec<BumpPartition> = near.collect();
-        if !partitions.is_empty() {
+        if !partitions.is_empty() && !is_skipped("sync-epochs", &topic.name) {
             topics.push(BumpTopic { topic_id: topic.id.0, partitions });
         }
     }

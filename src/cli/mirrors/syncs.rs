@@ -7,6 +7,7 @@ use protocol::messages::describe_mirrors_response::MirrorSync;
 use serde::Serialize;
 
 use super::timestamp::utc;
+use crate::cli::columns::printable;
 
 /// The name of the sync of committed offsets.
 pub const GROUP_OFFSETS: &str = "group offsets";
@@ -60,8 +61,14 @@ pub fn lines(mirrors: &MirrorSyncs) -> Vec<String> {
 /// committed later is read again here.
 pub fn last_offsets(syncs: &[SyncRow]) -> Option<String> {
     let sync = syncs.iter().find(|sync| sync.name == GROUP_OFFSETS)?;
-    let when = (sync.last_success_ms >= 0).then(|| sync.last_success())?;
-    Some(format!("The offsets of consumer groups are as of {when}.\n"))
+    let mut text = match sync.last_success_ms {
+        0.. => format!("The offsets of consumer groups are as of {}.\n", sync.last_success()),
+        _ => "No copy of the offsets of consumer groups is on record: check them here.\n".into(),
+    };
+    if let Some(error) = &sync.last_error {
+        text.push_str(&format!("Their last sync was incomplete: {}\n", printable(error)));
+    }
+    Some(text)
 }
 
 /// The problems of syncs whose latest run failed. Neighbours with the same error share one.
@@ -80,6 +87,14 @@ fn names(syncs: &[SyncRow]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn stop_summary_says_that_offsets_were_never_copied_and_why() {
+        let (name, last_error) = (GROUP_OFFSETS.to_owned(), Some("no coordinator".to_owned()));
+        let never = SyncRow { name, last_success_ms: -1, last_error, errors: 1 };
+        let text = last_offsets(&[never]).unwrap();
+        assert!(text.starts_with("No copy") && text.contains("no coordinator"), "{text}");
+    }
 
     #[test]
     fn a_sync_that_fails_is_a_problem_and_all_have_their_last_success() {
