@@ -60,6 +60,16 @@ pub enum Error {
         /// The file.
         path: String,
     },
+    /// A voter has its metadata, but an empty log directory.
+    #[error(
+        "{path} is empty, although this node has run before: check 'log.dirs' and that its disk \
+         is mounted. If the logs are lost, 'heliograph kafka-storage format' lets the node rejoin \
+         without them"
+    )]
+    LostLogs {
+        /// The log directory.
+        path: String,
+    },
     /// Another node's folder.
     #[error("{path} belongs to node {found}, not to node {expected}: use another folder")]
     OtherNode {
@@ -177,6 +187,22 @@ impl MetaProperties {
         Ok(found)
     }
 
+    /// As [`MetaProperties::of_node`], for a node that is to start.
+    ///
+    /// # Errors
+    /// Also [`Error::LostLogs`]: only an operator may decide that they are gone for good.
+    pub fn for_start(
+        disk: &Disk,
+        config: &BrokerConfig,
+        cluster_id: Option<&str>,
+    ) -> Result<Option<MetaProperties>, Error> {
+        let found = MetaProperties::of_node(disk, config, cluster_id)?;
+        if found.is_none() && copy_beside_store(disk, config)?.is_some() {
+            return Err(Error::LostLogs { path: path_of(config).display().to_string() });
+        }
+        Ok(found)
+    }
+
     /// Creates the file of a node for which [`MetaProperties::of_node`] found none.
     ///
     /// # Errors
@@ -188,11 +214,9 @@ impl MetaProperties {
         entropy: &Entropy,
     ) -> Result<MetaProperties, Error> {
         let directory_id = DirectoryId(entropy.next_uuid());
-        let store = config.metadata_log_dir.join(STORE_DIRECTORY);
-        let has_store = disk.exists(&store).map_err(|source| io_error(&store, source))?;
-        let meta = match read(disk, &config.metadata_log_dir, config.node_id)? {
-            Some(copy) if has_store => MetaProperties { directory_id, ..copy },
-            _ => MetaProperties {
+        let meta = match copy_beside_store(disk, config)? {
+            Some(copy) => MetaProperties { directory_id, ..copy },
+            None => MetaProperties {
                 node_id: config.node_id,
                 directory_id,
                 voter_id: directory_id,
@@ -242,27 +266,24 @@ impl Folder {
     /// Reads the file, or creates it in an unused directory.
     ///
     /// # Errors
-    /// See [`MetaProperties::of_node`] and [`MetaProperties::format`].
+    /// See [`MetaProperties::for_start`] and [`MetaProperties::format`].
     pub fn open(
         disk: &Disk,
         config: &BrokerConfig,
         cluster_id: Option<&str>,
         entropy: &Entropy,
     ) -> Result<Folder, Error> {
-        let stored = match MetaProperties::of_node(disk, config, cluster_id)? {
+        let stored = match MetaProperties::for_start(disk, config, cluster_id)? {
             Some(found) => found,
             None => MetaProperties::format(disk, config, None, entropy)?,
         };
         let separate = &config.metadata_log_dir;
-        if config.roles.controller && separate != path_of(config) {
-            let store = separate.join(STORE_DIRECTORY);
-            // The copy beside an existing store names that store's member.
-            if !disk.exists(&store).map_err(|source| io_error(&store, source))?
-                || read(disk, separate, config.node_id)?.is_none()
-            {
-                create_durably(disk, separate).map_err(|source| io_error(separate, source))?;
-                stored.write(disk, &separate.join(FILE))?;
-            }
+        if config.roles.controller
+            && separate != path_of(config)
+            && copy_beside_store(disk, config)?.is_none()
+        {
+            create_durably(disk, separate).map_err(|source| io_error(separate, source))?;
+            stored.write(disk, &separate.join(FILE))?;
         }
         Ok(Folder {
             disk: disk.clone(),
@@ -316,6 +337,13 @@ impl Folder {
         let written = tokio::task::spawn_blocking(write).await;
         written.map_err(|error| io_error(&self.file, error.into()))?
     }
+}
+
+/// The file in `metadata.log.dir`, if a store is there too: it names that store's member.
+fn copy_beside_store(disk: &Disk, config: &BrokerConfig) -> Result<Option<MetaProperties>, Error> {
+    let store = config.metadata_log_dir.join(STORE_DIRECTORY);
+    let has_store = disk.exists(&store).map_err(|source| io_error(&store, source))?;
+    Ok(read(disk, &config.metadata_log_dir, config.node_id)?.filter(|_| has_store))
 }
 
 fn check_cluster_id(given: Option<&str>, actual: &str) -> Result<(), Error> {

@@ -190,11 +190,15 @@ impl LifecycleState {
                 if self.last_failure.replace(error.to_string()) != self.last_failure {
                     tracing::warn!(node = %self.host.node_id(), %error, "not registered yet");
                 }
-                let refused = matches!(
-                    error.code(),
-                    ErrorCode::InvalidRegistration | ErrorCode::UnsupportedVersion
-                );
-                self.step_after(if refused { REFUSED_RETRY } else { REGISTRATION_RETRY });
+                self.step_after(match error.code() {
+                    ErrorCode::InvalidRegistration | ErrorCode::UnsupportedVersion => {
+                        REFUSED_RETRY
+                    }
+                    ErrorCode::DuplicateBrokerRegistration => {
+                        self.host.config.timing.broker_heartbeat
+                    }
+                    _ => REGISTRATION_RETRY,
+                });
             }
         }
         Ok(())
@@ -221,8 +225,7 @@ impl LifecycleState {
                 tracing::warn!(node = %self.host.node_id(), "fenced → unregistered");
                 self.incarnation_id = self.host.entropy.next_uuid();
                 self.registration = Registration::Unregistered;
-                // Time for another process with this id to show that it is alive.
-                self.step_after(interval * 2);
+                self.step();
             }
             Ok((code, _)) => {
                 tracing::warn!(?code, "the heartbeat was refused");
@@ -242,7 +245,6 @@ const FENCED_RETRY: Duration = Duration::from_millis(10);
 async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch, Error> {
     host.wait_for_image(REGISTRATION_DEADLINE, |image| image.cluster.id().is_some()).await;
     let cluster_id = host.image().cluster.id().ok_or(Error::ControllerSilent)?.to_owned();
-    check_not_replaced(host)?;
     let previous = previous_stop(host, &*host.log_dir()?).await;
     let advertised = host.advertised();
     let listeners = advertised.iter().map(|listener| Listener {
@@ -271,8 +273,8 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
                     Err(Error::answer_with(code, why))
                 }
                 code @ ErrorCode::DuplicateBrokerRegistration => {
-                    let why = "a broker with this 'node.id' and another directory still has a \
-                               session: it is running, or has only just stopped";
+                    let why = "another broker with this 'node.id' still has a session: it is \
+                               running, or has only just stopped";
                     Err(Error::answer_with(code, why))
                 }
                 code => Err(Error::answer(code)),
@@ -280,21 +282,6 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
         }
         other => Err(crate::peers::unexpected(&other)),
     }
-}
-
-/// Ends the node if another live process has taken over its registration. With copies of one
-/// directory, the two would otherwise evict each other for ever.
-fn check_not_replaced(host: &Host) -> Result<(), Error> {
-    let (node, own, image) = (host.node_id(), host.broker_epoch(), host.image());
-    let live = image.cluster.broker(node).filter(|broker| !broker.fenced);
-    if own == BrokerEpoch::NONE || live.is_none_or(|broker| broker.epoch <= own) {
-        return Ok(());
-    }
-    let why = format!(
-        "another process has registered as node {node}: run only one of them, or give the other \
-         its own 'node.id' and an empty directory"
-    );
-    Err(Error::answer_with(ErrorCode::DuplicateBrokerRegistration, host.fail(why)))
 }
 
 /// How the node last stopped, as its registration reports it. If another topic's log lies in the

@@ -163,6 +163,10 @@ async fn waiting_for(host: &Host) -> Option<String> {
             (Some(own), Some(address)) if !own.has_leader() => {
                 format!("controller {leader} to reach this node at {address}")
             }
+            (None, _) if host.quorum_leader().is_none() => format!(
+                "metadata from controller {leader}. If that was restored from a backup, restart \
+                 this broker"
+            ),
             _ => format!(
                 "controller {leader} to admit this broker. After a restart, it first waits up to \
                  'broker.session.timeout.ms' for the other brokers"

@@ -48,7 +48,7 @@ pub struct RegistrationArgs {
 impl MetadataImage {
     /// Registers a new or returning broker; it starts fenced.
     ///
-    /// A broker that returns with the same directory replaces its old session at once. It first
+    /// A broker that returns with its directory and host replaces its session at once. It first
     /// leaves every ISR that has another member: a clean stop has already removed it, and after an
     /// unclean one it may have lost acknowledged records.
     ///
@@ -132,7 +132,11 @@ impl MetadataImage {
             return Err(Error::InvalidRegistration { reason });
         }
         let Some(known) = self.cluster.broker(broker) else { return Ok(()) };
-        if args.session_alive && known.directory_id != args.directory_id {
+        // The directory's lock proves that the earlier process is gone only on the same machine.
+        // Elsewhere, this may be an old copy of the directory.
+        let hosts = request.listeners.iter().map(|listener| &listener.host);
+        let may_be_copy = !known.fenced && hosts.ne(known.listeners.iter().map(|at| &at.host));
+        if args.session_alive && (known.directory_id != args.directory_id || may_be_copy) {
             return Err(Error::DuplicateBroker {
                 broker,
                 registered: known.directory_id,

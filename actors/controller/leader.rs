@@ -267,7 +267,11 @@ impl ControllerLeaderState {
         };
         if let Request::BrokerRegistration(registration) = incoming.request() {
             let id = NodeId(registration.broker_id);
-            inputs.session_alive = self.sessions.is_alive(id, Instant::now());
+            // After a restart of the whole cluster, brokers may all return on other hosts.
+            let known = self.working.image().cluster.broker(id).map(|known| known.directory_id);
+            let is_back = known == Some(decide::directory_of(registration));
+            inputs.session_alive = self.sessions.is_alive(id, Instant::now())
+                && (!is_back || self.sessions.is_live(id));
             inputs.broker_epoch = self.next_broker_epoch();
         }
         inputs

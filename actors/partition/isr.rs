@@ -21,6 +21,8 @@ pub struct FollowerProgress {
     pub broker_epoch: BrokerEpoch,
     last_fetch_at: TimestampMs,
     last_fetch_leader_end: Offset,
+    /// Fetches in a row, since the last ISR change, that reached the leader's previous end.
+    kept_up: u8,
     session: FollowerSession,
 }
 
@@ -63,8 +65,9 @@ impl ReplicaSet {
     ) {
         let mut followers = BTreeMap::new();
         for id in replicas.into_iter().filter(|id| *id != self.me) {
-            let progress =
+            let mut progress =
                 self.followers.remove(&id).unwrap_or_else(|| FollowerProgress::unknown(now));
+            progress.kept_up = 0;
             followers.insert(id, progress);
         }
         self.followers = followers;
@@ -115,6 +118,9 @@ impl ReplicaSet {
         } else if log_end >= progress.last_fetch_leader_end {
             progress.caught_up_at = progress.caught_up_at.max(progress.last_fetch_at);
         }
+        let keeps_up =
+            log_end >= progress.last_fetch_leader_end && broker_epoch == progress.broker_epoch;
+        progress.kept_up = if keeps_up { progress.kept_up.saturating_add(1) } else { 0 };
         progress.log_end = Some(log_end);
         progress.broker_epoch = broker_epoch;
         progress.last_fetch_at = now;
@@ -203,11 +209,11 @@ impl ReplicaSet {
         })
     }
 
-    /// Whether a follower has the leader's whole log, or had it within the last `within_ms`.
-    pub fn is_near_end(&self, follower: NodeId, now: TimestampMs, within_ms: i64) -> bool {
-        self.followers.get(&follower).is_some_and(|one| {
-            one.log_end == Some(self.leader_end) || now.0 - one.caught_up_at.0 <= within_ms
-        })
+    /// Whether a follower outside the ISR has the leader's whole log, or keeps up with it. One
+    /// fetch does not show the latter: its predecessor may be from before an outage.
+    pub fn is_near_end(&self, follower: NodeId) -> bool {
+        let progress = self.followers.get(&follower);
+        progress.is_some_and(|one| one.log_end == Some(self.leader_end) || one.kept_up >= 2)
     }
 
     /// Whether a follower's fetch session still has this partition.
@@ -277,6 +283,7 @@ impl FollowerProgress {
             log_end: None,
             log_start: None,
             caught_up_at: now,
+            kept_up: 0,
             broker_epoch: BrokerEpoch(-1),
             last_fetch_at: now,
             last_fetch_leader_end: Offset(i64::MAX),

@@ -79,7 +79,7 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
     let configs = read_files(arguments)?;
     let cluster_id = cluster_id_of_environment()?;
     for config in &configs {
-        MetaProperties::of_node(&Disk::os(), config, cluster_id.as_deref())?;
+        MetaProperties::for_start(&Disk::os(), config, cluster_id.as_deref())?;
     }
     if arguments.check {
         for (file, config) in arguments.files.iter().zip(&configs) {

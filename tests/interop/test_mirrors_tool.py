@@ -319,6 +319,11 @@ def test_stop_waits_and_sums_up(cli, source, unique):
     cli.create("summing", source.bootstrap)
     cli.start("summing", topic)
     before = cli.wait_state("summing", topic, "MIRRORING", partitions=2, lag=0)
+
+    def has_synced():
+        text = " ".join(cli.must("--describe", "--mirror", "summing").split())
+        return "last syncs" in text and "never" not in text and "sync of" not in text
+    harness.eventually(has_synced, 60, "a sync of the offsets")
     lines = cli.must("--stop", "--mirror", "summing", "--topics", topic, "--wait").splitlines()
     assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]

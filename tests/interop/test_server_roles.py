@@ -170,24 +170,29 @@ def test_voter_with_two_disks_survives_the_loss_of_either():
         node = cluster.nodes[3]
         metadata = node.settings["metadata.log.dir"] = node.folder / "metadata"
         assert_serves_clients(cluster.start(), "kept")
+        cluster_id = cluster.cluster_id
         for disk in (node.data, metadata):
             cluster.stop(3)
             shutil.rmtree(disk)
+            if disk == node.data:
+                assert "its disk is mounted" in servers.run("server", node.file()).stderr
+                done = servers.run("kafka-storage", "format", "-t", cluster_id, "-c", node.file())
+                assert done.returncode == 0, done
             cluster.start(3).wait_in_sync()
         cluster.kill(1)
         cluster.controller(among=[2, 3])
         assert len(load.read_all(cluster.bootstrap, "kept", 3)) == 30
 
 
-def test_of_two_processes_with_copies_of_one_directory_the_earlier_ends():
-    with Cluster([CONTROLLER, BROKER]) as cluster:
+def test_copy_of_a_directory_on_another_host_does_not_evict_the_live_broker():
+    with Cluster([CONTROLLER, BROKER], timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
         clone = cluster.add_broker()
+        cluster.stop(2)
         shutil.copytree(cluster.data(2), clone.data, dirs_exist_ok=True)
-        clone.settings["node.id"] = 2
-        cluster.start(3)
-        earlier = cluster.processes[2]
-        harness.eventually(lambda: not earlier.alive())
-        assert "another process has registered as node 2" in earlier.logged()
+        clone.settings.update({"node.id": 2, "advertised.listeners": "PLAINTEXT://127.0.0.2:1"})
+        refused = cluster.start(2).start(3, wait=False).processes[3]
+        harness.eventually(lambda: "still has a session" in refused.logged())
+        assert servers.metadata(cluster.address(2)).brokers[2].host == "127.0.0.1"
 
 
 @pytest.mark.parametrize("formatted", [False, True])

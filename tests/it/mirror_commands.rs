@@ -155,7 +155,7 @@ impl Fixture {
         let request = DescribeMirrorsRequest::default();
         let answer: DescribeMirrorsResponse = self.ask(self.any_id(), request).await;
         let mut syncs = answer.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
-        syncs.find(|sync| sync.name == "group offsets").map_or(-1, |sync| sync.last_success_ms)
+        syncs.find(|sync| sync.name == "leader epochs").map_or(-1, |sync| sync.last_success_ms)
     }
 
     /// Waits until a partition is described in `state`, and returns its row.

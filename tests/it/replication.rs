@@ -222,7 +222,11 @@ fn cut(fixture: &Fixture, one: NodeId, others: &[NodeId], cut: bool) {
 /// Below `min.insync.replicas` the high watermark stands still, and says nothing about lag.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_joins_a_small_isr_only_with_the_writes_above_the_high_watermark() {
-    let settings = [("min.insync.replicas", "2"), ("replica.fetch.max.bytes", "1")];
+    let settings = [
+        ("min.insync.replicas", "2"),
+        ("replica.fetch.max.bytes", "1"),
+        ("replica.lag.time.max.ms", "300000"),
+    ];
     let mut fixture = Fixture::start("behind", 2, LinkMode::Local, &settings).await;
     fixture.create("t", 1, 2).await;
     let (id, leader, follower) = (fixture.id("t", 0), NodeId(1), NodeId(2));

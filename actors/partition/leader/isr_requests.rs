@@ -64,14 +64,10 @@ impl PartitionState {
         // Below the minimum the high watermark stands still, while writes with acks=1 go on. A
         // follower that joined there would drop them all when it is handed the leadership.
         let advances = leader.replicas.isr().len() >= leader.min_isr.replicas;
-        let is_near_end = move |follower| {
-            let lag_max_ms = millis(self.host.config.timing.replica_lag_time_max);
-            leader.replicas.is_near_end(follower, self.host.clock.now(), lag_max_ms / 10)
-        };
         epoch_start
             .into_iter()
             .flat_map(move |start| leader.replicas.candidates(log_start, high_watermark, start))
-            .filter(move |follower| advances || is_near_end(*follower))
+            .filter(move |follower| advances || leader.replicas.is_near_end(*follower))
             .filter(|follower| self.is_the_broker_that_fetched(leader, *follower))
     }
 
