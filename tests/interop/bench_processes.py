@@ -12,7 +12,8 @@ from measure import RECORD_BYTES, cpu_seconds, perf
 RECORDS = int(os.environ.get("BENCH_PRODUCE_RECORDS", 1_000_000))
 LATENCY_SECONDS = int(os.environ.get("BENCH_LATENCY_SECONDS", 10))
 FAILOVER_TOPICS = int(os.environ.get("BENCH_FAILOVER_TOPICS", 1000))
-FAILOVER_ROUNDS = 3
+# Single rounds differ by a third.
+FAILOVER_ROUNDS = 7
 SETTINGS = {"default.replication.factor": 3, "min.insync.replicas": 2}
 
 
