@@ -192,7 +192,7 @@ def test_copy_of_a_directory_on_another_host_does_not_evict_the_live_broker():
         clone.settings.update({"node.id": 2, "advertised.listeners": "PLAINTEXT://127.0.0.2:1"})
         refused = cluster.start(2).start(3, wait=False).processes[3]
         harness.eventually(lambda: "still has a session" in refused.logged())
-        assert servers.metadata(cluster.address(2)).brokers[2].host == "127.0.0.1"
+        assert servers.metadata(cluster.address(2)).brokers[2].address == cluster.address(2)
 
 
 @pytest.mark.parametrize("formatted", [False, True])
