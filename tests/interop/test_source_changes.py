@@ -220,7 +220,9 @@ def test_log_convergence(source, restarted):
             destination.mirrors().wait_state(mirror, topic, "MIRRORING", partitions=2, lag=0)
             wait_equal(source, destination, topic, 2)
             found = load.read_all(destination.bootstrap, topic, 2)
-            load.assert_kept(acknowledged[topic], found, topic)
+            # A record that the producer resent when a leader moved may be in Kafka's log twice.
+            assert sorted(found) == sorted(load.read_all(source.bootstrap, topic, 2)), topic
+            assert acknowledged[topic].keys() <= {key for _, _, key, _ in found}, topic
 
 
 @needs_fail_points
@@ -238,12 +240,12 @@ def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
 
 
 @needs_fail_points
-def test_failover_after_rolling_restarts(restarted):
-    destination, acknowledged = restarted
+def test_failover_after_rolling_restarts(source, restarted):
+    destination, _ = restarted
     cli = destination.mirrors()
     cli.wait_state("right", "right-1", "MIRRORING", partitions=2, lag=0)
     cli.stop("right", "right-1")
     cli.wait_state("right", "right-1", "STOPPED", partitions=2)
     first_write(destination, "right-1")
     found = load.read_all(destination.bootstrap, "right-1", 2)
-    assert len(found) == len(acknowledged["right-1"]) + 1
+    assert len(found) == len(load.read_all(source.bootstrap, "right-1", 2)) + 1
