@@ -42,7 +42,8 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
 /// none.
-const DIRECTION: [(&str, &[&str]); 9] = [
+const DIRECTION: [(&str, &[&str]); 10] = [
+    ("control", &[]),
     ("protocol", &[]),
     ("config", &[]),
     ("storage", &["protocol"]),
@@ -50,10 +51,23 @@ const DIRECTION: [(&str, &[&str]); 9] = [
     ("coordinator", &["protocol"]),
     ("net", &["protocol", "config"]),
     ("raft", &["protocol", "config", "storage", "mirror", "coordinator"]),
-    ("actors", &["protocol", "config", "storage", "mirror", "coordinator", "net", "raft"]),
+    (
+        "actors",
+        &["protocol", "config", "storage", "mirror", "coordinator", "control", "net", "raft"],
+    ),
     (
         "heliograph",
-        &["protocol", "config", "storage", "mirror", "coordinator", "net", "raft", "actors"],
+        &[
+            "protocol",
+            "config",
+            "storage",
+            "mirror",
+            "coordinator",
+            "control",
+            "net",
+            "raft",
+            "actors",
+        ],
     ),
 ];
 

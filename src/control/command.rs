@@ -1,0 +1,103 @@
+//! Everything that can be done to a cluster.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::rule::Rule;
+use crate::target::{Endpoint, NodeRef};
+
+/// One command. In JSON, `command` names the variant: `{"command": "crash", "node": 2}`.
+///
+/// `actors` is a path of the supervision tree, in which `*` matches any part of one segment:
+/// `node/2/partition/orders-0`, `node/*/mirror-fetcher/*`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+#[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
+pub enum Command {
+    /// Kills actors. Their supervisors restart them, however often that happens.
+    Kill { actors: String },
+    /// Makes actors panic. That counts towards restart limits, and so can escalate.
+    Panic { actors: String },
+    /// Holds the mailboxes of actors. Work that needs no message, such as a fetch, goes on.
+    Pause { actors: String },
+    /// Ends a pause.
+    Resume { actors: String },
+    /// Ends a node like `kill -9`. Nobody notifies the controller.
+    Crash { node: NodeRef },
+    /// Stops a node cleanly, after it has handed over its leaderships.
+    Stop { node: NodeRef },
+    /// Starts a node that is down, on its old ports.
+    Start { node: NodeRef },
+    /// Stops a node cleanly, and starts it again.
+    Restart { node: NodeRef },
+    /// Suspends a node like SIGSTOP: its sockets stay open, but it answers and sends nothing.
+    Freeze { node: NodeRef },
+    /// Ends a freeze.
+    Thaw { node: NodeRef },
+    /// Cuts a link silently.
+    Cut {
+        from: Endpoint,
+        to: Endpoint,
+        /// Affects only what `from` sends to `to`.
+        #[serde(default)]
+        one_way: bool,
+        /// Closes connections, so that callers fail fast.
+        #[serde(default)]
+        reset: bool,
+    },
+    /// Adds latency to a link.
+    Slow {
+        from: Endpoint,
+        to: Endpoint,
+        /// Affects only what `from` sends to `to`.
+        #[serde(default)]
+        one_way: bool,
+        /// Milliseconds, in each affected direction.
+        delay_ms: u32,
+    },
+    /// Removes the faults of a link.
+    Heal {
+        from: Endpoint,
+        to: Endpoint,
+        /// Affects only what `from` sends to `to`.
+        #[serde(default)]
+        one_way: bool,
+    },
+    /// Sets the condition of the disk that holds a node's logs.
+    Disk {
+        node: NodeRef,
+        fault: DiskFault,
+        /// For `slow`: milliseconds for each write or sync, 100 by default.
+        delay_ms: Option<u32>,
+    },
+    /// Adds a rule for the requests of clients.
+    Inject(Rule),
+    /// Waits until a rule has hit `hits` requests: by default its `count`, or one.
+    AwaitRule {
+        rule: String,
+        hits: Option<u64>,
+        /// 30 seconds by default.
+        timeout_ms: Option<u32>,
+    },
+    /// Removes a rule.
+    RemoveRule { rule: String },
+    /// Removes every fault, starts the nodes that are down, and waits until each partition has a
+    /// leader and its full ISR.
+    UndoAll {
+        /// 60 seconds by default; 0 does not wait.
+        timeout_ms: Option<u32>,
+    },
+}
+
+/// The condition of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum DiskFault {
+    /// Writes fail for lack of space.
+    Full,
+    /// Writes and syncs are delayed.
+    Slow,
+    /// Reads and writes fail with an I/O error.
+    Failing,
+    /// No fault.
+    Ok,
+}

@@ -1,0 +1,14 @@
+//! The commands that break a cluster on purpose, and what they report. The Rust library, the HTTP
+//! API and `heliograph chaos` share these types; `actors` executes them.
+
+mod command;
+mod error;
+mod report;
+mod rule;
+mod target;
+
+pub use command::{Command, DiskFault};
+pub use error::{Error, ErrorKind};
+pub use report::{ActorInfo, NodeInfo, NodeState, Report, RuleInfo, Status};
+pub use rule::{Effect, Rule};
+pub use target::{Endpoint, NodeRef};
