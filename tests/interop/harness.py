@@ -5,6 +5,7 @@ process id. Waits until a client gets a response, never for a guessed time. Know
 pytest.
 """
 
+import http.client
 import json
 import os
 import random
@@ -405,6 +406,32 @@ def heliograph_binary():
     return max(built, key=lambda path: path.stat().st_mtime)
 
 
+class ChaosError(AssertionError):
+    """An error response of the chaos API. `kind` is its class, such as "no-match"."""
+
+    def __init__(self, kind, message):
+        super().__init__(f"{kind}: {message}")
+        self.kind = kind
+
+
+def chaos_request(url, path="", command=None, token=None):
+    """Posts a command to /api/chaos, or without one reads a path below it."""
+    headers = {"Content-Type": "application/json"}
+    if token:
+        headers["Authorization"] = f"Bearer {token}"
+    connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=120)
+    try:
+        connection.request("POST" if command else "GET", f"/api/chaos{path}",
+                           command and json.dumps(command), headers)
+        response = connection.getresponse()
+        body = json.load(response)
+    finally:
+        connection.close()
+    if response.status != 200:
+        raise ChaosError(body["kind"], body["message"])
+    return body
+
+
 class Heliograph:
     """`heliograph dev`: a whole cluster in one process."""
 
@@ -473,6 +500,16 @@ class Heliograph:
     def restart(self, environment=None):
         """Starts again on the same folder and ports."""
         return self.start(environment=environment)
+
+    @property
+    def http(self):
+        return self.ready["http"]
+
+    def chaos(self, command, **fields):
+        """Executes a command of src/control/command.rs, and returns what it hit:
+        chaos("crash", node=2), chaos("cut", from_=1, to="clients")."""
+        body = {"command": command, **{key.rstrip("_"): value for key, value in fields.items()}}
+        return chaos_request(self.http, "", body, self.overrides.get("chaos.token"))["hit"]
 
     def order(self, *words, timeout=60):
         """Sends a command to a build with fail points; see src/cli/dev/orders.rs."""

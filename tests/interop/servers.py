@@ -16,6 +16,7 @@ import signal
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import harness
@@ -35,6 +36,8 @@ SHORT_TIMEOUTS = {
     "group.initial.rebalance.delay.ms": 0,
 }
 DEFAULT_TIMEOUTS = {}
+# Overrides that open the chaos API.
+CHAOS = {"chaos.enable": "true", "chaos.token": "the-token-of-the-tests"}
 
 
 def environment_with(variables):
@@ -244,6 +247,28 @@ class Cluster:
                     assert set(partition.isr) == set(partition.replicas), (node, name, partition)
             return True
         harness.eventually(in_sync, timeout, "every replica in sync", interval=0.1)
+
+    @property
+    def http(self):
+        """One URL for each running process, separated by commas."""
+        urls = {process: self.nodes[node].http for node, process in self.processes.items()}
+        return ",".join(f"http://{address}" for address in urls.values())
+
+    def chaos(self, command, **fields):
+        """Like `harness.Heliograph.chaos`, in all processes at once. Needs the overrides CHAOS.
+        Name nodes by id: each process would resolve "controller" for itself."""
+        body = {"command": command, **{key.rstrip("_"): value for key, value in fields.items()}}
+
+        def execute(url):
+            try:
+                return harness.chaos_request(url, "", body, CHAOS["chaos.token"])
+            except harness.ChaosError as error:
+                if error.kind != "no-match":
+                    raise
+        with ThreadPoolExecutor(len(self.processes)) as pool:
+            reports = list(filter(None, pool.map(execute, self.http.split(","))))
+        assert reports, f"{body} matches nothing"
+        return [hit for report in reports for hit in report["hit"]]
 
     def mirrors(self):
         return harness.Mirrors(self)
