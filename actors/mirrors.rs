@@ -10,12 +10,11 @@ pub mod mirror;
 pub mod mirror_fetcher;
 
 pub mod batches;
-pub mod common_epoch;
-pub mod loops;
+pub mod shared;
 pub mod shared_budget;
 pub mod source;
-pub mod survey;
 pub mod sync;
+pub mod sync_status;
 pub mod throttled;
 pub mod throttled_rate;
 pub mod unmirrored;
@@ -33,8 +32,9 @@ use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
 use crate::registry::{Registry, Running};
 use crate::supervision::RestartPolicy;
-pub use handle::{MirrorHandle, MirrorShared};
+pub use handle::MirrorHandle;
 use mirror::{Mirror, MirrorArgs, MirrorMsg};
+pub use shared::MirrorShared;
 use shared_budget::{NODE_BYTES_MAX, SharedBudget};
 use throttled_rate::ThrottledRate;
 

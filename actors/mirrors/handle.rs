@@ -1,27 +1,22 @@
-//! How the rest of the node uses a mirror: a handle to its actor, and shared state that outlives
-//! the actor's restarts. Callers see deadlines and typed errors, never the mailbox.
+//! How the rest of the node uses a mirror: a handle to its actor. Callers see deadlines and typed
+//! errors, never the mailbox.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use mirror::describe::Lag;
 use mirror::epochs::EpochEnd;
 use mirror::{SourceError, SourceFacts};
-use parking_lot::Mutex;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition, TopicName};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
-use raft::{MetadataImage, MirrorName};
+use raft::MetadataImage;
 use storage::ReadView;
 
 use super::mirror::{EpochQuestion, MirrorMsg, UnfetchedPartition};
-use super::shared_budget::{MIRROR_BYTES_MAX, SharedBudget};
+use super::shared::MirrorShared;
 use super::source::TopicSettings;
-use super::source_offsets::SourceOffsets;
-use super::sync::SyncStatus;
+use super::source::survey::TopicListing;
 use super::unmirrored;
-use crate::clock::{Clock, SharedMoment};
 use crate::error::Error;
 use crate::mailbox::{self, NoReply};
 use crate::partition::mirror::services::SourcePartition;
@@ -31,83 +26,6 @@ const ENDS_DEADLINE: Duration = Duration::from_secs(1);
 
 /// How long a delay by the source's quota stays a problem to show: the next may follow.
 const QUOTA_SHOWN_FOR_MS: i64 = 5_000;
-
-/// A topic as the source lists it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ListedTopic {
-    /// Its id; zero if the source has no topic ids.
-    pub topic_id: TopicId,
-    /// Its partition count.
-    pub partitions: i32,
-    /// Whether it is internal to the source.
-    pub internal: bool,
-}
-
-/// The result of listing topics on the source.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TopicListing {
-    /// Topics by name.
-    pub topics: BTreeMap<TopicName, ListedTopic>,
-    /// Topics that were requested by name but refused, and why.
-    pub refused: BTreeMap<TopicName, SourceError>,
-}
-
-/// The state of a mirror that survives a restart of its actor.
-#[derive(Debug)]
-pub struct MirrorShared {
-    /// The mirror.
-    pub name: MirrorName,
-    /// Source offsets as seen by fetches.
-    pub offsets: SourceOffsets,
-    /// The memory budget of its fetchers on this node.
-    pub bytes: SharedBudget,
-    /// Until when the source's quota delayed the last fetch that it delayed.
-    pub quota_until: SharedMoment,
-    clock: Clock,
-    /// All topics of the source as last listed; only the mirror's coordinator has them.
-    inventory: ArcSwapOption<TopicListing>,
-    unreachable_since: Mutex<Option<TimestampMs>>,
-    /// How the periodic sync goes; only the mirror's coordinator runs it.
-    pub syncs: SyncStatus,
-    /// Why the source refused the last login.
-    refusal: ArcSwapOption<String>,
-}
-
-impl MirrorShared {
-    /// A mirror that knows nothing about its source yet.
-    pub fn new(name: MirrorName, clock: Clock) -> MirrorShared {
-        MirrorShared {
-            name,
-            offsets: SourceOffsets::default(),
-            bytes: SharedBudget::new(MIRROR_BYTES_MAX),
-            quota_until: SharedMoment::default(),
-            clock,
-            inventory: ArcSwapOption::empty(),
-            unreachable_since: Mutex::new(None),
-            syncs: SyncStatus::default(),
-            refusal: ArcSwapOption::empty(),
-        }
-    }
-
-    pub(super) fn set_inventory(&self, inventory: Option<TopicListing>) {
-        self.inventory.store(inventory.map(Arc::new));
-    }
-
-    /// Returns whether there was one before.
-    pub(super) fn set_refusal(&self, reason: Option<String>) -> bool {
-        self.refusal.swap(reason.map(Arc::new)).is_some()
-    }
-
-    /// Since when no broker of the source has responded; `None` while one does.
-    pub fn unreachable_since(&self) -> Option<TimestampMs> {
-        *self.unreachable_since.lock()
-    }
-
-    pub(super) fn set_unreachable_since(&self, since: Option<TimestampMs>) {
-        *self.unreachable_since.lock() = since;
-        self.offsets.set_down_since(since);
-    }
-}
 
 /// A cheap handle to a running mirror.
 #[derive(Debug, Clone)]

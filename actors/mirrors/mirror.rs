@@ -11,7 +11,7 @@ mod source_ends;
 mod upkeep;
 
 pub use source_ends::UnfetchedPartition;
-pub(super) use upkeep::{check_cluster, tell_partitions};
+pub(super) use upkeep::tell_partitions;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,11 +28,11 @@ use tokio::task::{AbortHandle, JoinSet};
 pub use self::asking::EpochQuestion;
 use self::asking::{Question, Surveys};
 use self::fetching::Fetching;
-use super::handle::{MirrorShared, TopicListing};
 use super::mirror_fetcher::{FetcherId, FetcherReport};
+use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
+use super::source::survey::{Survey, TopicListing};
 use super::source::{self, Failure, TopicSettings};
-use super::survey::Survey;
 use super::throttled_rate::ThrottledRate;
 use crate::children::ChildMsg;
 use crate::host::Host;
@@ -132,6 +132,22 @@ pub enum MirrorMsg {
     Child(ChildMsg<FetcherId>),
     /// A fetcher reported something that its mirror has to handle.
     FetcherReported(FetcherReport),
+}
+
+impl From<FetcherReport> for MirrorMsg {
+    fn from(report: FetcherReport) -> MirrorMsg {
+        MirrorMsg::FetcherReported(report)
+    }
+}
+
+/// Lets ractor return an undelivered report to its fetcher.
+impl TryFrom<MirrorMsg> for FetcherReport {
+    type Error = ();
+
+    fn try_from(message: MirrorMsg) -> Result<FetcherReport, ()> {
+        let MirrorMsg::FetcherReported(report) = message else { return Err(()) };
+        Ok(report)
+    }
 }
 
 /// A mirror's start arguments.
@@ -289,7 +305,7 @@ impl MirrorState {
             let survey = source::survey_for_start(client, names, QUESTION_DEADLINE).await;
             let listing = survey.map_err(|failure| source_error(&host, &shared, failure));
             let checked = listing.and_then(|survey| {
-                upkeep::check_cluster(&host, &shared.name, survey.cluster_id.as_deref())?;
+                source::check_cluster(&host, &shared.name, survey.cluster_id.as_deref())?;
                 Ok(survey.listing())
             });
             respond(reply, checked);

@@ -25,16 +25,15 @@ use net::Client;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
 use protocol::messages::FetchResponse;
-use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
+use ractor::{Actor, ActorProcessingErr, ActorRef, DerivedActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::handle::MirrorShared;
-use super::mirror::MirrorMsg;
+use super::shared::MirrorShared;
 use super::shared_budget::{Seat, SharedBudget};
 use super::source::Failure;
-use super::survey::SourceLeader;
+use super::source::survey::SourceLeader;
 use super::throttled_rate::ThrottledRate;
 use crate::clock::SharedMoment;
 use crate::error::Error;
@@ -163,7 +162,7 @@ pub struct MirrorFetcherArgs {
     /// The mirror's shared state.
     pub shared: Arc<MirrorShared>,
     /// The mirror.
-    pub mirror: ActorRef<MirrorMsg>,
+    pub mirror: DerivedActorRef<FetcherReport>,
     /// The client to the source.
     pub client: Client,
     /// Which broker, and which of its fetchers.
@@ -208,7 +207,7 @@ pub struct MirrorFetcherState {
     host: Arc<Host>,
     running: Partitions,
     shared: Arc<MirrorShared>,
-    mirror: ActorRef<MirrorMsg>,
+    mirror: DerivedActorRef<FetcherReport>,
     myself: ActorRef<MirrorFetcherMsg>,
     client: Client,
     id: FetcherId,
@@ -553,7 +552,7 @@ impl MirrorFetcherState {
     }
 
     fn report(&self, report: FetcherReport) {
-        if self.mirror.cast(MirrorMsg::FetcherReported(report)).is_err() {
+        if self.mirror.send_message(report).is_err() {
             tracing::trace!("the mirror is gone, and this fetcher with it");
         }
     }

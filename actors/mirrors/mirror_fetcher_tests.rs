@@ -28,7 +28,7 @@ struct Fetcher {
     partition: SourcePartition,
     rate: Arc<ThrottledRate>,
     appends: mpsc::UnboundedReceiver<PartitionMsg>,
-    reports: mpsc::UnboundedReceiver<MirrorMsg>,
+    reports: mpsc::UnboundedReceiver<FetcherReport>,
     _nodes: TestNodes,
 }
 
@@ -64,7 +64,7 @@ impl Fetcher {
         let (log, appends) = record().await;
         let running = Registry::default();
         running.insert(partition.id(), PartitionHandle::new(log, Arc::new(shared)));
-        let (mirror, reports) = record().await;
+        let (mirror, reports) = record::<FetcherReport>().await;
         let rate = Arc::new(ThrottledRate::new(0));
         let client = if throttled {
             // It knows no address of the source, so that each request fails at once.
@@ -80,7 +80,7 @@ impl Fetcher {
             node_bytes: Arc::new(SharedBudget::new(1 << 20)),
             rate: Arc::clone(&rate),
             shared: Arc::new(MirrorShared::new(MirrorName::from("m"), host.clock.clone())),
-            mirror,
+            mirror: mirror.get_derived(),
             client,
             id: FetcherId { broker: BROKER, index: 0, throttled },
             host,
@@ -220,7 +220,7 @@ async fn a_leader_that_moved_is_reported_to_the_mirror() {
     let moved = PartitionData { error_code, current_leader, ..PartitionData::default() };
     fetcher.respond(1, moved);
     let report = next(&mut fetcher.reports).await;
-    let MirrorMsg::FetcherReported(FetcherReport::Moved { partition, leader, .. }) = report else {
+    let FetcherReport::Moved { partition, leader, .. } = report else {
         panic!("another report: {report:?}");
     };
     assert_eq!(partition, fetcher.partition.id());
@@ -277,7 +277,7 @@ async fn a_throttled_fetcher_waits_for_its_rate_and_a_release_does_not() {
     fetcher.rate.set(1);
     // The client knows no address of the source, so a request fails as soon as it is sent.
     let report = next(&mut fetcher.reports).await;
-    assert!(matches!(report, MirrorMsg::FetcherReported(FetcherReport::LinkFailed(..))));
+    assert!(matches!(report, FetcherReport::LinkFailed(..)));
 }
 
 /// A new leader of the source may have replaced what is still missing here, and even if it has
@@ -310,6 +310,6 @@ async fn a_broker_that_does_not_respond_is_reported_again_with_the_next_partitio
     fetcher.assign();
     for _ in 0..2 {
         let report = next(&mut fetcher.reports).await;
-        assert!(matches!(report, MirrorMsg::FetcherReported(FetcherReport::LinkFailed(..))));
+        assert!(matches!(report, FetcherReport::LinkFailed(..)));
     }
 }

@@ -1,6 +1,10 @@
 //! Requests to a mirror's source, each run by a task of the mirror or of a fetcher. Owns which API
 //! answers which question; keeps no state.
 
+pub mod common_epoch;
+pub mod loops;
+pub mod survey;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,7 +29,7 @@ use protocol::messages::{
 };
 use raft::ExplicitSettings;
 
-use super::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
+use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
 
@@ -116,6 +120,24 @@ pub async fn check_stores(config: &config::MirrorConfig) -> std::io::Result<()> 
         Some(tls) => TlsConnector::new(TcpConnector::shared(), tls.clone()).check_stores().await,
         None => Ok(()),
     }
+}
+
+/// Checks that a cluster may be the source of a mirror: not this cluster, and the same one as
+/// before.
+pub(super) fn check_cluster(
+    host: &Host,
+    mirror: &str,
+    found: Option<&str>,
+) -> Result<(), SourceError> {
+    let Some(found) = found else {
+        return Ok(());
+    };
+    host.image().check_source(mirror, found).map_err(|error| match error {
+        raft::Error::InconsistentClusterId { expected, actual } => {
+            SourceError::ClusterChanged { expected, found: actual }
+        }
+        other => SourceError::Other { reason: other.to_string() },
+    })
 }
 
 /// What a survey includes.

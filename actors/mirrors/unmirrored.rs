@@ -7,7 +7,7 @@ use mirror::patterns::TopicPatterns;
 use protocol::ids::TopicName;
 use raft::{Listing, MetadataImage};
 
-use super::handle::{ListedTopic, TopicListing};
+use super::source::survey::{ListedTopic, TopicListing};
 
 /// Names per message; the rest are only counted.
 const NAMES_MAX: usize = 10;

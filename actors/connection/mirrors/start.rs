@@ -27,8 +27,9 @@ use super::{admin, retry, states};
 use crate::connection::context::RequestContext;
 use crate::controller_client::{self, Forwarding};
 use crate::error::Error;
-use crate::mirrors::handle::TopicListing;
-use crate::mirrors::{MirrorHandle, loops};
+use crate::mirrors::MirrorHandle;
+use crate::mirrors::source::loops;
+use crate::mirrors::source::survey::TopicListing;
 
 /// Deadline for each of the two requests to the source.
 const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
@@ -394,7 +395,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::mirrors::handle::ListedTopic;
+    use crate::mirrors::source::survey::ListedTopic;
 
     fn listing(topics: &[(&str, u128, bool)]) -> TopicListing {
         let topics = topics.iter().map(|(name, id, internal)| {

@@ -14,9 +14,9 @@ use tokio::time::{Instant, timeout};
 
 use super::{MirrorMsg, MirrorState, QUESTION_DEADLINE, REFRESH_MIN, Reply, source_error};
 use crate::mailbox::respond;
-use crate::mirrors::common_epoch::SourceLog;
+use crate::mirrors::source::common_epoch::SourceLog;
+use crate::mirrors::source::survey::{Missing, Survey, TopicFault};
 use crate::mirrors::source::{self, Failure, SurveyPlan};
-use crate::mirrors::survey::{Missing, Survey, TopicFault};
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtimes::AbortOnDrop;
 

@@ -18,7 +18,7 @@ use crate::mailbox::respond;
 use crate::mirrors::mirror_fetcher::{
     Assignment, FetcherId, FetcherReport, MirrorFetcher, MirrorFetcherArgs, MirrorFetcherHandle,
 };
-use crate::mirrors::survey::{SourceLeader, TopicFault};
+use crate::mirrors::source::survey::{SourceLeader, TopicFault};
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::mirror::services::SourcePartition;
 use crate::supervision::RestartPolicy;
@@ -472,7 +472,7 @@ impl MirrorState {
             node_bytes: Arc::clone(&self.node_bytes),
             rate: Arc::clone(&self.rate),
             shared: Arc::clone(&self.shared),
-            mirror: self.myself.clone(),
+            mirror: self.myself.get_derived(),
             client: self.client.clone(),
             id,
         };

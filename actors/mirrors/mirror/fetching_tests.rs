@@ -8,10 +8,10 @@ use raft::{ConfigRecord, MetadataRecord, MirrorName, ResourceKind};
 use uuid::Uuid;
 
 use super::*;
-use crate::mirrors::handle::MirrorShared;
 use crate::mirrors::mirror::{Mirror, MirrorArgs};
+use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::shared_budget::SharedBudget;
-use crate::mirrors::survey::Survey;
+use crate::mirrors::source::survey::Survey;
 use crate::mirrors::throttled_rate::ThrottledRate;
 use crate::test_nodes::{TestNodes, record};
 

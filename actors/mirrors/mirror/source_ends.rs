@@ -13,12 +13,12 @@ use protocol::messages::MetadataResponse;
 use ractor::RpcReplyPort;
 use tokio::time::Instant;
 
-use super::{MirrorMsg, MirrorState, check_cluster};
+use super::{MirrorMsg, MirrorState};
 use crate::host::Host;
 use crate::mailbox::respond;
-use crate::mirrors::handle::MirrorShared;
-use crate::mirrors::source::{self, Failure};
-use crate::mirrors::survey::{Survey, metadata_request};
+use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::source::survey::{Survey, metadata_request};
+use crate::mirrors::source::{self, Failure, check_cluster};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Deadline for all answers: an operator waits for them.

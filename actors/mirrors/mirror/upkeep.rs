@@ -12,7 +12,8 @@ use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
 use crate::controller_client;
 use crate::coordinators::locate;
 use crate::host::Host;
-use crate::mirrors::survey::Survey;
+use crate::mirrors::source::check_cluster;
+use crate::mirrors::source::survey::Survey;
 use crate::mirrors::sync::{self, SyncContext};
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
@@ -22,24 +23,6 @@ const EARLY_SYNC_PAUSE: Duration = Duration::from_millis(500);
 
 /// Deadline for recording a cluster id at the controller.
 const RECORD_DEADLINE: Duration = Duration::from_secs(20);
-
-/// Checks that a cluster may be the source of a mirror: not this cluster, and the same one as
-/// before.
-pub(in crate::mirrors) fn check_cluster(
-    host: &Host,
-    mirror: &str,
-    found: Option<&str>,
-) -> Result<(), SourceError> {
-    let Some(found) = found else {
-        return Ok(());
-    };
-    host.image().check_source(mirror, found).map_err(|error| match error {
-        raft::Error::InconsistentClusterId { expected, actual } => {
-            SourceError::ClusterChanged { expected, found: actual }
-        }
-        other => SourceError::Other { reason: other.to_string() },
-    })
-}
 
 impl MirrorState {
     /// Handles a change of this mirror in the image.

@@ -17,8 +17,8 @@ use super::{Answer, FetcherReport, MirrorFetcherMsg, MirrorFetcherState};
 use crate::error::{Error, Refusal};
 use crate::mailbox::respond;
 use crate::mirrors::batches::{self, Halt};
+use crate::mirrors::source::survey::SourceLeader;
 use crate::mirrors::source::{self, Failure};
-use crate::mirrors::survey::SourceLeader;
 use crate::partition::{FollowerPosition, PartitionHandle, SourceBounds, same_epochs};
 use crate::runtimes::AbortOnDrop;
 

@@ -14,7 +14,7 @@ use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
 use super::{SyncContext, join_errors};
 use crate::controller_client;
 use crate::crash_point::is_skipped;
-use crate::mirrors::survey::Survey;
+use crate::mirrors::source::survey::Survey;
 
 /// Deadline for the controller.
 const DEADLINE: Duration = Duration::from_secs(20);

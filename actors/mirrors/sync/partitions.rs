@@ -9,7 +9,7 @@ use protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use raft::NEW_PARTITIONS_MAX;
 
 use super::{SyncContext, join_errors, refusal, send_to_controller};
-use crate::mirrors::survey::Survey;
+use crate::mirrors::source::survey::Survey;
 
 /// Timeout for adding partitions, in milliseconds.
 const GROWTH_TIMEOUT_MS: i32 = 30_000;

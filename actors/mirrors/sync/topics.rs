@@ -17,8 +17,7 @@ use protocol::messages::{
 use raft::{Listing, MetadataImage};
 
 use super::{SyncContext, expect, join_errors, refusal};
-use crate::mirrors::handle::TopicListing;
-use crate::mirrors::survey::Survey;
+use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::unmirrored;
 use crate::peers::Plane;
 

@@ -12,7 +12,6 @@ use protocol::messages::{
     metadata_request::MetadataRequestTopic,
 };
 
-use super::handle::{ListedTopic, TopicListing};
 use crate::partition::mirror::services::SourcePartition;
 
 /// The result of one survey of the source.
@@ -81,6 +80,26 @@ pub enum TopicFault {
 pub struct Missing {
     /// Whether two brokers agree, and know other topics: one alone may be outdated.
     pub is_confirmed: bool,
+}
+
+/// A topic as the source lists it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedTopic {
+    /// Its id; zero if the source has no topic ids.
+    pub topic_id: TopicId,
+    /// Its partition count.
+    pub partitions: i32,
+    /// Whether it is internal to the source.
+    pub internal: bool,
+}
+
+/// The result of listing topics on the source.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TopicListing {
+    /// Topics by name.
+    pub topics: BTreeMap<TopicName, ListedTopic>,
+    /// Topics that were requested by name but refused, and why.
+    pub refused: BTreeMap<TopicName, SourceError>,
 }
 
 /// A request for some topics, or for all.

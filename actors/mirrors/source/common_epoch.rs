@@ -13,7 +13,7 @@ use protocol::ids::{LeaderEpoch, Offset};
 use storage::ReadView;
 use tokio::sync::Semaphore;
 
-use super::source::{self, Failure};
+use crate::mirrors::source::{self, Failure};
 use crate::partition::mirror::own_log;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::same_epochs;

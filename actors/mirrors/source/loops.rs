@@ -16,8 +16,8 @@ use protocol::messages::{
 use raft::ExplicitSettings;
 use tokio::time::Instant;
 
-use super::source;
 use crate::host::Host;
+use crate::mirrors::source;
 
 /// Time for the whole search, and for one request in it.
 const SEARCH_DEADLINE: Duration = Duration::from_secs(10);

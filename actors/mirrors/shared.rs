@@ -1,0 +1,71 @@
+//! The state that a mirror's actor, fetchers and sync share, and that outlives their restarts.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use parking_lot::Mutex;
+use protocol::ids::TimestampMs;
+use raft::MirrorName;
+
+use super::shared_budget::{MIRROR_BYTES_MAX, SharedBudget};
+use super::source::survey::TopicListing;
+use super::source_offsets::SourceOffsets;
+use super::sync_status::SyncStatus;
+use crate::clock::{Clock, SharedMoment};
+
+/// The state of a mirror that survives a restart of its actor.
+#[derive(Debug)]
+pub struct MirrorShared {
+    /// The mirror.
+    pub name: MirrorName,
+    /// Source offsets as seen by fetches.
+    pub offsets: SourceOffsets,
+    /// The memory budget of its fetchers on this node.
+    pub bytes: SharedBudget,
+    /// Until when the source's quota delayed the last fetch that it delayed.
+    pub quota_until: SharedMoment,
+    pub(super) clock: Clock,
+    /// All topics of the source as last listed; only the mirror's coordinator has them.
+    pub(super) inventory: ArcSwapOption<TopicListing>,
+    unreachable_since: Mutex<Option<TimestampMs>>,
+    /// How the periodic sync goes; only the mirror's coordinator runs it.
+    pub syncs: SyncStatus,
+    /// Why the source refused the last login.
+    pub(super) refusal: ArcSwapOption<String>,
+}
+
+impl MirrorShared {
+    /// A mirror that knows nothing about its source yet.
+    pub fn new(name: MirrorName, clock: Clock) -> MirrorShared {
+        MirrorShared {
+            name,
+            offsets: SourceOffsets::default(),
+            bytes: SharedBudget::new(MIRROR_BYTES_MAX),
+            quota_until: SharedMoment::default(),
+            clock,
+            inventory: ArcSwapOption::empty(),
+            unreachable_since: Mutex::new(None),
+            syncs: SyncStatus::default(),
+            refusal: ArcSwapOption::empty(),
+        }
+    }
+
+    pub(super) fn set_inventory(&self, inventory: Option<TopicListing>) {
+        self.inventory.store(inventory.map(Arc::new));
+    }
+
+    /// Returns whether there was one before.
+    pub(super) fn set_refusal(&self, reason: Option<String>) -> bool {
+        self.refusal.swap(reason.map(Arc::new)).is_some()
+    }
+
+    /// Since when no broker of the source has responded; `None` while one does.
+    pub fn unreachable_since(&self) -> Option<TimestampMs> {
+        *self.unreachable_since.lock()
+    }
+
+    pub(super) fn set_unreachable_since(&self, since: Option<TimestampMs>) {
+        *self.unreachable_since.lock() = since;
+        self.offsets.set_down_since(since);
+    }
+}

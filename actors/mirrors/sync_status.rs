@@ -1,0 +1,123 @@
+//! The steps of a mirror's periodic sync, and their results so far.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use protocol::ids::TimestampMs;
+
+/// One kind of data that is kept in sync with the source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Step {
+    /// Topics that match the mirror's patterns are started, and excluded ones stopped.
+    Topics,
+    /// Topics get as many partitions as at the source.
+    Partitions,
+    /// Topic settings are set and unset.
+    Settings,
+    /// Offsets that the source's groups committed are committed here.
+    Groups,
+    /// Leader epochs here stay above the source's.
+    Epochs,
+}
+
+impl Step {
+    const ALL: [Step; 5] =
+        [Step::Topics, Step::Partitions, Step::Settings, Step::Groups, Step::Epochs];
+
+    /// Its name in descriptions.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Step::Topics => "topics",
+            Step::Partitions => "partitions",
+            Step::Settings => "settings",
+            Step::Groups => "group offsets",
+            Step::Epochs => "leader epochs",
+        }
+    }
+}
+
+/// The results of a step so far.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StepStatus {
+    /// When it last succeeded.
+    pub last_success: Option<TimestampMs>,
+    /// The error of the last run, or what a success left out on purpose.
+    pub error: Option<String>,
+    /// How often it failed.
+    pub errors: i64,
+}
+
+/// What a step left out on purpose, or why it failed.
+pub(super) type StepResult = Result<Option<String>, String>;
+
+/// The results of all steps that have run.
+#[derive(Debug, Default)]
+pub struct SyncStatus {
+    steps: Mutex<BTreeMap<Step, StepStatus>>,
+}
+
+impl SyncStatus {
+    /// The results by step.
+    pub fn steps(&self) -> BTreeMap<Step, StepStatus> {
+        self.steps.lock().clone()
+    }
+
+    /// Forgets all results: another broker coordinates the mirror now.
+    pub fn clear(&self) {
+        self.steps.lock().clear();
+    }
+
+    /// The step has nothing to do, so it neither fails nor succeeds.
+    pub(super) fn skip(&self, step: Step) {
+        self.steps.lock().entry(step).or_default().error = None;
+    }
+
+    /// No step could run.
+    pub(super) fn fail_all(&self, error: &str) {
+        let mut steps = self.steps.lock();
+        for step in Step::ALL {
+            let status = steps.entry(step).or_default();
+            status.errors += 1;
+            status.error = Some(error.to_owned());
+        }
+    }
+
+    pub(super) fn record(&self, mirror: &str, step: Step, now: TimestampMs, result: StepResult) {
+        let mut steps = self.steps.lock();
+        let status = steps.entry(step).or_default();
+        match result {
+            Ok(left_out) => {
+                if left_out.is_some() && status.error != left_out {
+                    tracing::info!(mirror, step = step.name(), left_out, "synced in part");
+                }
+                (status.last_success, status.error) = (Some(now), left_out);
+            }
+            Err(error) => {
+                status.errors += 1;
+                if status.error.as_ref() != Some(&error) {
+                    tracing::warn!(mirror, step = step.name(), error, "the sync failed");
+                }
+                status.error = Some(error);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_keeps_its_last_success_and_counts_its_errors() {
+        let status = SyncStatus::default();
+        let record = |at, result: Result<Option<String>, &str>| {
+            status.record("m", Step::Groups, TimestampMs(at), result.map_err(str::to_owned));
+            status.steps()[&Step::Groups].clone()
+        };
+        record(1, Err("down"));
+        assert_eq!(record(2, Ok(None)).error, None);
+        let failed = record(3, Err("down"));
+        let expected = (Some(TimestampMs(2)), Some("down".to_owned()), 2);
+        assert_eq!((failed.last_success, failed.error, failed.errors), expected);
+    }
+}
