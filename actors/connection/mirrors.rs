@@ -217,7 +217,8 @@ pub async fn stop(
 /// stays unknown if the source never reported the end of a partition.
 async fn add_missing(context: &RequestContext, response: &mut StopMirrorTopicsResponse) {
     let mirror_names = vec![response.mirror_name.clone()];
-    let request = DescribeMirrorsRequest { mirror_names, ..DescribeMirrorsRequest::default() };
+    let request =
+        DescribeMirrorsRequest { mirror_names, whole_cluster: true, ..Default::default() };
     let described = describe::describe(context, request).await;
     let topics = described.mirrors.iter().flat_map(|mirror| &mirror.topics);
     for topic in topics {

@@ -226,7 +226,8 @@ type Described = BTreeMap<(String, i32), DescribedMirrorPartition>;
 
 async fn describe(destination: &DevCluster) -> Described {
     let response: DescribeMirrorsResponse =
-        send(destination, DescribeMirrorsRequest::default()).await;
+        send(destination, DescribeMirrorsRequest { whole_cluster: true, ..Default::default() })
+            .await;
     let mut rows = Described::new();
     for mirror in response.mirrors {
         assert_eq!(mirror.error_code, 0);
@@ -364,7 +365,8 @@ async fn a_cluster_is_not_its_own_source() {
     assert_eq!(refused.error_code, 40, "{:?}", refused.error_message);
     let request = DescribeMirrorsRequest {
         mirror_names: vec![MIRROR.to_owned()],
-        ..DescribeMirrorsRequest::default()
+        whole_cluster: true,
+        ..Default::default()
     };
     let described: DescribeMirrorsResponse = send(&cluster, request).await;
     assert_eq!(described.mirrors[0].error_code, 137);

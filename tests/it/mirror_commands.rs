@@ -152,7 +152,7 @@ impl Fixture {
 
     /// When a mirror last synced with its source.
     async fn last_sync(&self) -> i64 {
-        let request = DescribeMirrorsRequest::default();
+        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
         let answer: DescribeMirrorsResponse = self.ask(self.any_id(), request).await;
         let mut syncs = answer.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
         syncs.find(|sync| sync.name == "leader epochs").map_or(-1, |sync| sync.last_success_ms)
@@ -167,7 +167,7 @@ impl Fixture {
     ) -> DescribedMirrorPartition {
         let mut found = None;
         eventually(&format!("{topic}-{partition} is {state}"), async || {
-            let request = DescribeMirrorsRequest::default();
+            let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
             let described: DescribeMirrorsResponse = self.ask(self.any_id(), request).await;
             let topics = described.mirrors.into_iter().flat_map(|mirror| mirror.topics);
             let rows = topics.filter(|row| row.topic_name == topic).flat_map(|row| row.partitions);

@@ -77,7 +77,9 @@ impl Fixture {
 
     /// The errors of the mirror's syncs, by step.
     async fn syncs(&self) -> BTreeMap<String, Option<String>> {
-        let answer: DescribeMirrorsResponse = self.ask(1, DescribeMirrorsRequest::default()).await;
+        let answer: DescribeMirrorsResponse = self
+            .ask(1, DescribeMirrorsRequest { whole_cluster: true, ..Default::default() })
+            .await;
         let syncs = answer.mirrors.into_iter().flat_map(|mirror| mirror.syncs);
         let ran = syncs.filter(|sync| sync.last_success_ms > 0 || sync.errors > 0);
         ran.map(|sync| (sync.name, sync.last_error)).collect()
