@@ -9,7 +9,9 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Messages that Kafka does not have.
-pub const ONLY_OURS: [&str; 49] = [
+pub const ONLY_OURS: &[&str] = &[
+    "AwaitTopicsRequest",
+    "AwaitTopicsResponse",
     "BumpLeaderEpochsRequest",
     "BumpLeaderEpochsResponse",
     "CreateMirrorRequest",
