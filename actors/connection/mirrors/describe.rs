@@ -484,6 +484,7 @@ fn row_of(
         source_offset_age_ms: lag.source_offset_age_ms,
         cut_offset: stored.map_or(-1, |row| row.cut_offset.0),
         copy_incomplete: lag.copy_incomplete,
+        ..DescribedMirrorPartition::default()
     }
 }
 
