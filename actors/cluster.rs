@@ -2,10 +2,13 @@
 //! one by itself.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use config::{BrokerConfig, HostPort};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use protocol::ids::NodeId;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent};
 use raft::MetadataImage;
@@ -113,6 +116,25 @@ pub struct ClusterState {
 pub struct ClusterHandle {
     actor: ActorRef<ClusterMsg>,
     neighbours: Arc<Neighbours>,
+    members: Arc<Mutex<BTreeMap<NodeId, Member>>>,
+    failures_expected: Arc<AtomicBool>,
+}
+
+/// A node of this process, whether or not it runs.
+#[derive(Debug, Clone)]
+pub struct Member {
+    /// The settings that it starts with.
+    pub config: Arc<BrokerConfig>,
+    /// Its first address for clients, once it has run as a broker.
+    pub address: Option<HostPort>,
+    broker: Weak<Broker>,
+}
+
+impl Member {
+    /// The node, unless it is down.
+    pub fn broker(&self) -> Option<Arc<Broker>> {
+        self.broker.upgrade().filter(|broker| !broker.host.stopped.is_cancelled())
+    }
 }
 
 impl ClusterHandle {
@@ -127,7 +149,42 @@ impl ClusterHandle {
         let args = ClusterArgs { name: name.to_string() };
         let (actor, _join) = Actor::spawn_linked(None, Cluster, args, supervisor).await?;
         let cell = actor.get_cell();
-        Ok((ClusterHandle { actor, neighbours: Arc::default() }, cell))
+        let (neighbours, members, failures_expected) = Default::default();
+        Ok((ClusterHandle { actor, neighbours, members, failures_expected }, cell))
+    }
+
+    /// All described nodes.
+    pub fn members(&self) -> BTreeMap<NodeId, Member> {
+        self.members.lock().clone()
+    }
+
+    /// The ids of all described nodes.
+    pub fn node_ids(&self) -> Vec<NodeId> {
+        self.members.lock().keys().copied().collect()
+    }
+
+    /// The nodes that run now, frozen ones included.
+    pub fn brokers(&self) -> BTreeMap<NodeId, Arc<Broker>> {
+        self.members.lock().iter().filter_map(|(id, node)| Some((*id, node.broker()?))).collect()
+    }
+
+    /// While failures are expected, [`ClusterHandle::any_ended`] and [`ClusterHandle::last_ended`]
+    /// keep waiting: the process stays, so that whoever broke a node can start it again.
+    pub fn expect_failures(&self, expected: bool) {
+        self.failures_expected.store(expected, Ordering::Relaxed);
+    }
+
+    /// Whether any node could take over from the `leaving` ones, here or in another process.
+    pub fn stop_scope(&self, leaving: &[NodeId]) -> StopScope {
+        let members = self.members();
+        let remains = |id: &NodeId| {
+            !leaving.contains(id) && members.get(id).is_none_or(|node| node.broker().is_some())
+        };
+        let any_remains = self.brokers().values().any(|node| {
+            let voters = crate::controller_client::voters(&node.host);
+            node.host.image().cluster.brokers.keys().chain(&voters).any(remains)
+        });
+        if any_remains { StopScope::Node } else { StopScope::Cluster }
     }
 
     /// The nodes of the cluster in this process, for links and faults.
@@ -137,7 +194,9 @@ impl ClusterHandle {
 
     /// Describes a node, so that it can be started any number of times.
     pub fn describe(&self, args: NodeArgs) {
-        self.neighbours.host(NodeId(args.config.node_id));
+        let (id, config) = (NodeId(args.config.node_id), Arc::clone(&args.config));
+        self.neighbours.host(id);
+        self.members.lock().insert(id, Member { config, address: None, broker: Weak::new() });
         if self.actor.cast(ClusterMsg::Describe(Box::new(args))).is_err() {
             tracing::debug!("the cluster has ended");
         }
@@ -148,7 +207,13 @@ impl ClusterHandle {
     /// # Errors
     /// Its start failed: a port in use, a locked folder, a corrupt store.
     pub async fn start_node(&self, node: NodeId) -> Result<Arc<Broker>, Error> {
-        self.ask(|reply| ClusterMsg::Start { node, reply }).await.unwrap_or(Err(Error::Gone))
+        let broker =
+            self.ask(|reply| ClusterMsg::Start { node, reply }).await.ok_or(Error::Gone)??;
+        self.members.lock().entry(node).and_modify(|member| {
+            member.address = broker.host.client_address();
+            member.broker = Arc::downgrade(&broker);
+        });
+        Ok(broker)
     }
 
     /// Starts several nodes concurrently.
@@ -182,6 +247,8 @@ impl ClusterHandle {
     /// Stops several nodes cleanly. All hand over their partitions before any ends, because that
     /// may need their votes.
     pub async fn stop_nodes(&self, nodes: &[NodeId], scope: StopScope) {
+        let leaving = self.brokers().into_iter().filter(|(id, _)| nodes.contains(id));
+        leaving.for_each(|(_, broker)| broker.host.runtimes.thaw());
         let running = join_all(nodes.iter().map(|node| self.take(*node))).await;
         let running: Vec<NodeHandle> = running.into_iter().flatten().collect();
         if scope == StopScope::Node {
@@ -195,7 +262,9 @@ impl ClusterHandle {
         loop {
             tokio::time::sleep(ENDED_POLL).await;
             for node in nodes {
-                if let Some(why) = self.why_ended(*node).await {
+                if let Some(why) = self.why_ended(*node).await
+                    && !self.failures_expected.load(Ordering::Relaxed)
+                {
                     return why;
                 }
             }
@@ -214,10 +283,13 @@ impl ClusterHandle {
 
     /// Waits until the last running node has ended by itself, and returns the reason.
     pub async fn last_ended(&self) -> String {
-        match self.ask(|reply| ClusterMsg::AwaitLast { reply }).await {
-            Some(why) => why,
-            None => std::future::pending().await,
+        while let Some(why) = self.ask(|reply| ClusterMsg::AwaitLast { reply }).await {
+            if !self.failures_expected.load(Ordering::Relaxed) {
+                return why;
+            }
+            tokio::time::sleep(ENDED_POLL).await;
         }
+        std::future::pending().await
     }
 
     async fn take(&self, node: NodeId) -> Option<NodeHandle> {

@@ -18,7 +18,7 @@ mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
 mod describe_log_dirs;
-mod describe_quorum;
+pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod epochs;
 pub mod fetch;

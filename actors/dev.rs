@@ -12,10 +12,12 @@ use raft::consensus::{MemoryStore, Store};
 use storage::Driver;
 use storage::disk::Disk;
 
+use crate::chaos::Chaos;
 use crate::clock::Clock;
 use crate::cluster::{self, ClusterHandle};
 use crate::connection::broker::Broker;
 use crate::entropy::Entropy;
+use crate::http::HttpPorts;
 use crate::node::{NodeArgs, StopScope};
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
@@ -62,8 +64,8 @@ pub struct DevSpec {
     pub world: World,
 }
 
-/// The addresses for clients, loopback by default. Those for the cluster's own traffic and for
-/// metrics always stay on loopback.
+/// The addresses for clients, loopback by default. Those for the cluster's own traffic stay on
+/// loopback, and so do the HTTP ports unless `chaos.token` is set.
 #[derive(Debug, Clone, Default)]
 pub struct ClientAccess {
     /// The host that client listeners bind.
@@ -154,6 +156,8 @@ pub enum Error {
 pub struct DevCluster {
     cluster: ClusterHandle,
     brokers: BTreeMap<NodeId, Arc<Broker>>,
+    chaos: Chaos,
+    _http: HttpPorts,
 }
 
 impl DevCluster {
@@ -166,6 +170,7 @@ impl DevCluster {
         let mut cluster = DevCluster::describe(process, spec).await?;
         let ids: Vec<NodeId> = node_ids(spec).collect();
         cluster.brokers = cluster.cluster.start_nodes(&ids).await?;
+        cluster._http = HttpPorts::open(&cluster.chaos).await?;
         Ok(cluster)
     }
 
@@ -179,7 +184,8 @@ impl DevCluster {
         for id in node_ids(spec) {
             cluster.describe(node_args(spec, id, &cluster)?);
         }
-        Ok(DevCluster { cluster, brokers: BTreeMap::new() })
+        let chaos = Chaos::new(cluster.clone());
+        Ok(DevCluster { cluster, brokers: BTreeMap::new(), chaos, _http: HttpPorts::default() })
     }
 
     /// Waits until topics can be created.
@@ -218,6 +224,17 @@ impl DevCluster {
         &self.brokers
     }
 
+    /// Breaks the cluster on purpose.
+    pub fn chaos(&self) -> Chaos {
+        self.chaos.clone()
+    }
+
+    /// The base URL of the HTTP API; `None` in a simulation.
+    pub fn http_url(&self) -> Option<String> {
+        let address = self.cluster.neighbours().ports.http(*self.cluster.node_ids().first()?)?;
+        Some(format!("http://{address}"))
+    }
+
     /// The cluster's handle, for links and faults.
     pub fn handle(&self) -> &ClusterHandle {
         &self.cluster
@@ -247,14 +264,15 @@ impl DevCluster {
 
     /// Ends all nodes abruptly, like killed processes.
     pub async fn crash(&mut self) {
-        let ids = std::mem::take(&mut self.brokers).into_keys();
+        self.brokers.clear();
+        let ids = self.cluster.node_ids().into_iter();
         futures_util::future::join_all(ids.map(|id| self.cluster.crash_node(id))).await;
     }
 
     /// Stops all nodes cleanly.
     pub async fn stop(&mut self) {
-        let ids: Vec<NodeId> = std::mem::take(&mut self.brokers).into_keys().collect();
-        self.cluster.stop_nodes(&ids, StopScope::Cluster).await;
+        self.brokers.clear();
+        self.cluster.stop_nodes(&self.cluster.node_ids(), StopScope::Cluster).await;
     }
 }
 
@@ -296,7 +314,6 @@ fn node_args(spec: &DevSpec, id: NodeId, cluster: &ClusterHandle) -> Result<Node
         store,
         links: spec.links,
         neighbours: Arc::clone(cluster.neighbours()),
-        http: Some(config::HostPort::new("127.0.0.1", port_of(spec, spec.http_port, id))),
         clock,
         entropy,
         data_threads,
@@ -334,6 +351,11 @@ fn node_config(
     set("default.replication.factor", replicas.clone());
     set("offsets.topic.replication.factor", replicas.clone());
     set("mirror.topic.replication.factor", replicas);
+    if matches!(spec.world, World::Machine { .. }) {
+        let has_token = spec.overrides.contains_key("chaos.token");
+        let host = spec.clients.listen.as_deref().filter(|_| has_token).unwrap_or(LOOPBACK);
+        set("http.listener", HostPort::new(host, port_of(spec, spec.http_port, id)).to_string());
+    }
     settings.extend(spec.overrides.clone());
     // A map from the user does not know our listeners: it extends ours.
     let mut protocols = per_listener(|at| format!("{}:PLAINTEXT", at.name));

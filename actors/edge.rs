@@ -2,9 +2,8 @@
 //! use fails the start with a clear message, and publishes the chosen ports to the other parts.
 //!
 //! The node keeps the sockets, so they survive this actor. Connections are tasks of their own, and
-//! survive the end of their listener. The HTTP port needs no actor: `edge/http.rs` serves it.
+//! survive the end of their listener.
 
-pub mod http;
 pub mod listener;
 pub mod sockets;
 
@@ -14,7 +13,6 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::children::{Change, ChildMsg, Children};
 use crate::connection::broker::Broker;
-use crate::runtimes::AbortOnDrop;
 use crate::supervision::RestartPolicy;
 use listener::{Listener, ListenerArgs};
 use sockets::{SocketSlot, Sockets};
@@ -33,8 +31,6 @@ pub struct EdgeArgs {
     pub broker: Arc<Broker>,
     /// Where its sockets are kept.
     pub sockets: Arc<SocketSlot>,
-    /// Where to serve metrics and health checks; port 0 picks a free one.
-    pub http: Option<config::HostPort>,
 }
 
 /// The actor; everything mutable is in [`EdgeState`].
@@ -47,7 +43,6 @@ pub struct EdgeState {
     broker: Arc<Broker>,
     sockets: Arc<SocketSlot>,
     children: Children<Arc<str>>,
-    _http: Option<AbortOnDrop>,
 }
 
 impl Actor for Edge {
@@ -60,13 +55,14 @@ impl Actor for Edge {
         myself: ActorRef<Self::Msg>,
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let EdgeArgs { broker, sockets: slot, http } = args;
+        let EdgeArgs { broker, sockets: slot } = args;
         let host = &broker.host;
         // A killed edge leaves its ports bound, and its successor uses them again.
         let sockets = match slot.get() {
             Some(bound) => bound,
             None => {
-                let bound = Arc::new(Sockets::bind(&host.config, http).await?);
+                let ports = &host.peers.neighbours().ports;
+                let bound = Arc::new(Sockets::bind(&host.config, ports).await?);
                 slot.set(Arc::clone(&bound));
                 bound
             }
@@ -74,14 +70,13 @@ impl Actor for Edge {
         let addresses = sockets.addresses(&host.config);
         host.peers.neighbours().set_addresses(host.node_id(), addresses);
         host.set_advertised(sockets.endpoints());
-        let http = http::serve(Arc::clone(&broker), &sockets)?;
         let children = Children::new(
             &myself,
             host.stopped.clone(),
             |_child| RestartPolicy::ThenEscalate,
             EdgeMsg::Child,
         );
-        let mut state = EdgeState { broker, sockets: slot, children, _http: http };
+        let mut state = EdgeState { broker, sockets: slot, children };
         for name in sockets.names() {
             let args = state.listener_args(&name);
             state.children.spawn_required(name, Listener, args).await?;

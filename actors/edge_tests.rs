@@ -51,11 +51,7 @@ fn broker(idle_ms: i64) -> Arc<Broker> {
 }
 
 async fn edge(broker: &Arc<Broker>, sockets: &Arc<SocketSlot>) -> ActorRef<EdgeMsg> {
-    let args = EdgeArgs {
-        broker: Arc::clone(broker),
-        sockets: Arc::clone(sockets),
-        http: Some(config::HostPort::new("127.0.0.1", 0)),
-    };
+    let args = EdgeArgs { broker: Arc::clone(broker), sockets: Arc::clone(sockets) };
     Actor::spawn(None, Edge, args).await.unwrap().0
 }
 
@@ -181,35 +177,6 @@ async fn an_edge_that_is_asked_to_stop_gives_its_ports_back_and_ends_connections
     edge.stop_and_wait(None, None).await.unwrap();
     assert_eq!(read_frame(&mut stream).await, None);
     net::BoundSocket::bind("127.0.0.1", address.port()).await.unwrap();
-}
-
-/// What the HTTP port answers to a GET.
-async fn get(broker: &Broker, path: &str) -> String {
-    let mut stream = TcpStream::connect(broker.host.http_address().unwrap()).await.unwrap();
-    let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    tokio::time::timeout(WAIT, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
-    answer
-}
-
-#[tokio::test]
-async fn the_http_port_answers_from_the_start_until_the_edge_is_asked_to_stop() {
-    let broker = broker(60_000);
-    let sockets = Arc::default();
-    let first = edge(&broker, &sockets).await;
-    assert!(get(&broker, "/healthz").await.ends_with("\r\n\r\nok\n"));
-    assert!(get(&broker, "/metrics").await.contains("\nheliograph_partitions 0\n"));
-    let ready = get(&broker, "/readyz").await;
-    assert!(ready.starts_with("HTTP/1.1 503 ") && ready.ends_with("not registered yet\n"));
-    first.get_cell().kill();
-    let successor = edge(&broker, &sockets).await;
-    assert!(get(&broker, "/healthz").await.ends_with("ok\n"));
-    let stuck = TcpStream::connect(broker.host.http_address().unwrap()).await.unwrap();
-    successor.stop_and_wait(None, None).await.unwrap();
-    let port = broker.host.http_address().unwrap().port();
-    net::BoundSocket::bind("127.0.0.1", port).await.unwrap().listen(50).unwrap();
-    drop(stuck);
 }
 
 #[tokio::test]

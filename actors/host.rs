@@ -83,7 +83,6 @@ pub struct Host {
     log_dir: ArcSwapOption<LogDir>,
     broker_epoch: AtomicI64,
     advertised: ArcSwap<Vec<raft::AdvertisedListener>>,
-    http_address: OnceLock<SocketAddr>,
 }
 
 /// The arguments of [`Host::new`].
@@ -139,7 +138,6 @@ impl Host {
             log_dir: ArcSwapOption::empty(),
             broker_epoch: AtomicI64::new(-1),
             advertised: ArcSwap::default(),
-            http_address: OnceLock::new(),
         }
     }
 
@@ -285,6 +283,11 @@ impl Host {
         self.advertised.load_full()
     }
 
+    /// The first advertised address; `None` on a node that is only a controller.
+    pub fn client_address(&self) -> Option<config::HostPort> {
+        self.advertised().first().map(|first| config::HostPort::new(&first.host, first.port))
+    }
+
     /// Sets the advertised addresses. Listeners start before the broker registers, so they are
     /// known by then.
     pub fn set_advertised(&self, listeners: Vec<raft::AdvertisedListener>) {
@@ -293,12 +296,33 @@ impl Host {
 
     /// Where this node serves metrics and health checks; `None` if it serves none.
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http_address.get().copied()
+        self.peers.neighbours().ports.http(self.node_id())
     }
 
-    /// Sets that address. It stays the same for as long as the node runs.
-    pub fn set_http_address(&self, address: SocketAddr) {
-        self.http_address.get_or_init(|| address);
+    /// Why clients cannot use this node now; `None` if they can.
+    pub fn why_not_ready(&self) -> Option<String> {
+        let image = self.image();
+        if !self.config.roles.broker {
+            let has_leader = self.consensus().is_some_and(|own| own.has_leader());
+            let is_ready = has_leader && image.cluster.id().is_some();
+            return (!is_ready).then(|| "not ready: the quorum has no leader".to_owned());
+        }
+        // The image may still have the registration from before a restart.
+        let registered = image.cluster.broker(self.node_id());
+        let Some(broker) = registered.filter(|broker| broker.epoch == self.broker_epoch()) else {
+            return Some("not ready: this node is not registered yet".to_owned());
+        };
+        if broker.in_controlled_shutdown {
+            return Some("not ready: this node is shutting down".to_owned());
+        }
+        if broker.fenced {
+            return Some("not ready: the controller has fenced this node".to_owned());
+        }
+        // A node that is cut off never learns that it was fenced.
+        let silent = self.clock.now().0 - self.heartbeat_answered.get().0;
+        let session = crate::clock::millis(self.config.timing.broker_session);
+        (silent > session)
+            .then(|| format!("not ready: no controller has answered for {} s", silent / 1_000))
     }
 
     /// The current values of the settings that can change at runtime: the broker's and every

@@ -16,6 +16,10 @@ pub mod dev;
 
 pub mod server;
 
+pub mod http;
+
+pub mod chaos;
+
 pub mod process;
 
 pub mod cluster;
@@ -53,6 +57,8 @@ pub mod folder;
 pub mod host;
 
 pub mod peers;
+
+pub mod ports;
 
 pub mod settings;
 

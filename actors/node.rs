@@ -55,8 +55,6 @@ pub struct NodeArgs {
     pub clock: Clock,
     /// Its random numbers.
     pub entropy: Entropy,
-    /// Where it serves metrics and health checks; port 0 picks a free one.
-    pub http: Option<config::HostPort>,
     /// Data threads; `None` runs everything on the current runtime (simulation).
     pub data_threads: Option<usize>,
 }
@@ -466,6 +464,9 @@ impl NodeState {
     async fn end_at_once(&self) {
         self.host.stopped.cancel();
         self.args.neighbours.leave(self.host.node_id());
+        // In this order, so that a frozen node answers nothing that has queued up.
+        self.wiring.sockets.get().inspect(|sockets| sockets.give_up());
+        self.host.runtimes.thaw();
         self.wiring.sockets.close().await;
         let consensus = self.host.consensus();
         let store = consensus.map(|consensus| consensus.crash());

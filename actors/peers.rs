@@ -18,6 +18,7 @@ use protocol::ids::NodeId;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
+use crate::ports::Ports;
 use crate::runtimes::RuntimeHandles;
 use protocol::error_code::ErrorCode;
 
@@ -72,6 +73,8 @@ pub trait PeerService: Send + Sync {
 /// at every connect, and never keep them.
 #[derive(Default)]
 pub struct Neighbours {
+    /// The ports that the nodes keep while they are down.
+    pub ports: Ports,
     /// The nodes that belong to this process, whether or not they run.
     hosted: Mutex<BTreeSet<NodeId>>,
     nodes: Mutex<BTreeMap<NodeId, Weak<dyn PeerService>>>,

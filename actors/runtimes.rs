@@ -1,7 +1,9 @@
 //! A node's two tokio runtimes, and a guard for tasks. What the cluster agrees on runs apart from
 //! what moves bytes, because a Raft heartbeat must not wait behind a write stall.
 
+use std::convert::Infallible;
 use std::future::Future;
+use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -15,12 +17,45 @@ pub struct RuntimeHandles {
     pub control: Handle,
     /// Connections, partitions, fetchers.
     pub data: Handle,
+    /// One for each worker thread that a freeze holds; dropping it releases the thread. `None` if
+    /// the runtimes are not the node's own.
+    parked: Option<Arc<Mutex<Vec<mpsc::SyncSender<Infallible>>>>>,
 }
 
 impl RuntimeHandles {
     /// Uses the current runtime for both roles: a simulation has only one thread.
     pub fn shared_current() -> RuntimeHandles {
-        RuntimeHandles { control: Handle::current(), data: Handle::current() }
+        RuntimeHandles { control: Handle::current(), data: Handle::current(), parked: None }
+    }
+
+    /// Blocks every worker thread until [`RuntimeHandles::thaw`]. That holds actors, Raft, timers
+    /// and connections alike, and costs a running node nothing. Returns false on a shared runtime.
+    pub async fn freeze(&self) -> bool {
+        let Some(parked) = &self.parked else { return false };
+        for runtime in [&self.data, &self.control] {
+            // One at a time, or a worker could take two of the tasks into its own queue.
+            for _ in 0..runtime.metrics().num_workers() {
+                let (hold, released) = mpsc::sync_channel(0);
+                let (arrival, arrived) = tokio::sync::oneshot::channel::<Infallible>();
+                parked.lock().push(hold);
+                runtime.spawn(async move {
+                    drop(arrival);
+                    let Err(_thawed) = released.recv();
+                });
+                let Err(_parked) = arrived.await;
+            }
+        }
+        true
+    }
+
+    /// Ends a freeze, if there is one.
+    pub fn thaw(&self) {
+        self.parked.iter().for_each(|parked| parked.lock().clear());
+    }
+
+    /// Whether [`RuntimeHandles::freeze`] holds the node.
+    pub fn is_frozen(&self) -> bool {
+        self.parked.as_ref().is_some_and(|parked| !parked.lock().is_empty())
     }
 
     /// Runs `work` on the control runtime.
@@ -90,8 +125,11 @@ impl NodeRuntimes {
             .thread_keep_alive(Duration::from_secs(2))
             .enable_all()
             .build()?;
-        let handles =
-            RuntimeHandles { control: control.handle().clone(), data: data.handle().clone() };
+        let handles = RuntimeHandles {
+            control: control.handle().clone(),
+            data: data.handle().clone(),
+            parked: Some(Arc::default()),
+        };
         Ok(NodeRuntimes { handles, owned: Mutex::new(Some((control, data))) })
     }
 
@@ -110,6 +148,7 @@ impl NodeRuntimes {
         if let Some((control, data)) = self.owned.lock().take() {
             data.shutdown_background();
             control.shutdown_background();
+            self.handles.thaw();
         }
     }
 }

@@ -16,17 +16,18 @@ use storage::Driver;
 use storage::disk::Disk;
 use tokio::time::Instant;
 
+use crate::chaos::Chaos;
 use crate::clock::Clock;
 use crate::cluster::{self, ClusterHandle};
 use crate::connection::broker::Broker;
 use crate::connection::describe_cluster::CONTROLLERS;
 use crate::controller::voters;
 use crate::controller_client::retry_pauses;
-use crate::edge::http::why_not_ready;
 use crate::entropy::Entropy;
 use crate::folder::STORE_DIRECTORY;
 use crate::host::Host;
-use crate::node::{NodeArgs, StopScope};
+use crate::http::HttpPorts;
+use crate::node::NodeArgs;
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
 
@@ -49,7 +50,7 @@ const DESCRIBE_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Server {
     cluster: ClusterHandle,
-    nodes: BTreeMap<NodeId, Arc<Broker>>,
+    _http: HttpPorts,
 }
 
 impl Server {
@@ -79,29 +80,31 @@ impl Server {
                 neighbours: Arc::clone(cluster.neighbours()),
                 clock: Clock::System,
                 entropy: Entropy::System,
-                http: config.http_listener.clone(),
                 data_threads: Some(data_threads),
             });
         }
-        let ids: Vec<NodeId> = configs.iter().map(|config| NodeId(config.node_id)).collect();
-        let nodes = cluster.start_nodes(&ids).await?;
-        Ok(Server { cluster, nodes })
+        cluster.start_nodes(&cluster.node_ids()).await?;
+        Ok(Server { _http: HttpPorts::open(&Chaos::new(cluster.clone())).await?, cluster })
     }
 
-    /// The nodes, whatever their roles.
-    pub fn nodes(&self) -> &BTreeMap<NodeId, Arc<Broker>> {
-        &self.nodes
+    /// The nodes that run, whatever their roles.
+    pub fn nodes(&self) -> BTreeMap<NodeId, Arc<Broker>> {
+        self.cluster.brokers()
     }
 
     /// Waits until every node is ready, however long the rest of the cluster takes.
     pub async fn wait_until_ready(&self) {
-        let brokers = self.nodes.values().filter(|node| node.host.config.roles.broker);
-        let brokers: Vec<_> = brokers.cloned().collect();
-        while !cluster::wait_until_ready(&brokers, REPORT_POLL).await
-            || self.hosts().any(|host| why_not_ready(host).is_some())
-        {
+        while !self.becomes_ready().await {
             tokio::time::sleep(READY_POLL).await;
         }
+    }
+
+    async fn becomes_ready(&self) -> bool {
+        let brokers = self.nodes().into_values().filter(|node| node.host.config.roles.broker);
+        let brokers: Vec<_> = brokers.collect();
+        let is_ready = |node: Arc<Broker>| node.host.why_not_ready().is_none();
+        cluster::wait_until_ready(&brokers, REPORT_POLL).await
+            && self.cluster.members().values().all(|node| node.broker().is_some_and(is_ready))
     }
 
     /// Logs whom the nodes wait for whenever they are not ready, at the start and later.
@@ -109,9 +112,12 @@ impl Server {
         let mut reported: BTreeMap<NodeId, (String, Instant)> = BTreeMap::new();
         loop {
             tokio::time::sleep(REPORT_POLL).await;
-            for host in self.hosts() {
-                let node = host.node_id();
-                let Some(what) = waiting_for(host).await else {
+            for (node, broker) in self.nodes() {
+                // Finding out would send requests in its name.
+                if broker.host.runtimes.is_frozen() {
+                    continue;
+                }
+                let Some(what) = waiting_for(&broker.host).await else {
                     if reported.remove(&node).is_some() {
                         tracing::info!(%node, "the node is ready");
                     }
@@ -128,33 +134,21 @@ impl Server {
 
     /// Waits until a node has ended by itself, and returns the reason.
     pub async fn any_ended(&self) -> String {
-        self.cluster.any_ended(&self.ids()).await
+        self.cluster.any_ended(&self.cluster.node_ids()).await
     }
 
     /// Stops the nodes cleanly. If the cluster has nodes elsewhere, those take over first.
     pub async fn stop(&self) {
-        let is_alone = self.hosts().all(|host| {
-            let (image, voters) = (host.image(), crate::controller_client::voters(host));
-            image.cluster.brokers.keys().chain(&voters).all(|id| self.nodes.contains_key(id))
-        });
-        let scope = if is_alone { StopScope::Cluster } else { StopScope::Node };
-        self.cluster.stop_nodes(&self.ids(), scope).await;
-    }
-
-    fn ids(&self) -> Vec<NodeId> {
-        self.nodes.keys().copied().collect()
-    }
-
-    fn hosts(&self) -> impl Iterator<Item = &Host> {
-        self.nodes.values().map(|node| &*node.host)
+        let ids = self.cluster.node_ids();
+        self.cluster.stop_nodes(&ids, self.cluster.stop_scope(&ids)).await;
     }
 }
 
 /// What keeps a node from being ready; `None` if it is.
 async fn waiting_for(host: &Host) -> Option<String> {
-    why_not_ready(host)?;
+    host.why_not_ready()?;
     let states = voters::survey(host).await;
-    why_not_ready(host)?;
+    host.why_not_ready()?;
     let up = states.values().flatten();
     if let Some(leader) = up.clone().find(|state| state.leads) {
         let leader = leader.node_id;

@@ -3,6 +3,7 @@
 //! Owns the step from layers of raw text to [`BrokerConfig`] and the rules between settings. It
 //! never reads a file or the environment, and nothing reads a setting from anywhere else.
 
+pub(crate) mod chaos;
 pub(crate) mod cleaner;
 pub(crate) mod fetch;
 pub(crate) mod groups;
@@ -14,6 +15,7 @@ pub(crate) mod quorum;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use self::chaos::ChaosConfig;
 use self::cleaner::CleanerConfig;
 use self::fetch::FetchConfig;
 use self::groups::GroupConfig;
@@ -55,8 +57,10 @@ pub struct BrokerConfig {
     pub inter_broker_listener: Option<String>,
     /// `mirror.admin.listeners`; empty means every client listener.
     pub mirror_admin_listeners: Vec<String>,
-    /// `http.listener`: where to serve metrics and health checks, if at all.
+    /// `http.listener`: where to serve metrics, health checks and the HTTP API, if at all.
     pub http_listener: Option<HostPort>,
+    /// `chaos.*`.
+    pub chaos: ChaosConfig,
     /// `controller.quorum.voters`, or this node if `controller.quorum.bootstrap.servers` names
     /// only it. Never empty.
     pub voters: Vec<Voter>,
@@ -127,6 +131,7 @@ impl BrokerConfig {
             listeners: listeners.bound,
             mirror_admin_listeners: listener_names(&values, "mirror.admin.listeners"),
             http_listener: http_listener(&values, &mut faults),
+            chaos: chaos::read(&values, profile, &mut faults),
             metadata_log_dir: values
                 .text("metadata.log.dir")
                 .filter(|path| !path.is_empty())

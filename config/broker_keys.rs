@@ -5,7 +5,7 @@
 
 use crate::broker_not_built::BROKER_NOT_BUILT;
 use crate::log_keys::{CLEANER, LOG};
-use crate::schema::Kind::{Boolean, Int, List, Long, Short, String};
+use crate::schema::Kind::{Boolean, Int, List, Long, Password, Short, String};
 use crate::schema::{Key, Valid};
 
 /// Valid entries of a cleanup policy.
@@ -18,7 +18,7 @@ pub(crate) const TIMESTAMP_TYPES: Valid = Valid::OneOf(&["CreateTime", "LogAppen
 
 /// Every built setting, sorted by name within its area.
 pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
-    [NODE, TOPICS, REPLICATION, GROUPS, NETWORK, LOG, CLEANER, MIRROR].into_iter().flatten()
+    [NODE, TOPICS, REPLICATION, GROUPS, NETWORK, LOG, CLEANER, MIRROR, CHAOS].into_iter().flatten()
 }
 
 /// The setting with that name, built or not.
@@ -91,7 +91,7 @@ const NODE: &[Key] = &[
         "http.listener",
         String,
         None,
-        "Where to serve /metrics, /healthz and /readyz, as host:port; by default nowhere.",
+        "Where to serve /metrics, /healthz, /readyz and /api, as host:port; by default nowhere.",
     ),
     Key::new(
         "inter.broker.listener.name",
@@ -525,4 +525,10 @@ const MIRROR: &[Key] = &[
         "Replicas of __mirror_state, capped to the number of brokers.",
     )
     .at_least(1),
+];
+
+/// DescribeConfigs does not list these.
+pub(crate) const CHAOS: &[Key] = &[
+    Key::new("chaos.enable", Boolean, Some("false"), "Whether the HTTP API may inject faults."),
+    Key::new("chaos.token", Password, None, "The bearer token that the HTTP API requires."),
 ];

@@ -96,6 +96,7 @@ impl DynamicConfig {
 /// Every built broker setting with its value and source.
 pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
     broker_keys::built()
+        .filter(|key| broker_keys::CHAOS.iter().all(|hidden| hidden.name != key.name))
         .map(|key| {
             let read_only = key.scope == Scope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))

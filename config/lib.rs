@@ -29,6 +29,7 @@ mod timing;
 mod topic;
 mod topic_keys;
 
+pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;
 pub use broker::fetch::FetchConfig;
 pub use broker::groups::GroupConfig;

@@ -20,6 +20,7 @@ impl Profile {
         match self {
             Profile::Server => &[],
             Profile::Dev => &[
+                ("chaos.enable", "true"),
                 ("controller.quorum.election.timeout.ms", "150"),
                 ("broker.heartbeat.interval.ms", "100"),
                 ("broker.session.timeout.ms", "1000"),

@@ -2,6 +2,8 @@
 //! Any node forwards the request to the leader. Offsets count Raft entries, and the epoch is the
 //! term.
 
+use std::sync::Arc;
+
 use config::ListenerKind;
 use protocol::Message;
 use protocol::error_code::ErrorCode;
@@ -17,6 +19,7 @@ use super::admin;
 use super::context::RequestContext;
 use super::listener_view::controller_endpoints;
 use crate::clock::millis;
+use crate::controller_client::{self, Forwarding};
 use crate::host::Host;
 
 /// The name of the metadata log, whose only partition is 0.
@@ -45,6 +48,18 @@ pub async fn describe_quorum(
         }
     }
     response
+}
+
+/// Whether this node has all committed metadata, according to the leader of the quorum. `None` if
+/// no leader responds.
+pub async fn is_caught_up(host: &Arc<Host>) -> Option<bool> {
+    let request = DescribeQuorumRequest::default().into();
+    let response = controller_client::forward(host, Forwarding::default(), &request).await;
+    let response = DescribeQuorumResponse::try_from(response.ok()?).ok()?;
+    let log = response.topics.first()?.partitions.first()?;
+    let replicas = log.current_voters.iter().chain(&log.observers);
+    let mut own = replicas.filter(|replica| replica.replica_id == host.node_id().0);
+    Some(own.any(|replica| replica.log_end_offset >= log.high_watermark))
 }
 
 fn names_metadata_log(request: &DescribeQuorumRequest) -> bool {

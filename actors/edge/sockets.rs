@@ -2,7 +2,6 @@
 //! listeners do, and a restarted listener uses the same socket.
 
 use std::convert::Infallible;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +9,13 @@ use arc_swap::ArcSwapOption;
 use config::{BrokerConfig, HostPort};
 use net::{AcceptLimits, BoundListener, BoundSocket};
 use parking_lot::Mutex;
+use protocol::ids::NodeId;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::listener_purpose::ListenerPurpose;
 use crate::peers::NodeAddresses;
+use crate::ports::{Ports, reachable};
 
 /// Kafka's id of the security protocol PLAINTEXT, the only one supported.
 const PLAINTEXT: i16 = 0;
@@ -85,34 +86,10 @@ impl ListeningSocket {
     }
 }
 
-/// The port for metrics and health checks.
-#[derive(Debug)]
-pub struct HttpSocket {
-    socket: BoundSocket,
-    /// See [`ListeningSocket`].
-    _held: mpsc::Sender<Infallible>,
-}
-
-impl HttpSocket {
-    /// As [`ListeningSocket::listen`].
-    ///
-    /// # Errors
-    /// As [`ListeningSocket::listen`].
-    pub fn listen(&self, backlog: u32) -> Result<BoundListener, net::Error> {
-        self.socket.listen(backlog)
-    }
-
-    /// The bound address.
-    pub fn address(&self) -> SocketAddr {
-        self.socket.local_addr()
-    }
-}
-
 /// All ports of a node.
 #[derive(Debug)]
 pub struct Sockets {
     sockets: Mutex<Vec<Arc<ListeningSocket>>>,
-    http: Mutex<Option<Arc<HttpSocket>>>,
     released: tokio::sync::Mutex<mpsc::Receiver<Infallible>>,
     opened: CancellationToken,
     closed: CancellationToken,
@@ -122,18 +99,15 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// Binds every listener of the settings, and `http` for metrics and health checks.
+    /// Binds every listener of the settings.
     ///
     /// # Errors
     /// A port cannot be bound; then none stays bound.
-    pub async fn bind(
-        config: &BrokerConfig,
-        http: Option<HostPort>,
-    ) -> Result<Sockets, net::Error> {
+    pub async fn bind(config: &BrokerConfig, ports: &Ports) -> Result<Sockets, net::Error> {
         let (held, released) = mpsc::channel(1);
         let mut sockets = Vec::new();
         for listener in &config.listeners {
-            let socket = BoundSocket::bind(&listener.bind.host, listener.bind.port).await?;
+            let socket = ports.bind(NodeId(config.node_id), listener).await?;
             let mut advertised = listener.advertised.clone();
             if advertised.host.is_empty() {
                 let failed =
@@ -151,13 +125,8 @@ impl Sockets {
                 _held: held.clone(),
             }));
         }
-        let http = match http {
-            Some(http) => Some(BoundSocket::bind(&http.host, http.port).await?),
-            None => None,
-        };
         Ok(Sockets {
             sockets: Mutex::new(sockets),
-            http: Mutex::new(http.map(|socket| Arc::new(HttpSocket { socket, _held: held }))),
             released: tokio::sync::Mutex::new(released),
             opened: CancellationToken::new(),
             closed: CancellationToken::new(),
@@ -175,11 +144,6 @@ impl Sockets {
     /// One socket, by the listener's name.
     pub fn get(&self, name: &str) -> Option<Arc<ListeningSocket>> {
         self.sockets.lock().iter().find(|socket| *socket.name == *name).cloned()
-    }
-
-    /// The port for metrics and health checks; `None` once the ports are released.
-    pub fn http(&self) -> Option<Arc<HttpSocket>> {
-        self.http.lock().clone()
     }
 
     /// Opens every port, for good. Once this returns, no connection is refused.
@@ -250,7 +214,6 @@ impl Sockets {
     pub fn give_up(&self) {
         self.closed.cancel();
         self.sockets.lock().clear();
-        *self.http.lock() = None;
     }
 
     /// Ends accept loops and connections, and returns when the ports are free.
@@ -275,17 +238,6 @@ fn kind_of(config: &BrokerConfig, listener: &config::ListenerConfig) -> Listener
     }
 }
 
-/// Replaces a wildcard address by the loopback address, which works from inside the machine.
-fn reachable(mut address: SocketAddr) -> SocketAddr {
-    if address.ip().is_unspecified() {
-        address.set_ip(match address.ip() {
-            IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::LOCALHOST),
-            IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::LOCALHOST),
-        });
-    }
-    address
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -303,7 +255,7 @@ mod tests {
     #[tokio::test]
     async fn the_ports_that_were_chosen_are_advertised_and_free_again_after_the_close() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
-        let sockets = Sockets::bind(&settings, None).await.unwrap();
+        let sockets = Sockets::bind(&settings, &Ports::default()).await.unwrap();
         let endpoints = sockets.endpoints();
         assert_eq!(endpoints.len(), 1, "the controller listener is only for the quorum");
         let port = endpoints[0].port;
@@ -314,17 +266,17 @@ mod tests {
         let listening = sockets.get("PLAINTEXT").unwrap();
         let listener = listening.listen(50).unwrap();
         let again = config(&format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0"));
-        let refused = Sockets::bind(&again, None).await.unwrap_err();
+        let refused = Sockets::bind(&again, &Ports::default()).await.unwrap_err();
         assert!(matches!(refused, net::Error::PortInUse { .. }), "{refused}");
         drop((listener, listening));
         sockets.close().await;
-        Sockets::bind(&again, None).await.unwrap();
+        Sockets::bind(&again, &Ports::default()).await.unwrap();
     }
 
     #[tokio::test]
     async fn the_first_listener_for_brokers_is_the_inter_broker_one() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
-        let sockets = Sockets::bind(&settings, None).await.unwrap();
+        let sockets = Sockets::bind(&settings, &Ports::default()).await.unwrap();
         assert_eq!(sockets.get("PLAINTEXT").unwrap().kind(), ListenerPurpose::InterBroker);
         assert_eq!(sockets.get("CONTROLLER").unwrap().kind(), ListenerPurpose::Controller);
     }

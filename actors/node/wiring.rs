@@ -126,7 +126,7 @@ pub(super) async fn spawn(
             spawn_under(me, Mirrors, MirrorsArgs { host, partitions, mirrors }).await
         }
         Part::Edge => {
-            let edge = EdgeArgs { broker, sockets: wiring.sockets, http: args.http };
+            let edge = EdgeArgs { broker, sockets: wiring.sockets };
             spawn_under(me, Edge, edge).await
         }
         Part::Lifecycle => {

@@ -75,6 +75,20 @@ fn listeners_are_validated_as_in_kafka() {
 }
 
 #[test]
+fn a_server_allows_chaos_only_with_a_token() {
+    assert!(!read(COMBINED, "chaos.token=s3cret").unwrap().chaos.enable);
+    assert_refused(COMBINED, "chaos.enable=true", "'chaos.token' is required");
+    assert_refused(COMBINED, "chaos.enable=true chaos.token=", "visible ASCII");
+    let config = read(COMBINED, "chaos.enable=true chaos.token=s3cret").unwrap();
+    assert!(config.chaos.enable);
+    let described = describe_broker(&DynamicConfig::at_start(&config));
+    for name in ["chaos.enable", "chaos.token"] {
+        assert!(described.iter().all(|setting| setting.name != name));
+        assert!(validate_broker_change(ChangeScope::Cluster, name, "true").is_err());
+    }
+}
+
+#[test]
 fn metadata_is_in_the_log_directory_by_default() {
     for (lines, logs, metadata) in [
         ("", "/tmp/kafka-logs", "/tmp/kafka-logs"),

@@ -12,7 +12,6 @@ use std::time::Duration;
 use actors::connection::broker::Broker;
 use actors::host::Host;
 use anyhow::{Context, Result, bail};
-use config::HostPort;
 use protocol::ids::NodeId;
 use serde::Serialize;
 
@@ -23,6 +22,8 @@ pub struct Ready {
     pub bootstrap: String,
     /// The id that clients see.
     pub cluster_id: String,
+    /// The base URL of the HTTP API, if the process serves one.
+    pub http: Option<String>,
     /// The nodes of this process.
     pub nodes: Vec<ReadyNode>,
     /// From the start of the process until topics could be created, in milliseconds.
@@ -46,25 +47,21 @@ impl Ready {
         let hosts = || nodes.values().map(|node| &*node.host);
         let describe = |host: &Host| {
             let address =
-                client_address(host).or(host.peers.controller_address(host.node_id()))?;
+                host.client_address().or(host.peers.controller_address(host.node_id()))?;
             let http = host.http_address().map(|address| format!("http://{address}"));
             Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
         };
         let brokers: Vec<_> =
-            hosts().filter_map(client_address).map(|at| at.to_string()).collect();
+            hosts().filter_map(Host::client_address).map(|at| at.to_string()).collect();
         let cluster_id = hosts().find_map(|host| host.image().cluster.id().map(str::to_owned));
         Ready {
             bootstrap: brokers.join(","),
             cluster_id: cluster_id.unwrap_or_default(),
+            http: hosts().find_map(|host| describe(host)?.http),
             nodes: hosts().filter_map(describe).collect(),
             ready_ms: elapsed.as_millis(),
         }
     }
-}
-
-/// The first advertised listener.
-fn client_address(host: &Host) -> Option<HostPort> {
-    host.advertised().first().map(|listener| HostPort::new(&listener.host, listener.port))
 }
 
 /// Removes the file, of an earlier run or at the end of this one: it exists only while the cluster
@@ -123,6 +120,7 @@ mod tests {
         Ready {
             bootstrap: "127.0.0.1:9092,127.0.0.1:9093".to_owned(),
             cluster_id: "id".to_owned(),
+            http: None,
             nodes: vec![node(1, 9092), node(2, 9093)],
             ready_ms: 87,
         }
@@ -152,7 +150,7 @@ mod tests {
         assert_eq!(
             text,
             "{\"bootstrap\":\"127.0.0.1:9092,127.0.0.1:9093\",\"cluster_id\":\"id\",\
-             \"nodes\":[{\"id\":1,\"address\":\"127.0.0.1:9092\",\
+             \"http\":null,\"nodes\":[{\"id\":1,\"address\":\"127.0.0.1:9092\",\
              \"http\":\"http://127.0.0.1:59092\"},\
              {\"id\":2,\"address\":\"127.0.0.1:9093\",\
              \"http\":\"http://127.0.0.1:59093\"}],\"ready_ms\":87}\n"

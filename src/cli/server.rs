@@ -133,7 +133,7 @@ async fn serve(
 /// Announces that the nodes are ready, and stays pending until dropped.
 async fn announce(server: &Server, arguments: &Arguments, started: Instant) -> Result<()> {
     server.wait_until_ready().await;
-    let ready = Ready::of(server.nodes(), started.elapsed());
+    let ready = Ready::of(&server.nodes(), started.elapsed());
     let nodes: Vec<String> =
         ready.nodes.iter().map(|node| format!("node {} at {}", node.id, node.address)).collect();
     say(&format!("Ready: {}, in cluster {}\n", nodes.join(", "), ready.cluster_id));
@@ -173,6 +173,10 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
         configs.push((file, config));
     }
     ensure!(faults.is_empty(), faults.join("\n"));
+    ensure!(
+        configs.iter().any(|(_, config)| !config.chaos.enable || config.http_listener.is_some()),
+        "'chaos.enable' needs a port for its API: set 'http.listener' to host:port"
+    );
     Ok(configs.into_iter().map(|(_, config)| Arc::new(config)).collect())
 }
 
@@ -188,6 +192,10 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
         controllers(one) == controllers(other),
         "name different controllers, but a process serves one cluster: give both the same \
          'controller.quorum.voters'"
+    );
+    ensure!(
+        one.chaos == other.chaos,
+        "differ in 'chaos.enable' or 'chaos.token', which apply to the whole process"
     );
     let path = folder::path_of(one);
     ensure!(

@@ -1,158 +1,110 @@
-//! Serves pages of text over HTTP/1. Owns the protocol and its limits; the caller knows the pages.
+//! Serves an axum router on one HTTP/1 connection, with the limits that `axum::serve` lacks.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::Full;
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::response::IntoResponse;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode, header};
+use hyper::service::{Service, service_fn};
+use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
+use hyper_util::service::TowerToHyperService;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
 
-/// How long a client may take to send its request: those that send nothing must not keep others
-/// out for long.
+use crate::stream::Stream;
+
+/// How long a client may take to send the head of its request, and again its body: those that send
+/// nothing must not keep others out for long.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(2);
 
-/// How long a connection may last altogether, even if the client reads slowly.
-const CONNECTION_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a client may take to read the response.
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Maximum size of a request's head.
-const HEAD_BYTES_MAX: usize = 16 * 1024;
+/// Maximum size of a request's head, and of its body.
+const REQUEST_BYTES_MAX: usize = 16 * 1024;
 
-const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
-
-/// A page of text.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TextPage {
-    status: StatusCode,
-    content_type: &'static str,
-    text: String,
-}
-
-impl TextPage {
-    /// A page with the status 200.
-    pub fn new(content_type: &'static str, text: String) -> TextPage {
-        TextPage { status: StatusCode::OK, content_type, text }
-    }
-
-    /// One line with the status 200.
-    pub fn line(line: &str) -> TextPage {
-        TextPage::new(PLAIN_TEXT, format!("{line}\n"))
-    }
-
-    /// One line with the status 503.
-    pub fn unavailable(why: &str) -> TextPage {
-        TextPage { status: StatusCode::SERVICE_UNAVAILABLE, ..TextPage::line(why) }
-    }
-
-    fn refusal(status: StatusCode, why: &str) -> TextPage {
-        TextPage { status, ..TextPage::line(why) }
-    }
-}
-
-/// Serves one request and closes the connection. `find` returns the page at a path; `None` if
-/// there is none.
-pub async fn serve_page<S, F>(stream: S, find: impl Fn(String) -> F)
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-    F: Future<Output = Option<TextPage>>,
-{
-    let service = service_fn(|request: Request<Incoming>| {
-        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-        let page = is_read.then(|| find(request.uri().path().to_owned()));
-        async move {
-            let page = match page {
-                Some(page) => page.await.unwrap_or_else(|| {
-                    TextPage::refusal(StatusCode::NOT_FOUND, "there is no such page")
-                }),
-                None => TextPage::refusal(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD"),
-            };
-            Ok::<_, Infallible>(response(page))
-        }
+/// Serves one request and closes the connection. The handler has no time limit, but is dropped if
+/// the client disconnects.
+pub async fn serve_http(stream: impl Stream, router: Router) {
+    let (router, handled) = (&TowerToHyperService::new(router), &Notify::new());
+    let service = service_fn(|request: Request<Incoming>| async move {
+        let (head, body) = request.into_parts();
+        let body = timeout(REQUEST_DEADLINE, to_bytes(Body::new(body), REQUEST_BYTES_MAX)).await;
+        let response = match body {
+            Ok(Ok(body)) => router.call(Request::from_parts(head, Body::from(body))).await,
+            Ok(Err(_)) => Ok(StatusCode::PAYLOAD_TOO_LARGE.into_response()),
+            Err(_elapsed) => Ok(StatusCode::REQUEST_TIMEOUT.into_response()),
+        };
+        handled.notify_one();
+        response
     });
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(REQUEST_DEADLINE)
         .keep_alive(false)
-        .max_buf_size(HEAD_BYTES_MAX)
+        .max_buf_size(REQUEST_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), service);
-    match tokio::time::timeout(CONNECTION_DEADLINE, connection).await {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "an HTTP connection failed"),
-        Err(_late) => tracing::debug!("an HTTP connection took too long"),
+    let unread = async {
+        handled.notified().await;
+        sleep(RESPONSE_DEADLINE).await;
+    };
+    tokio::select! {
+        served = connection => tracing::debug!(?served, "an HTTP connection has ended"),
+        () = unread => tracing::debug!("an HTTP client does not read its response"),
     }
-}
-
-fn response(page: TextPage) -> Response<Full<Bytes>> {
-    let TextPage { status, content_type, text } = page;
-    let mut response = Response::new(Full::from(text));
-    *response.status_mut() = status;
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, header::HeaderValue::from_static(content_type));
-    if status == StatusCode::METHOD_NOT_ALLOWED {
-        headers.insert(header::ALLOW, header::HeaderValue::from_static("GET, HEAD"));
-    }
-    response
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::routing::any;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
 
-    async fn find(path: String) -> Option<TextPage> {
-        match path.as_str() {
-            "/fine" => Some(TextPage::line("all is well")),
-            "/down" => Some(TextPage::unavailable("not now")),
-            _ => None,
-        }
+    fn slow_echo() -> Router {
+        let echo = |body: String| async {
+            sleep(RESPONSE_DEADLINE * 2).await;
+            body
+        };
+        Router::new().route("/", any(echo))
     }
 
-    /// What the server answers until it closes the connection.
+    /// What the server sends until it closes the connection.
     async fn exchange(request: &str) -> String {
-        let (mut client, server) = tokio::io::duplex(4096);
-        let served = tokio::spawn(serve_page(server, find));
+        let (mut client, server) = tokio::io::duplex(REQUEST_BYTES_MAX * 2);
         client.write_all(request.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        served.await.unwrap();
-        answer
+        serve_http(server, slow_echo()).await;
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        response
     }
 
-    #[tokio::test]
-    async fn pages_are_read_and_everything_else_is_refused() {
-        for (request, status, end) in [
-            ("GET /fine?a=b HTTP/1.1", "200 OK", "\r\n\r\nall is well\n"),
-            ("HEAD /fine HTTP/1.1", "200 OK", "\r\n\r\n"),
-            ("GET /down HTTP/1.0", "503 Service Unavailable", "\r\n\r\nnot now\n"),
-            ("GET /fin HTTP/1.1", "404 Not Found", "page\n"),
-            ("POST /fine HTTP/1.1", "405 Method Not Allowed", "only GET and HEAD\n"),
-            ("\0\u{1}\u{2}", "400 Bad Request", "\r\n\r\n"),
-        ] {
-            let answer = exchange(&format!("{request}\r\nHost: a\r\n\r\n")).await;
-            let first = answer.lines().next().unwrap_or_default();
-            assert!(first.ends_with(status) && answer.ends_with(end), "{request}: {answer}");
-        }
-        let head = exchange("HEAD /fine HTTP/1.1\r\n\r\n").await;
-        assert!(head.contains("content-length: 12\r\n"), "{head}");
+    async fn post(length: usize, body: &str) -> String {
+        exchange(&format!("POST / HTTP/1.1\r\nContent-Length: {length}\r\n\r\n{body}")).await
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_client_that_stops_sending_or_reading_is_dropped() {
-        for unfinished in ["", "GET /fine HTTP/1.1\r\n"] {
-            let started = tokio::time::Instant::now();
-            assert_eq!(exchange(unfinished).await, "");
-            assert_eq!(started.elapsed().as_secs(), REQUEST_DEADLINE.as_secs());
-        }
+    async fn a_slow_handler_is_not_cut_off() {
+        assert!(post(2, "hi").await.ends_with("\r\n\r\nhi"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn malformed_unfinished_and_oversized_requests_are_refused() {
+        assert!(exchange("\0\u{1}\r\n\r\n").await.starts_with("HTTP/1.1 400 "));
+        assert_eq!(exchange("GET / HTTP/1.1\r\n").await, "");
+        assert!(post(3, "hi").await.starts_with("HTTP/1.1 408 "));
+        let large = "x".repeat(REQUEST_BYTES_MAX + 1);
+        assert!(post(large.len(), &large).await.starts_with("HTTP/1.1 413 "));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_client_that_does_not_read_is_dropped() {
         let (mut client, server) = tokio::io::duplex(4);
-        let started = tokio::time::Instant::now();
-        let served = tokio::spawn(serve_page(server, find));
-        client.write_all(b"GET /fine HTTP/1.1\r\n\r\n").await.unwrap();
-        served.await.unwrap();
-        assert_eq!(started.elapsed().as_secs(), CONNECTION_DEADLINE.as_secs());
+        let served = tokio::spawn(serve_http(server, slow_echo()));
+        client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        timeout(RESPONSE_DEADLINE * 4, served).await.unwrap().unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Sockets: accept loops, framing on streams, text pages over HTTP, the client to other clusters
+//! Sockets: accept loops, framing on streams, HTTP connections, the client to other clusters
 //! with TLS and SASL, peer links.
 //!
 //! Owns everything between a socket and a frame, and the client side of connections. It never
@@ -34,7 +34,7 @@ pub use connection::{Connection, ConnectionOptions};
 pub use error::Error;
 pub use faulty_link::{Faults, FaultyLink};
 pub use framing::{Frame, FrameReader};
-pub use http::{TextPage, serve_page};
+pub use http::serve_http;
 pub use jitter::Jitter;
 pub use listener::{AcceptLimits, Accepted, BoundListener, BoundSocket, host_name};
 pub use peer_link::{BoxFuture, LinkError, PeerLink};

@@ -1,0 +1,94 @@
+//! Executes the commands of the control interface on the nodes of this process. The Rust library,
+//! the HTTP API and `heliograph chaos` all end here.
+
+mod nodes;
+mod recovery;
+mod resolve;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
+use protocol::ids::NodeId;
+
+use crate::cluster::ClusterHandle;
+use nodes::{NodeAction, Nodes};
+
+/// How long an undo waits by default for the cluster to recover.
+const UNDO_TIMEOUT_MS: u32 = 60_000;
+
+/// A cheap handle that breaks one cluster.
+#[derive(Debug, Clone)]
+pub struct Chaos {
+    cluster: ClusterHandle,
+    nodes: Arc<Nodes>,
+}
+
+impl Chaos {
+    /// Must be called on the runtime of the cluster's actor.
+    pub fn new(cluster: ClusterHandle) -> Chaos {
+        Chaos { nodes: Arc::new(Nodes::new(cluster.clone())), cluster }
+    }
+
+    /// The cluster that it breaks.
+    pub fn cluster(&self) -> &ClusterHandle {
+        &self.cluster
+    }
+
+    /// Executes a command, as far as it concerns the nodes of this process.
+    ///
+    /// # Errors
+    /// See [`ErrorKind`].
+    pub async fn execute(&self, command: Command) -> Result<Report, Error> {
+        self.cluster.expect_failures(true);
+        tracing::info!(?command, "chaos");
+        let hit = match command {
+            Command::Crash { node } => self.nodes.apply(NodeAction::Crash, &node).await?,
+            Command::Stop { node } => self.nodes.apply(NodeAction::Stop, &node).await?,
+            Command::Start { node } => self.nodes.apply(NodeAction::Start, &node).await?,
+            Command::Restart { node } => self.nodes.apply(NodeAction::Restart, &node).await?,
+            Command::Freeze { node } => self.nodes.apply(NodeAction::Freeze, &node).await?,
+            Command::Thaw { node } => self.nodes.apply(NodeAction::Thaw, &node).await?,
+            Command::UndoAll { timeout_ms } => self.undo_all(timeout_ms).await?,
+            _ => return Err(ErrorKind::Invalid.because("this command is not built yet")),
+        };
+        Ok(Report { hit })
+    }
+
+    /// The supervision trees of the nodes.
+    pub async fn tree(&self) -> Vec<ActorInfo> {
+        Vec::new()
+    }
+
+    /// The nodes, and the faults in effect.
+    pub async fn status(&self) -> Status {
+        let image = resolve::newest_image(&self.cluster).unwrap_or_default();
+        Status {
+            cluster_id: image.cluster.id().map(str::to_owned),
+            nodes: self.nodes.describe().await,
+            mirrors: image.mirror_names().map(|name| name.to_string()).collect(),
+            faults: Vec::new(),
+            rules: Vec::new(),
+        }
+    }
+
+    /// The nodes that `node` stands for now, in any process of the cluster.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NoMatch`] if there is none.
+    pub async fn resolve(&self, node: &NodeRef) -> Result<Vec<NodeId>, Error> {
+        resolve::in_cluster(&self.cluster, node).await
+    }
+
+    async fn undo_all(&self, timeout_ms: Option<u32>) -> Result<Vec<String>, Error> {
+        let mut undone = Vec::new();
+        // Nodes come last: they could not start on a failing disk.
+        undone.extend(self.nodes.revive().await?);
+        let timeout = Duration::from_millis(timeout_ms.unwrap_or(UNDO_TIMEOUT_MS).into());
+        if !timeout.is_zero() {
+            recovery::wait(&self.cluster, &self.nodes, timeout).await?;
+            self.cluster.expect_failures(false);
+        }
+        Ok(undone)
+    }
+}

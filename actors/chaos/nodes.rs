@@ -1,0 +1,158 @@
+//! Crashes, stops, starts and freezes the nodes of this process, one command at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use control::{Error, ErrorKind, NodeInfo, NodeRef, NodeState};
+use futures_util::future::join_all;
+use protocol::ids::NodeId;
+use tokio::runtime::Handle;
+use tokio::sync::Mutex;
+
+use super::resolve;
+use crate::cluster::{self, ClusterHandle, Member};
+
+/// How long a started node may take to register, beyond the session of its last incarnation.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(5);
+
+/// What a command does to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeAction {
+    Crash,
+    Stop,
+    Start,
+    Restart,
+    Freeze,
+    Thaw,
+}
+
+impl NodeAction {
+    fn applies_to(self, state: NodeState) -> bool {
+        match self {
+            NodeAction::Crash | NodeAction::Stop => state != NodeState::Down,
+            NodeAction::Start => state == NodeState::Down,
+            NodeAction::Restart => true,
+            NodeAction::Freeze => state == NodeState::Running,
+            NodeAction::Thaw => state == NodeState::Frozen,
+        }
+    }
+}
+
+/// The nodes of one cluster, as commands see them.
+#[derive(Debug)]
+pub struct Nodes {
+    cluster: ClusterHandle,
+    runtime: Handle,
+    /// Whoever holds it may change nodes: a start must not overtake the stop before it.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Nodes {
+    /// Its actions will run on the current runtime.
+    pub fn new(cluster: ClusterHandle) -> Nodes {
+        Nodes { cluster, runtime: Handle::current(), turn: Arc::default() }
+    }
+
+    /// Applies `action`, and returns the paths of the nodes that it changed.
+    pub async fn apply(&self, action: NodeAction, node: &NodeRef) -> Result<Vec<String>, Error> {
+        let named = resolve::in_process(&self.cluster, node).await?;
+        let changed = self.change(action, named.clone()).await?;
+        if changed.is_empty() {
+            let members = self.cluster.members();
+            let states =
+                named.iter().map(|id| format!("node {id} is {:?}", state_of(&members[id])));
+            let kind = if *node == NodeRef::All { ErrorKind::NoMatch } else { ErrorKind::Failed };
+            let states = states.collect::<Vec<_>>().join(", ");
+            return Err(kind.because(format!("nothing to {action:?}: {states}").to_lowercase()));
+        }
+        if matches!(action, NodeAction::Start | NodeAction::Restart) {
+            join_all(changed.iter().map(|id| self.wait_until_registered(*id))).await;
+        }
+        Ok(changed.iter().map(|id| format!("node/{id}")).collect())
+    }
+
+    /// Thaws and starts every node that needs it, and returns what was wrong with them.
+    pub async fn revive(&self) -> Result<Vec<String>, Error> {
+        let thawed = self.change(NodeAction::Thaw, self.cluster.node_ids()).await?;
+        let started = self.change(NodeAction::Start, self.cluster.node_ids()).await?;
+        let thawed = thawed.iter().map(|id| format!("node/{id} frozen"));
+        Ok(thawed.chain(started.iter().map(|id| format!("node/{id} down"))).collect())
+    }
+
+    /// All nodes of this process.
+    pub async fn describe(&self) -> Vec<NodeInfo> {
+        let mut nodes = Vec::new();
+        for (id, node) in self.cluster.members() {
+            nodes.push(NodeInfo {
+                id: id.0,
+                state: state_of(&node),
+                address: node.address.map(|address| address.to_string()),
+                voter: node.config.roles.controller,
+                failure: self.cluster.why_ended(id).await,
+            });
+        }
+        nodes
+    }
+
+    /// Applies `action` to those of `ids` whose state allows it, and returns them.
+    async fn change(
+        &self,
+        action: NodeAction,
+        mut ids: Vec<NodeId>,
+    ) -> Result<Vec<NodeId>, Error> {
+        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let (cluster, members) = (self.cluster.clone(), self.cluster.members());
+        ids.retain(|id| action.applies_to(state_of(&members[id])));
+        // In a task, so that a caller that gives up leaves no node half stopped.
+        let changing = self.runtime.spawn(async move {
+            let _turn = turn;
+            if matches!(action, NodeAction::Stop | NodeAction::Restart) {
+                cluster.stop_nodes(&ids, cluster.stop_scope(&ids)).await;
+            }
+            let results = join_all(ids.iter().map(|id| change_one(&cluster, action, *id))).await;
+            results.into_iter().collect::<Result<(), Error>>().map(|()| ids)
+        });
+        changing.await.map_err(|_| ErrorKind::Failed.because("the cluster has ended"))?
+    }
+
+    /// Best effort: other faults may keep the node from registering.
+    async fn wait_until_registered(&self, id: NodeId) {
+        let members = self.cluster.members();
+        let (config, node) = (&members[&id].config, members[&id].broker());
+        let voters = config.voters.iter().filter_map(|voter| members.get(&NodeId(voter.node_id)));
+        let absent = voters.filter(|voter| state_of(voter) != NodeState::Running).count();
+        if config.roles.broker && absent * 2 < config.voters.len() {
+            let deadline = config.timing.broker_session + REGISTRATION_WAIT;
+            cluster::wait_until_ready(node.as_slice(), deadline).await;
+        }
+    }
+}
+
+async fn change_one(cluster: &ClusterHandle, action: NodeAction, id: NodeId) -> Result<(), Error> {
+    let runtimes = cluster.brokers().get(&id).map(|node| node.host.runtimes.clone());
+    match (action, runtimes) {
+        (NodeAction::Crash, _) => cluster.crash_node(id).await,
+        (NodeAction::Start | NodeAction::Restart, _) => {
+            // A node that has just failed may still be releasing its files.
+            cluster.crash_node(id).await;
+            let failed =
+                |why| ErrorKind::Failed.because(format!("node {id} did not start: {why}"));
+            cluster.start_node(id).await.map_err(failed)?;
+        }
+        (NodeAction::Freeze, Some(runtimes)) => {
+            let shared = || ErrorKind::Failed.because("a simulated node cannot be frozen");
+            runtimes.freeze().await.then_some(()).ok_or_else(shared)?;
+        }
+        (NodeAction::Thaw, Some(runtimes)) => runtimes.thaw(),
+        (NodeAction::Stop, _) | (NodeAction::Freeze | NodeAction::Thaw, None) => {}
+    }
+    Ok(())
+}
+
+fn state_of(node: &Member) -> NodeState {
+    match node.broker() {
+        Some(broker) if broker.host.runtimes.is_frozen() => NodeState::Frozen,
+        Some(_) => NodeState::Running,
+        None => NodeState::Down,
+    }
+}

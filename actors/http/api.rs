@@ -1,0 +1,129 @@
+//! The routes under `/api`: a thin JSON front end for [`Chaos`], and its OpenAPI document.
+
+use axum::extract::rejection::{JsonRejection, QueryRejection};
+use axum::extract::{Query, Request, State};
+use axum::http::{StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Json, Router};
+use config::ChaosConfig;
+use control::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
+use serde::Deserialize;
+use utoipa::OpenApi;
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+
+use super::access;
+use crate::chaos::Chaos;
+
+#[derive(OpenApi)]
+#[openapi(
+    info(title = "Heliograph", description = "Breaks the nodes of one process on purpose."),
+    paths(execute, status, tree, resolve),
+    security((), ("token" = []))
+)]
+struct Document;
+
+/// An [`Error`] as a response.
+struct Refusal(Error);
+
+#[derive(Deserialize)]
+struct NodeQuery {
+    node: NodeRef,
+}
+
+/// All routes, relative to `/api` and behind the access check.
+pub fn routes(chaos: Chaos, access: ChaosConfig) -> Router {
+    let unknown = || Refusal(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
+    Router::new()
+        .route("/chaos", get(status).post(execute))
+        .route("/chaos/tree", get(tree))
+        .route("/chaos/resolve", get(resolve))
+        .route("/openapi.json", get(document))
+        .fallback(move || std::future::ready(unknown()))
+        .layer(from_fn_with_state(access, check_access))
+        .with_state(chaos)
+}
+
+async fn check_access(access: State<ChaosConfig>, request: Request, next: Next) -> Response {
+    match access::check(&access, request.headers()) {
+        Ok(()) => next.run(request).await,
+        Err(error) => Refusal(error).into_response(),
+    }
+}
+
+/// Executes a command, as far as it concerns the nodes of this process.
+#[utoipa::path(post, path = "/api/chaos", request_body = Command, responses(
+    (status = 200, description = "What the command hit", body = Report),
+    (status = "default", description = "Why it failed", body = Error),
+))]
+async fn execute(
+    chaos: State<Chaos>,
+    command: Result<Json<Command>, JsonRejection>,
+) -> Result<Json<Report>, Refusal> {
+    // The extractor demands a JSON content type, which no HTML form can send.
+    let Json(command) = command.map_err(|error| invalid(error.body_text()))?;
+    chaos.execute(command).await.map(Json).map_err(Refusal)
+}
+
+/// Lists the nodes of this process, the faults in effect, and the rules with their hit counts.
+#[utoipa::path(get, path = "/api/chaos", responses(
+    (status = 200, description = "The current state", body = Status),
+))]
+async fn status(chaos: State<Chaos>) -> Json<Status> {
+    Json(chaos.status().await)
+}
+
+/// Lists the supervision tree.
+#[utoipa::path(get, path = "/api/chaos/tree", responses(
+    (status = 200, description = "The actors of this process", body = Vec<ActorInfo>),
+))]
+async fn tree(chaos: State<Chaos>) -> Json<Vec<ActorInfo>> {
+    Json(chaos.tree().await)
+}
+
+/// Finds the nodes that a name stands for now, in any process of the cluster.
+#[utoipa::path(
+    get,
+    path = "/api/chaos/resolve",
+    params(("node" = String, Query, example = "leader:orders-0")),
+    responses(
+        (status = 200, description = "Their ids", body = Vec<i32>),
+        (status = "default", description = "Why there is none", body = Error),
+    )
+)]
+async fn resolve(
+    chaos: State<Chaos>,
+    query: Result<Query<NodeQuery>, QueryRejection>,
+) -> Result<Json<Vec<i32>>, Refusal> {
+    let query = query.map_err(|error| invalid(error.body_text()))?;
+    let nodes = chaos.resolve(&query.node).await.map_err(Refusal)?;
+    Ok(Json(nodes.iter().map(|node| node.0).collect()))
+}
+
+async fn document() -> Json<utoipa::openapi::OpenApi> {
+    let mut document = Document::openapi();
+    let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
+    document.components.get_or_insert_default().add_security_scheme("token", bearer);
+    Json(document)
+}
+
+fn invalid(why: String) -> Refusal {
+    Refusal(ErrorKind::Invalid.because(why))
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let status = match self.0.kind {
+            ErrorKind::Invalid => StatusCode::BAD_REQUEST,
+            ErrorKind::Unauthorized => StatusCode::UNAUTHORIZED,
+            ErrorKind::Forbidden => StatusCode::FORBIDDEN,
+            ErrorKind::NoMatch => StatusCode::NOT_FOUND,
+            ErrorKind::Failed => StatusCode::CONFLICT,
+            ErrorKind::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+        };
+        let challenge = [(header::WWW_AUTHENTICATE, "Bearer")];
+        let challenge = (status == StatusCode::UNAUTHORIZED).then_some(challenge);
+        (status, challenge, Json(self.0)).into_response()
+    }
+}
