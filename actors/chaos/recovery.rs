@@ -1,5 +1,5 @@
-//! Waits until a cluster has recovered from its faults: every node is ready, and each partition has
-//! a leader and its full ISR.
+//! Waits until a cluster has recovered from its faults: every node is ready, and each partition
+//! has a leader and its full ISR.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -12,6 +12,7 @@ use control::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use serde::Deserialize;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
+use utoipa::openapi::{RefOr, Schema};
 
 use super::access;
 use crate::chaos::Chaos;
@@ -104,7 +105,12 @@ async fn resolve(
 async fn document() -> Json<utoipa::openapi::OpenApi> {
     let mut document = Document::openapi();
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
-    document.components.get_or_insert_default().add_security_scheme("token", bearer);
+    let components = document.components.get_or_insert_default();
+    components.add_security_scheme("token", bearer);
+    // `inject` is a rule plus the field `command`, which a closed schema would reject.
+    if let Some(RefOr::T(Schema::Object(rule))) = components.schemas.get_mut("Rule") {
+        rule.additional_properties = None;
+    }
     Json(document)
 }
 
