@@ -482,6 +482,9 @@ fn row_of(
             .unwrap_or_default(),
         lag_ms: lag.lag_ms,
         source_offset_age_ms: lag.source_offset_age_ms,
+        stop_leader_epoch: last_stop
+            .filter(|stop| stop.was_mirrored())
+            .map_or(-1, |stop| stop.leader_epoch.0),
         cut_offset: stored.map_or(-1, |row| row.cut_offset.0),
         copy_incomplete: lag.copy_incomplete,
         ..DescribedMirrorPartition::default()
