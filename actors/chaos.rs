@@ -1,6 +1,7 @@
 //! Executes the commands of the control interface on the nodes of this process. The Rust library,
 //! the HTTP API and `heliograph chaos` all end here.
 
+mod actors;
 mod nodes;
 mod recovery;
 mod resolve;
@@ -43,6 +44,10 @@ impl Chaos {
         self.cluster.expect_failures(true);
         tracing::info!(?command, "chaos");
         let hit = match command {
+            Command::Kill { actors } => actors::kill(&self.cluster, &actors).await?,
+            Command::Panic { actors } => actors::panic(&self.cluster, &actors).await?,
+            Command::Pause { actors } => actors::pause(&self.cluster, &actors).await?,
+            Command::Resume { actors } => actors::resume(&self.cluster, &actors).await?,
             Command::Crash { node } => self.nodes.apply(NodeAction::Crash, &node).await?,
             Command::Stop { node } => self.nodes.apply(NodeAction::Stop, &node).await?,
             Command::Start { node } => self.nodes.apply(NodeAction::Start, &node).await?,
@@ -55,9 +60,9 @@ impl Chaos {
         Ok(Report { hit })
     }
 
-    /// The supervision trees of the nodes.
+    /// The supervision trees of the nodes; every actor comes after its supervisor.
     pub async fn tree(&self) -> Vec<ActorInfo> {
-        Vec::new()
+        actors::tree(&self.cluster)
     }
 
     /// The nodes, and the faults in effect.
@@ -67,7 +72,7 @@ impl Chaos {
             cluster_id: image.cluster.id().map(str::to_owned),
             nodes: self.nodes.describe().await,
             mirrors: image.mirror_names().map(|name| name.to_string()).collect(),
-            faults: Vec::new(),
+            faults: actors::faults(&self.cluster),
             rules: Vec::new(),
         }
     }
@@ -81,7 +86,7 @@ impl Chaos {
     }
 
     async fn undo_all(&self, timeout_ms: Option<u32>) -> Result<Vec<String>, Error> {
-        let mut undone = Vec::new();
+        let mut undone = actors::undo(&self.cluster);
         // Nodes come last: they could not start on a failing disk.
         undone.extend(self.nodes.revive().await?);
         let timeout = Duration::from_millis(timeout_ms.unwrap_or(UNDO_TIMEOUT_MS).into());

@@ -1,5 +1,5 @@
 //! A supervisor's children: starts them, notices when they end, and restarts them after the pause
-//! that [`crate::supervision`] decides.
+//! that [`crate::supervision`] decides. It lists them in the node's [`crate::tree`].
 //!
 //! A supervisor keeps one [`Children`] in its state and passes it every supervision event and
 //! every [`ChildMsg`]. Each may result in a [`Change`], which the supervisor handles itself.
@@ -17,6 +17,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::supervision::{self, Ending, OFFLINE_PAUSE, RestartHistory, RestartPolicy, Verdict};
+use crate::tree::supervised::Supervised;
+use crate::tree::{Branch, Incarnation};
 
 /// Pause before retrying a child whose start failed with [`NotReady`].
 const NOT_NOW_PAUSE: Duration = Duration::from_millis(50);
@@ -86,9 +88,17 @@ struct Supervisor<K> {
     tell: Box<dyn Fn(ChildMsg<K>) -> bool + Send + Sync>,
 }
 
+/// Spawns one incarnation of a child.
+#[derive(Debug)]
+pub struct Spawner {
+    supervisor: ActorCell,
+    incarnation: Arc<Incarnation>,
+}
+
 /// The children of one supervisor, by a key that survives their restarts.
 pub struct Children<K> {
     supervisor: Arc<Supervisor<K>>,
+    branch: Branch,
     policy_of: fn(&K) -> RestartPolicy,
     /// Once cancelled, nothing is restarted.
     stopped: CancellationToken,
@@ -101,6 +111,7 @@ pub struct Children<K> {
 #[derive(Debug)]
 struct Entry {
     cell: Option<ActorCell>,
+    incarnation: Arc<Incarnation>,
     /// Number of the latest start.
     start: u64,
     /// It ended too often and has not run since.
@@ -114,10 +125,17 @@ impl<K: Debug> Debug for Children<K> {
     }
 }
 
+impl<K> Drop for Children<K> {
+    fn drop(&mut self) {
+        self.entries.values().for_each(|entry| entry.incarnation.on_orphaned());
+    }
+}
+
 impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     /// No children yet. `wrap` turns a [`ChildMsg`] into a message of the supervisor.
     pub fn new<M: Message>(
         supervisor: &ActorRef<M>,
+        branch: Branch,
         stopped: CancellationToken,
         policy_of: fn(&K) -> RestartPolicy,
         wrap: fn(ChildMsg<K>) -> M,
@@ -126,6 +144,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         let tell = Box::new(move |message| mailbox.cast(wrap(message)).is_ok());
         Children {
             supervisor: Arc::new(Supervisor { cell, tell }),
+            branch,
             policy_of,
             stopped,
             entries: BTreeMap::new(),
@@ -135,10 +154,9 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         }
     }
 
-    /// Starts an actor as the child `key`, in the background.
-    pub fn spawn<A: Actor>(&mut self, key: K, actor: A, args: A::Arguments) {
-        let start = spawn_under(self.supervisor.cell.clone(), actor, args);
-        self.start(key, start);
+    /// Starts an actor as the child `key`, in the background. `name` is its name in the tree.
+    pub fn spawn<A: Actor>(&mut self, key: K, name: &str, actor: A, args: A::Arguments) {
+        self.start(key, name, |spawner| spawner.spawn(actor, args));
     }
 
     /// Like [`Children::spawn`], but waits for the start: for children that start quickly or that
@@ -146,22 +164,24 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     pub async fn spawn_and_wait<A: Actor>(
         &mut self,
         key: K,
+        name: &str,
         actor: A,
         args: A::Arguments,
     ) -> Option<Change<K>> {
-        let start = spawn_under(self.supervisor.cell.clone(), actor, args);
-        let number = self.begin(&key);
-        let event = ChildEvent::Started(start.await);
+        let (number, spawner) = self.begin(&key, name);
+        let event = ChildEvent::Started(spawner.spawn(actor, args).await);
         self.on_message(ChildMsg { key, start: number, event })
     }
 
     /// Starts the child `key` with the supervisor's own `start`, in the background.
-    pub fn start(
+    pub fn start<F: Future<Output = Result<ActorCell, SpawnErr>> + Send + 'static>(
         &mut self,
         key: K,
-        start: impl Future<Output = Result<ActorCell, SpawnErr>> + Send + 'static,
+        name: &str,
+        start: impl FnOnce(Spawner) -> F,
     ) {
-        let number = self.begin(&key);
+        let (number, spawner) = self.begin(&key, name);
+        let start = start(spawner);
         let supervisor = Arc::clone(&self.supervisor);
         tokio::spawn(async move {
             let event = ChildEvent::Started(start.await);
@@ -174,13 +194,14 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     ///
     /// # Errors
     /// Why the child did not start, as the child describes it.
-    pub async fn start_required(
+    pub async fn start_required<F: Future<Output = Result<ActorCell, SpawnErr>>>(
         &mut self,
         key: K,
-        start: impl Future<Output = Result<ActorCell, SpawnErr>>,
+        name: &str,
+        start: impl FnOnce(Spawner) -> F,
     ) -> Result<(), ActorProcessingErr> {
-        let number = self.begin(&key);
-        let cell = start.await.map_err(|error| why_not_started(&error))?;
+        let (number, spawner) = self.begin(&key, name);
+        let cell = start(spawner).await.map_err(|error| why_not_started(&error))?;
         let event = ChildEvent::Started(Ok(cell));
         match self.on_message(ChildMsg { key, start: number, event }) {
             Some(Change::Ended(ended)) => Err(ended.ending.why().into()),
@@ -195,24 +216,27 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     pub async fn spawn_required<A: Actor>(
         &mut self,
         key: K,
+        name: &str,
         actor: A,
         args: A::Arguments,
     ) -> Result<(), ActorProcessingErr> {
-        let start = spawn_under(self.supervisor.cell.clone(), actor, args);
-        self.start_required(key, start).await
+        self.start_required(key, name, |spawner| spawner.spawn(actor, args)).await
     }
 
-    fn begin(&mut self, key: &K) -> u64 {
+    fn begin(&mut self, key: &K, name: &str) -> (u64, Spawner) {
+        let incarnation = self.branch.add(name);
         self.starts += 1;
         let start = self.starts;
         let entry = self.entries.entry(key.clone()).or_insert_with(|| Entry {
             cell: None,
+            incarnation: Arc::clone(&incarnation),
             start,
             offline: false,
             history: RestartHistory::default(),
         });
         entry.start = start;
-        start
+        entry.incarnation = Arc::clone(&incarnation);
+        (start, Spawner { supervisor: self.supervisor.cell.clone(), incarnation })
     }
 
     /// Handles the result of a start or the end of a pause. Ignores it if the child was forgotten
@@ -229,6 +253,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
             (Some(entry), ChildEvent::Started(Ok(cell))) => {
                 self.keys.insert(cell.get_id(), key.clone());
                 entry.cell = Some(cell.clone());
+                entry.incarnation.on_started(cell.clone());
                 entry.offline = false;
                 Some(Change::Running(key, cell))
             }
@@ -275,7 +300,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         match verdict {
             Verdict::Restart(pause) => self.pause(key.clone(), start, pause),
             Verdict::GiveUp => self.pause(key.clone(), start, OFFLINE_PAUSE),
-            Verdict::Stop => drop(self.entries.remove(&key)),
+            Verdict::Stop => drop(self.forget(&key)),
             Verdict::Escalate => {}
         }
         log_ending(&key, &ending, &verdict);
@@ -299,7 +324,9 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
 
     /// Forgets a child without stopping it. Returns it if it is running.
     pub fn forget(&mut self, key: &K) -> Option<ActorCell> {
-        let cell = self.entries.remove(key)?.cell?;
+        let entry = self.entries.remove(key)?;
+        self.branch.remove(&entry.incarnation);
+        let cell = entry.cell?;
         self.keys.remove(&cell.get_id());
         Some(cell)
     }
@@ -313,11 +340,6 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     pub fn keys(&self) -> impl Iterator<Item = &K> {
         self.entries.keys()
     }
-
-    /// The cell of a running child.
-    pub fn cell(&self, key: &K) -> Option<&ActorCell> {
-        self.entries.get(key).and_then(|entry| entry.cell.as_ref())
-    }
 }
 
 impl<K: Debug> Supervisor<K> {
@@ -329,17 +351,20 @@ impl<K: Debug> Supervisor<K> {
     }
 }
 
-/// Starts an actor under `supervisor`.
-///
-/// # Errors
-/// Its `pre_start` failed.
-pub async fn spawn_under<A: Actor>(
-    supervisor: ActorCell,
-    actor: A,
-    args: A::Arguments,
-) -> Result<ActorCell, SpawnErr> {
-    let (actor, _join) = Actor::spawn_linked(None, actor, args, supervisor).await?;
-    Ok(actor.get_cell())
+impl Spawner {
+    /// Starts the actor under its supervisor, on the current runtime.
+    ///
+    /// # Errors
+    /// Its `pre_start` failed.
+    pub async fn spawn<A: Actor>(
+        self,
+        actor: A,
+        args: A::Arguments,
+    ) -> Result<ActorCell, SpawnErr> {
+        let (actor, args) = (Supervised(actor), (self.incarnation, args));
+        let (actor, _join) = Actor::spawn_linked(None, actor, args, self.supervisor).await?;
+        Ok(actor.get_cell())
+    }
 }
 
 /// Which actor ended, and how; `None` for any other event.
@@ -394,6 +419,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     use super::*;
+    use crate::tree::ActorTree;
 
     #[test]
     fn a_failed_start_is_reported_in_the_parts_own_words() {
@@ -461,6 +487,7 @@ mod tests {
         ) -> Result<ParentState, ActorProcessingErr> {
             let children = Children::new(
                 &myself,
+                Arc::new(ActorTree::default()).root(),
                 CancellationToken::new(),
                 |_| RestartPolicy::ThenOffline,
                 ParentMsg::Child,
@@ -481,18 +508,17 @@ mod tests {
                     None
                 }
                 ParentMsg::Start(Start::EndingAtOnce) => {
-                    let cell = state.children.supervisor.cell.clone();
-                    let start = async move {
-                        let started = spawn_under(cell, Child, Start::EndingAtOnce).await?;
+                    let start = |spawner: Spawner| async move {
+                        let started = spawner.spawn(Child, Start::EndingAtOnce).await?;
                         started.kill();
                         tokio::time::sleep(Duration::from_millis(50)).await;
                         Ok(started)
                     };
-                    state.children.start("child", start);
+                    state.children.start("child", "child", start);
                     None
                 }
                 ParentMsg::Start(start) => {
-                    state.children.spawn("child", Child, start);
+                    state.children.spawn("child", "child", Child, start);
                     None
                 }
             };

@@ -62,13 +62,6 @@ pub enum ClusterMsg {
         /// The caller that requested the start.
         reply: RpcReplyPort<Result<Arc<Broker>, Error>>,
     },
-    /// Look up a node's handle.
-    Find {
-        /// The node's id.
-        node: NodeId,
-        /// Its handle, if it runs.
-        reply: RpcReplyPort<Option<NodeHandle>>,
-    },
     /// Ask why a node ended by itself.
     WhyEnded {
         /// The node's id.
@@ -127,6 +120,8 @@ pub struct Member {
     pub config: Arc<BrokerConfig>,
     /// Its first address for clients, once it has run as a broker.
     pub address: Option<HostPort>,
+    /// How often it has started in this process.
+    pub starts: u64,
     broker: Weak<Broker>,
 }
 
@@ -196,7 +191,8 @@ impl ClusterHandle {
     pub fn describe(&self, args: NodeArgs) {
         let (id, config) = (NodeId(args.config.node_id), Arc::clone(&args.config));
         self.neighbours.host(id);
-        self.members.lock().insert(id, Member { config, address: None, broker: Weak::new() });
+        let member = Member { config, address: None, starts: 0, broker: Weak::new() };
+        self.members.lock().insert(id, member);
         if self.actor.cast(ClusterMsg::Describe(Box::new(args))).is_err() {
             tracing::debug!("the cluster has ended");
         }
@@ -211,6 +207,7 @@ impl ClusterHandle {
             self.ask(|reply| ClusterMsg::Start { node, reply }).await.ok_or(Error::Gone)??;
         self.members.lock().entry(node).and_modify(|member| {
             member.address = broker.host.client_address();
+            member.starts += 1;
             member.broker = Arc::downgrade(&broker);
         });
         Ok(broker)
@@ -269,11 +266,6 @@ impl ClusterHandle {
                 }
             }
         }
-    }
-
-    /// The handle of a running node, for fault injection.
-    pub async fn node(&self, node: NodeId) -> Option<NodeHandle> {
-        self.ask(|reply| ClusterMsg::Find { node, reply }).await.flatten()
     }
 
     /// Why a node ended by itself; `None` once it is started again.
@@ -335,7 +327,6 @@ impl Actor for Cluster {
             }
             ClusterMsg::Start { node, reply } => state.on_start(&myself, node, reply),
             ClusterMsg::Started { node, result, reply } => state.on_started(node, result, reply),
-            ClusterMsg::Find { node, reply } => respond(reply, state.running.get(&node).cloned()),
             ClusterMsg::WhyEnded { node, reply } => {
                 respond(reply, state.ended.get(&node).cloned())
             }

@@ -34,6 +34,7 @@ use crate::controller_client::voters;
 use crate::error::{Error, Refusal};
 use crate::folder::Folder;
 use crate::host::Host;
+use crate::part::Part;
 use crate::runtimes::AbortOnDrop;
 use crate::supervision::RestartPolicy;
 use leader::{ControllerLeader, ControllerLeaderArgs, ControllerLeaderHandle};
@@ -45,6 +46,9 @@ const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
 
 /// How long a leader that stops waits for the election of its successor.
 const RESIGN_DEADLINE: Duration = Duration::from_secs(1);
+
+/// The publisher's name in the supervision tree.
+const PUBLISHER: &str = "metadata-publisher";
 
 /// How the rest of the node reaches the controller part. Survives restarts of the actor.
 #[derive(Debug, Clone)]
@@ -214,6 +218,7 @@ impl Actor for Controller {
         });
         let children = Children::new(
             &myself,
+            host.tree.branch(Part::Controller.name()),
             host.stopped.clone(),
             |_child| RestartPolicy::ThenEscalate,
             ControllerMsg::Child,
@@ -229,7 +234,7 @@ impl Actor for Controller {
             _tasks: [follow, AbortOnDrop::new(join)],
         };
         let (publisher, args) = (ControllerChild::Publisher, state.publisher_args());
-        state.children.spawn_required(publisher, MetadataPublisher, args).await?;
+        state.children.spawn_required(publisher, PUBLISHER, MetadataPublisher, args).await?;
         Ok(state)
     }
 
@@ -331,7 +336,7 @@ impl ControllerState {
             consensus: self.consensus.clone(),
             term,
         };
-        self.children.spawn(ControllerChild::Leader, ControllerLeader, args);
+        self.children.spawn(ControllerChild::Leader, "controller-leader", ControllerLeader, args);
     }
 
     fn stop_deciding(&mut self) {
@@ -370,7 +375,12 @@ impl ControllerState {
             Change::Due(ControllerChild::Leader) => self.follow_leadership(),
             Change::Due(ControllerChild::Publisher) => {
                 let args = self.publisher_args();
-                self.children.spawn(ControllerChild::Publisher, MetadataPublisher, args);
+                self.children.spawn(
+                    ControllerChild::Publisher,
+                    PUBLISHER,
+                    MetadataPublisher,
+                    args,
+                );
             }
         }
         Ok(())

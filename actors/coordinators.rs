@@ -150,6 +150,7 @@ impl Actor for Coordinators {
         host.subscribe(Part::Coordinators, on_change);
         let children = Children::new(
             &myself,
+            host.tree.branch(Part::Coordinators.name()),
             host.stopped.clone(),
             |_child| RestartPolicy::ThenEscalate,
             CoordinatorsMsg::Child,
@@ -301,11 +302,13 @@ impl CoordinatorsState {
         let change = match id.kind {
             ShardKind::Group => {
                 let shard = CoordinatorShard::<GroupMachine>::default();
-                self.children.spawn_and_wait(id, shard, args).await
+                let name = format!("group-coordinator/{}", id.partition);
+                self.children.spawn_and_wait(id, &name, shard, args).await
             }
             ShardKind::MirrorState => {
                 let shard = CoordinatorShard::<MirrorStateMachine>::default();
-                self.children.spawn_and_wait(id, shard, args).await
+                let name = format!("mirror-coordinator/{}", id.partition);
+                self.children.spawn_and_wait(id, &name, shard, args).await
             }
         };
         change.map_or(Ok(()), |change| self.on_start(change))

@@ -13,6 +13,7 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::children::{Change, ChildMsg, Children};
 use crate::connection::broker::Broker;
+use crate::part::Part;
 use crate::supervision::RestartPolicy;
 use listener::{Listener, ListenerArgs};
 use sockets::{SocketSlot, Sockets};
@@ -72,6 +73,7 @@ impl Actor for Edge {
         host.set_advertised(sockets.endpoints());
         let children = Children::new(
             &myself,
+            host.tree.branch(Part::Edge.name()),
             host.stopped.clone(),
             |_child| RestartPolicy::ThenEscalate,
             EdgeMsg::Child,
@@ -79,7 +81,8 @@ impl Actor for Edge {
         let mut state = EdgeState { broker, sockets: slot, children };
         for name in sockets.names() {
             let args = state.listener_args(&name);
-            state.children.spawn_required(name, Listener, args).await?;
+            let actor = actor_name(&name);
+            state.children.spawn_required(name, &actor, Listener, args).await?;
         }
         Ok(state)
     }
@@ -122,6 +125,11 @@ impl Actor for Edge {
     }
 }
 
+/// A listener's name in the supervision tree.
+fn actor_name(listener: &str) -> String {
+    format!("listener/{listener}")
+}
+
 impl EdgeState {
     fn listener_args(&self, name: &Arc<str>) -> ListenerArgs {
         ListenerArgs {
@@ -138,7 +146,7 @@ impl EdgeState {
             Change::Ended(ended) => ended.escalate()?,
             Change::Due(name) => {
                 let args = self.listener_args(&name);
-                self.children.spawn(name, Listener, args);
+                self.children.spawn(Arc::clone(&name), &actor_name(&name), Listener, args);
             }
         }
         Ok(())

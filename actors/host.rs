@@ -27,6 +27,7 @@ use crate::part::Part;
 use crate::peers::Peers;
 use crate::runtimes::RuntimeHandles;
 use crate::settings::Settings;
+use crate::tree::ActorTree;
 
 /// The identity of a node.
 #[derive(Debug, Clone)]
@@ -67,6 +68,8 @@ pub struct Host {
     pub peers: Peers,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
+    /// Its actors.
+    pub tree: Arc<ActorTree>,
     /// Limits the log lines that clients can cause.
     pub log_limits: LogLimits,
     /// When the controller last answered a heartbeat.
@@ -125,6 +128,7 @@ impl Host {
             failure: OnceLock::new(),
             peers: parts.peers,
             mirror_permits: MirrorPermits::default(),
+            tree: Arc::default(),
             log_limits: LogLimits::default(),
             heartbeat_answered: SharedMoment::default(),
             settings: ArcSwap::from_pointee(settings),

@@ -64,6 +64,8 @@ pub mod settings;
 
 pub mod children;
 
+pub mod tree;
+
 pub mod admission;
 
 pub mod batcher;

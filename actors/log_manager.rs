@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use crate::clock::millis;
 use crate::crash_point::panic_point;
 use crate::host::Host;
+use crate::mailbox::send_interval;
 
 /// Longest interval between two ticks of the directory, which writes its checkpoints then.
 const TICK_MAX: Duration = Duration::from_secs(5);
@@ -95,7 +96,7 @@ impl Actor for LogManager {
         host.set_log_dir(Some(Arc::clone(&log_dir)));
         let cleaner = &host.config.cleaner;
         let tick = cleaner.backoff.min(cleaner.retention_check_interval);
-        myself.send_interval(tick.clamp(TICK_MIN, TICK_MAX), || LogManagerMsg::Tick);
+        send_interval(&myself, tick.clamp(TICK_MIN, TICK_MAX), || LogManagerMsg::Tick);
         Ok(LogManagerState { host, log_dir })
     }
 

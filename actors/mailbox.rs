@@ -1,9 +1,9 @@
-//! Requests between actors: a message that carries a reply port, and the reply.
+//! Messages to actors: requests that carry a reply port, their replies, and timers.
 
 use std::time::Duration;
 
 use ractor::rpc::CallResult;
-use ractor::{ActorRef, Message, RpcReplyPort};
+use ractor::{ActorCell, ActorRef, Message, RpcReplyPort};
 
 /// Why a request got no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,4 +35,24 @@ pub fn respond<T: Send + 'static>(reply: RpcReplyPort<T>, answer: T) {
     if reply.send(answer).is_err() {
         tracing::trace!("the caller no longer waits for its reply");
     }
+}
+
+/// Sends a message after `delay`. Unlike ractor's timer, this one ends with the actor, so that
+/// long timers do not pile up over restarts.
+pub fn send_after<M: Message>(actor: &ActorRef<M>, delay: Duration, message: M) {
+    let actor = actor.clone();
+    tokio::spawn(async move { outlives(&actor, delay).await && actor.cast(message).is_ok() });
+}
+
+/// Sends a message every `period`, until the actor ends.
+pub fn send_interval<M: Message>(actor: &ActorRef<M>, period: Duration, message: fn() -> M) {
+    let actor = actor.clone();
+    tokio::spawn(async move {
+        while outlives(&actor, period).await && actor.cast(message()).is_ok() {}
+    });
+}
+
+/// Waits for `duration`. Returns false as soon as the actor has ended.
+async fn outlives(actor: &ActorCell, duration: Duration) -> bool {
+    actor.wait(Some(duration)).await.is_err()
 }

@@ -110,10 +110,13 @@ impl Actor for Mirrors {
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let MirrorsArgs { host, partitions, mirrors } = args;
+        // These ended with this actor's predecessor, and may have been deleted since.
+        mirrors.entries().iter().for_each(|(name, _)| mirrors.remove(name));
         let handle = MirrorsHandle::new(myself.clone());
         host.subscribe(Part::Mirrors, move |delta| handle.image_changed(Arc::clone(delta)));
         let children = Children::new(
             &myself,
+            host.tree.branch(Part::Mirrors.name()),
             host.stopped.clone(),
             |_child| RestartPolicy::Always,
             MirrorsMsg::Child,
@@ -214,7 +217,7 @@ impl MirrorsState {
             rate: Arc::clone(&self.rate),
             shared: Arc::clone(shared),
         };
-        self.children.spawn(name.clone(), Mirror, args);
+        self.children.spawn(name.clone(), &format!("mirror/{name}"), Mirror, args);
     }
 
     fn on_change(&mut self, change: Change<MirrorName>) {

@@ -3,19 +3,20 @@
 
 mod wiring;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::ids::{BrokerEpoch, NodeId, TopicPartition};
+use futures_util::future::BoxFuture;
+use protocol::ids::{BrokerEpoch, NodeId};
 use ractor::{
-    Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SupervisionEvent,
+    Actor, ActorCell, ActorId, ActorProcessingErr, ActorRef, RpcReplyPort, SpawnErr,
+    SupervisionEvent,
 };
 use raft::consensus::Store;
 use storage::disk::Disk;
 use storage::{Driver, LogDir};
 
-use crate::children::{Change, ChildMsg, Children, Ended, has_ended};
+use crate::children::{Change, ChildMsg, Children, Ended, Spawner, has_ended};
 use crate::clock::Clock;
 use crate::connection::broker::Broker;
 use crate::entropy::Entropy;
@@ -23,7 +24,6 @@ use crate::folder::Folder;
 use crate::host::{Host, HostParts, Identity};
 use crate::mailbox::{self, respond};
 use crate::part::{CONTROLLER_PARTS, Part, PartRuntime, STOP_ORDER};
-use crate::partition::PartitionHandle;
 use crate::peers::{LinkMode, Neighbours, PeerService, Peers};
 use crate::runtimes::NodeRuntimes;
 use crate::supervision::RestartPolicy;
@@ -66,18 +66,6 @@ pub enum NodeMsg {
     Child(ChildMsg<Part>),
     /// The log writer panicked, with this message.
     LogWriterFailed(String),
-    /// Kill some of the node's actors, as a bug would.
-    Kill {
-        /// What to kill.
-        victim: Victim,
-        /// The number of actors killed.
-        reply: RpcReplyPort<usize>,
-    },
-    /// List the running parts.
-    Parts {
-        /// The running parts, each with its incarnation number, which is unique in the process.
-        reply: RpcReplyPort<BTreeMap<Part, u64>>,
-    },
     /// End at once, like a killed process: queues are dropped, nothing is synced.
     Crash {
         /// Sent when the directories can be opened again.
@@ -95,19 +83,6 @@ pub enum NodeMsg {
         /// Sent when the directories can be opened again.
         reply: RpcReplyPort<()>,
     },
-}
-
-/// What to kill in a node, to test that it recovers by itself.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Victim {
-    /// A part, and with it everything it supervises.
-    Part(Part),
-    /// The direct children of a part, but not the part itself.
-    ChildrenOf(Part),
-    /// The node's replica of a partition.
-    Replica(TopicPartition),
-    /// The node's own actor.
-    Node,
 }
 
 /// Which nodes remain when a node stops.
@@ -155,16 +130,6 @@ impl NodeHandle {
     /// Whether its actor has ended.
     pub fn has_ended(&self) -> bool {
         has_ended(&self.actor.get_cell())
-    }
-
-    /// Kills some of the node's actors. Returns how many.
-    pub async fn kill(&self, victim: Victim) -> usize {
-        self.ask(|reply| NodeMsg::Kill { victim, reply }).await.unwrap_or_default()
-    }
-
-    /// The running parts, each with its incarnation number.
-    pub async fn parts(&self) -> BTreeMap<Part, u64> {
-        self.ask(|reply| NodeMsg::Parts { reply }).await.unwrap_or_default()
     }
 
     async fn ask<T: Send + 'static>(
@@ -234,6 +199,7 @@ impl Actor for Node {
         let broker = Arc::clone(&wiring.broker);
         let children = Children::new(
             &myself,
+            host.tree.root(),
             host.stopped.clone(),
             |_part| RestartPolicy::ThenEscalate,
             NodeMsg::Child,
@@ -241,7 +207,7 @@ impl Actor for Node {
         let mut state = NodeState { args, host, wiring, folder, runtimes, children, myself };
         for part in state.parts() {
             let start = state.spawn_part(part);
-            if let Err(why) = state.children.start_required(part, start).await {
+            if let Err(why) = state.children.start_required(part, part.name(), start).await {
                 state.end_failed().await;
                 return Err(why);
             }
@@ -273,19 +239,19 @@ impl Actor for Node {
                 let result = state.on_log_writer_failed(&why);
                 state.end_if_escalated(result).await?;
             }
-            NodeMsg::Kill { victim, reply } => respond(reply, state.kill(victim)),
-            NodeMsg::Parts { reply } => respond(reply, state.incarnations()),
             NodeMsg::Crash { reply } => {
                 state.end_at_once().await;
                 respond(reply, ());
                 myself.stop(None);
             }
             NodeMsg::HandOver { reply } => {
+                state.host.tree.resume_all();
                 state.stop_part(Part::Lifecycle).await;
                 crate::lifecycle::controlled_shutdown(&state.host).await;
                 respond(reply, ());
             }
             NodeMsg::Stop { leaving, reply } => {
+                state.host.tree.resume_all();
                 state.end_in_order(&leaving).await;
                 respond(reply, ());
                 myself.stop(None);
@@ -336,11 +302,12 @@ impl NodeState {
         parts.iter().copied().filter(|part| *part != Part::Edge).collect()
     }
 
-    /// Starts one part on its runtime, linked to this actor.
+    /// A function that starts one part on its runtime.
     fn spawn_part(
         &self,
         part: Part,
-    ) -> impl Future<Output = Result<ActorCell, ractor::SpawnErr>> + Send + use<> {
+    ) -> impl FnOnce(Spawner) -> BoxFuture<'static, Result<ActorCell, SpawnErr>> + Send + use<>
+    {
         let node = self.myself.clone();
         let wiring = self.wiring.clone();
         let args = self.args.clone();
@@ -349,12 +316,11 @@ impl NodeState {
             PartRuntime::Control => self.host.runtimes.control.clone(),
             PartRuntime::Data => self.host.runtimes.data.clone(),
         };
-        let spawned = runtime.spawn(wiring::spawn(part, args, folder, wiring, node));
-        async move {
-            match spawned.await {
-                Ok(result) => result,
-                Err(error) => Err(ractor::SpawnErr::StartupFailed(Box::new(error))),
-            }
+        move |spawner| {
+            let spawned = runtime.spawn(wiring::spawn(spawner, part, args, folder, wiring, node));
+            Box::pin(async move {
+                spawned.await.unwrap_or_else(|error| Err(SpawnErr::StartupFailed(Box::new(error))))
+            })
         }
     }
 
@@ -364,7 +330,7 @@ impl NodeState {
             Change::Ended(ended) => self.on_part_ended(&ended),
             Change::Due(part) => {
                 let start = self.spawn_part(part);
-                self.children.start(part, start);
+                self.children.start(part, part.name(), start);
                 Ok(())
             }
         }
@@ -430,34 +396,6 @@ impl NodeState {
             log_dir.set_broker_epoch(epoch);
         }
         close_cleanly(log_dir).await;
-    }
-
-    fn kill(&self, victim: Victim) -> usize {
-        let killed = match victim {
-            Victim::Part(part) => self.children.cell(&part).cloned().into_iter().collect(),
-            Victim::ChildrenOf(part) => {
-                self.children.cell(&part).map(ActorCell::get_children).unwrap_or_default()
-            }
-            Victim::Replica(partition) => {
-                let running = self.wiring.broker.partitions.all().into_iter();
-                let is_victim = |running: &PartitionHandle| {
-                    let shared = running.shared();
-                    shared.topic == partition.topic && shared.partition == partition.partition
-                };
-                running.filter(is_victim).map(|running| running.cell()).collect()
-            }
-            Victim::Node => vec![self.myself.get_cell()],
-        };
-        killed.iter().for_each(ActorCell::kill);
-        killed.len()
-    }
-
-    fn incarnations(&self) -> BTreeMap<Part, u64> {
-        let running = Part::ALL.iter().filter_map(|part| {
-            let cell = self.children.cell(part)?;
-            Some((*part, cell.get_id().pid()))
-        });
-        running.collect()
     }
 
     /// Stops everything where it is, like a killed process.

@@ -3,7 +3,7 @@
 
 /// Generates [`Part`] from the table.
 macro_rules! parts {
-    ($($(#[$doc:meta])* $part:ident on $runtime:ident;)*) => {
+    ($($(#[$doc:meta])* $part:ident $name:literal on $runtime:ident;)*) => {
         /// A part of a node.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Part {
@@ -13,6 +13,13 @@ macro_rules! parts {
         impl Part {
             /// Every part, in the order in which they start.
             pub const ALL: &[Part] = &[$(Part::$part),*];
+
+            /// Its name in the supervision tree.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Part::$part => $name,)*
+                }
+            }
 
             /// The runtime that it runs on.
             pub fn runtime(self) -> PartRuntime {
@@ -35,20 +42,20 @@ pub enum PartRuntime {
 
 parts! {
     /// The log directory's owner.
-    LogManager on Data;
+    LogManager "log-manager" on Data;
     /// The owner of Raft, and the controller where this node leads the quorum. On a node that does
     /// not vote, the metadata fetcher.
-    Controller on Control;
+    Controller "controller" on Control;
     /// Supervisor of partitions and replica fetchers.
-    Replicas on Data;
+    Replicas "replicas" on Data;
     /// Supervisor of coordinator shards.
-    Coordinators on Data;
+    Coordinators "coordinators" on Data;
     /// Supervisor of mirrors.
-    Mirrors on Data;
+    Mirrors "mirrors" on Data;
     /// Supervisor of listeners.
-    Edge on Data;
+    Edge "edge" on Data;
     /// Registration and heartbeats.
-    Lifecycle on Control;
+    Lifecycle "lifecycle" on Control;
 }
 
 /// The parts of a node that is only a controller.

@@ -18,6 +18,7 @@ use storage::LogId;
 
 use crate::children::{Change, ChildMsg, Children, Ended};
 use crate::host::Host;
+use crate::mailbox::send_interval;
 use crate::part::Part;
 use crate::partition::isr_change::{IsrChanges, IsrUnchanged};
 use crate::partition::mirror::services::MirrorServices;
@@ -154,7 +155,9 @@ impl Actor for Replicas {
         let sender =
             isr_changes::spawn(Arc::clone(&host), partitions.running(), sender, isr_queue);
         host.subscribe(Part::Replicas, move |delta| handle.image_changed(Arc::clone(delta)));
-        let children = Children::new(&myself, host.stopped.clone(), policy_of, ReplicasMsg::Child);
+        let branch = host.tree.branch(Part::Replicas.name());
+        let children =
+            Children::new(&myself, branch, host.stopped.clone(), policy_of, ReplicasMsg::Child);
         let mut state = ReplicasState {
             host,
             partitions,
@@ -172,7 +175,7 @@ impl Actor for Replicas {
         };
         state.start_if_caught_up();
         let lag_max = state.host.config.timing.replica_lag_time_max;
-        myself.send_interval((lag_max / 2).max(Duration::from_millis(1)), || ReplicasMsg::Tick);
+        send_interval(&myself, (lag_max / 2).max(Duration::from_millis(1)), || ReplicasMsg::Tick);
         Ok(state)
     }
 
@@ -422,14 +425,14 @@ impl ReplicasState {
         // In the background: the lease is granted when the log writer gets to it, and many
         // partitions start together.
         let child = ReplicasChild::Partition(id);
-        self.children.spawn(child, Partition, args);
+        self.children.spawn(child, &shared.actor_name(), Partition, args);
     }
 
     fn spawn_fetcher(&mut self, leader: NodeId) {
         let (host, partitions) = (Arc::clone(&self.host), self.partitions.running());
         let args = ReplicaFetcherArgs { host, partitions, leader };
         let child = ReplicasChild::Fetcher(leader);
-        self.children.spawn(child, ReplicaFetcher, args);
+        self.children.spawn(child, &format!("replica-fetcher/{leader}"), ReplicaFetcher, args);
     }
 
     fn on_change(&mut self, change: Change<ReplicasChild>) -> Result<(), ActorProcessingErr> {

@@ -9,7 +9,8 @@
 //! Clusters and nodes are not restarted: the process ends with a cluster, and a node stays stopped
 //! until it is started explicitly.
 //!
-//! A child that was stopped on request (without a reason) is never restarted.
+//! A child that was stopped on request (without a reason) is never restarted. One that was killed
+//! is restarted at once, however often: a kill says nothing about its health.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -83,8 +84,10 @@ pub fn on_child_ended(
     history: &mut RestartHistory,
     now: Duration,
 ) -> Verdict {
-    if *ending == Ending::Stopped {
-        return Verdict::Stop;
+    match ending {
+        Ending::Stopped => return Verdict::Stop,
+        Ending::Killed(_) => return Verdict::Restart(Duration::ZERO),
+        Ending::Failed(_) | Ending::StartFailed(_) => {}
     }
     let (restarts, window, verdict) = match policy {
         RestartPolicy::Always => (usize::MAX, WINDOW_MAX, Verdict::GiveUp),

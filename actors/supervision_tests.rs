@@ -69,15 +69,14 @@ fn a_child_that_was_stopped_on_request_stays_stopped() {
 }
 
 #[test]
-fn failed_starts_and_kills_follow_the_same_policy() {
-    for ending in [Ending::StartFailed("disk".into()), Ending::Killed("chaos".into())] {
-        let mut history = RestartHistory::default();
-        let verdict = on_child_ended(
-            RestartPolicy::ThenOffline,
-            &ending,
-            &mut history,
-            Duration::from_secs(1),
-        );
-        assert_eq!(verdict, Verdict::Restart(Duration::ZERO));
+fn failed_starts_count_towards_backoff_and_limit_but_kills_do_not() {
+    let mut history = RestartHistory::default();
+    let mut end = |ending: Ending| {
+        on_child_ended(RestartPolicy::ThenEscalate, &ending, &mut history, Duration::ZERO)
+    };
+    for pause in BACKOFF_MS.map(Duration::from_millis) {
+        assert_eq!(end(Ending::StartFailed("disk".into())), Verdict::Restart(pause));
+        assert_eq!(end(Ending::Killed("killed".into())), Verdict::Restart(Duration::ZERO));
     }
+    assert_eq!(end(Ending::StartFailed("disk".into())), Verdict::Escalate);
 }

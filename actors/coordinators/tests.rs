@@ -44,8 +44,6 @@ use crate::connection::context::RequestContext;
 use crate::connection::listener_purpose::ListenerPurpose;
 use crate::controller_client::{self, Forwarding};
 use crate::dev::{DevCluster, DevSpec, World};
-use crate::node::Victim;
-use crate::part::Part;
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
 use crate::registry::Registry;
@@ -727,8 +725,8 @@ async fn killed_coordinators_start_their_shards_again() {
         let response: OffsetCommitResponse = ask(&cluster, 9, request, code).await;
         assert_eq!(response.topics[0].partitions[0].error_code, 0);
         let node = coordinator(&cluster).await;
-        let node = cluster.handle().node(node.host.node_id()).await.unwrap();
-        assert_eq!(node.kill(Victim::Part(Part::Coordinators)).await, 1);
+        let actors = format!("node/{}/coordinators", node.host.node_id());
+        cluster.chaos().execute(control::Command::Kill { actors }).await.unwrap();
         assert_eq!(committed(&cluster).await, BTreeMap::from([(("t".to_owned(), 0), offset)]));
     }
     cluster.stop().await;

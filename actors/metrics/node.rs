@@ -55,6 +55,12 @@ const RESPONSE_BYTES: Definition = Definition {
     labels: &["request"],
 };
 
+const TASKS: Definition = Definition {
+    name: "heliograph_tasks",
+    help: "Live asynchronous tasks: actors, connections, timers and requests in progress.",
+    labels: &["runtime"],
+};
+
 /// Adds the metrics of the node itself.
 pub fn collect(broker: &Broker, families: &mut Families) {
     collect_partitions(broker, families);
@@ -65,6 +71,9 @@ pub fn collect(broker: &Broker, families: &mut Families) {
         let image = host.image();
         let offline = image.topics.partitions().filter(|(_, one)| one.leader.is_none()).count();
         families.add(&OFFLINE_PARTITIONS, &[], offline as f64);
+    }
+    for (name, runtime) in [("control", &host.runtimes.control), ("data", &host.runtimes.data)] {
+        families.add(&TASKS, &[name], runtime.metrics().num_alive_tasks() as f64);
     }
     for (api, totals) in broker.request_totals.requested() {
         let labels = [api.name()];

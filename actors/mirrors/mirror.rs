@@ -207,7 +207,7 @@ impl Actor for Mirror {
         let image = host.image();
         let settings = image.configs.mirror(&shared.name);
         let client = new_client(&host, &shared)?;
-        let fetching = Fetching::of(&myself, &host);
+        let fetching = Fetching::of(&myself, &host, &shared.name);
         let mut state = MirrorState {
             host,
             partitions,

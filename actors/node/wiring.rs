@@ -9,7 +9,7 @@ use raft::MirrorName;
 use raft::consensus::ProgressPath;
 
 use super::{NodeArgs, NodeMsg};
-use crate::children::spawn_under;
+use crate::children::Spawner;
 use crate::connection::broker::Broker;
 use crate::controller::{Controller, ControllerArgs, ControllerHandle};
 use crate::coordinators::{Coordinators, CoordinatorsArgs, ShardHandle, ShardId, Shards};
@@ -86,13 +86,13 @@ impl Wiring {
 
 /// Starts a part under the node's actor.
 pub(super) async fn spawn(
+    spawner: Spawner,
     part: Part,
     args: NodeArgs,
     folder: Folder,
     wiring: Wiring,
     node: ActorRef<NodeMsg>,
 ) -> Result<ActorCell, SpawnErr> {
-    let me = node.get_cell();
     let broker = Arc::clone(&wiring.broker);
     let (host, partitions) = (Arc::clone(&broker.host), broker.partitions.clone());
     match part {
@@ -103,35 +103,32 @@ pub(super) async fn spawn(
                 }
             });
             let (path, NodeArgs { disk, driver, .. }) = (host.config.log_dir.clone(), args);
-            spawn_under(me, LogManager, LogManagerArgs { host, path, disk, driver, on_failed })
-                .await
+            spawner.spawn(LogManager, LogManagerArgs { host, path, disk, driver, on_failed }).await
         }
         Part::Controller if !host.config.roles.controller => {
-            spawn_under(me, MetadataFetcher, MetadataFetcherArgs { host, folder }).await
+            spawner.spawn(MetadataFetcher, MetadataFetcherArgs { host, folder }).await
         }
         Part::Controller => {
             let path = folder::path_of(&host.config).join(PROGRESS_FILE);
             let progress = ProgressPath { disk: args.disk, path };
             let (handle, store) = (broker.controller.clone(), args.store);
-            spawn_under(me, Controller, ControllerArgs { host, handle, store, progress, folder })
+            spawner
+                .spawn(Controller, ControllerArgs { host, handle, store, progress, folder })
                 .await
         }
-        Part::Replicas => spawn_under(me, Replicas, wiring.replicas()).await,
+        Part::Replicas => spawner.spawn(Replicas, wiring.replicas()).await,
         Part::Coordinators => {
             let shards = wiring.shards;
-            spawn_under(me, Coordinators, CoordinatorsArgs { host, partitions, shards }).await
+            spawner.spawn(Coordinators, CoordinatorsArgs { host, partitions, shards }).await
         }
         Part::Mirrors => {
             let mirrors = wiring.mirrors;
-            spawn_under(me, Mirrors, MirrorsArgs { host, partitions, mirrors }).await
+            spawner.spawn(Mirrors, MirrorsArgs { host, partitions, mirrors }).await
         }
-        Part::Edge => {
-            let edge = EdgeArgs { broker, sockets: wiring.sockets };
-            spawn_under(me, Edge, edge).await
-        }
+        Part::Edge => spawner.spawn(Edge, EdgeArgs { broker, sockets: wiring.sockets }).await,
         Part::Lifecycle => {
             let sockets = wiring.sockets;
-            spawn_under(me, Lifecycle, LifecycleArgs { host, sockets }).await
+            spawner.spawn(Lifecycle, LifecycleArgs { host, sockets }).await
         }
     }
 }

@@ -76,6 +76,11 @@ impl PartitionShared {
         TopicIdPartition { topic_id: self.topic_id, partition: self.partition }
     }
 
+    /// The name of its actor in the supervision tree.
+    pub fn actor_name(&self) -> String {
+        format!("partition/{}-{}", self.topic, self.partition)
+    }
+
     /// Its log in the log directory.
     pub fn log_id(&self) -> LogId {
         LogId {

@@ -3,13 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use actors::node::Victim;
-use actors::part::Part;
 use actors::peers::LinkMode;
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 
-use crate::fixture::{Fixture, OpenConnection, over_both_links};
+use crate::fixture::{Fixture, OpenConnection, eventually, over_both_links};
 
 over_both_links! { killed_mirrors_go_on_where_they_were }
 
@@ -27,20 +25,19 @@ async fn killed_mirrors_go_on_where_they_were(links: LinkMode) {
     destination.wait_for_replicas("t", 3).await;
     destination.wait_for_copy("t", &written).await;
 
-    for victim in [Victim::ChildrenOf(Part::Mirrors), Victim::Part(Part::Mirrors)] {
+    for victim in ["mirror/*", "mirrors"] {
         for id in [1, 2, 3].map(NodeId) {
-            let node = destination.cluster.handle().node(id).await.unwrap();
             let mut connection = OpenConnection::open(destination.node(id)).await;
-            let before = node.parts().await;
-            assert!(node.kill(victim.clone()).await > 0, "{victim:?}");
-            write(&source, &format!("{victim:?}-{id}"), &mut written).await;
+            let mut expected = destination.part_restarts(id);
+            assert_eq!(destination.kill(id, victim).await, 1);
+            write(&source, &format!("{victim}-{id}"), &mut written).await;
             destination.wait_for_copy("t", &written).await;
             assert!(connection.answers().await);
-            let mut after = node.parts().await;
-            if victim == Victim::Part(Part::Mirrors) {
-                after.insert(Part::Mirrors, before[&Part::Mirrors]);
-            }
-            assert_eq!(after, before, "nothing else restarted");
+            expected.entry(victim.to_owned()).and_modify(|restarts| *restarts += 1);
+            eventually("nothing else restarted", async || {
+                destination.part_restarts(id) == expected
+            })
+            .await;
         }
     }
     for round in 1..=3 {

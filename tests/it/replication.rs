@@ -3,8 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use actors::node::Victim;
-use actors::part::Part;
 use actors::peers::LinkMode;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicIdPartition};
@@ -182,10 +180,8 @@ async fn a_node_copies_from_each_leader_with_one_fetcher(links: LinkMode) {
         fixture.wait_for_isr(fixture.id("t", partition), &[1, 2, 3]).await;
     }
     for id in NODES {
-        let node = fixture.cluster.handle().node(id).await.unwrap();
-        let ended = node.kill(Victim::ChildrenOf(Part::Replicas)).await;
-        let partitions = 5 * 3 + 12;
-        assert_eq!(ended, partitions + 2, "all partitions and two fetchers, on node {id}");
+        assert_eq!(fixture.kill(id, "partition/*").await, 5 * 3 + 12, "on node {id}");
+        assert_eq!(fixture.kill(id, "replica-fetcher/*").await, 2, "on node {id}");
     }
     fixture.cluster.stop().await;
 }

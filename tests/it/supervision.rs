@@ -2,11 +2,11 @@
 //! no acknowledged record is lost. A part that ends too often stops for good, and the reason is
 //! known.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use actors::node::Victim;
 use actors::part::Part;
 use actors::peers::LinkMode;
+use control::Command;
 use protocol::ids::{NodeId, TopicIdPartition};
 use protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
@@ -28,26 +28,35 @@ over_local_links! {
 #[cfg(feature = "failpoints")]
 over_local_links! { partition_panic_restarts_and_keeps_acked_records }
 
+impl Fixture {
+    /// Kills the actors of a node whose names match, and returns how many.
+    pub async fn kill(&self, node: NodeId, pattern: &str) -> usize {
+        let actors = format!("node/{node}/{pattern}");
+        self.cluster.chaos().execute(Command::Kill { actors }).await.unwrap().hit.len()
+    }
+
+    /// How often each running part of a node was restarted, by name.
+    pub fn part_restarts(&self, node: NodeId) -> BTreeMap<String, u64> {
+        let actors = self.node(node).host.tree.actors();
+        let parts = actors.iter().filter(|actor| actor.supervisor.is_none() && actor.is_running());
+        parts.map(|part| (part.name.to_string(), part.restarts())).collect()
+    }
+}
+
 async fn each_part_restarts_alone(links: LinkMode) {
     let mut fixture = Fixture::start("parts", 3, links, &[]).await;
     let led = topics_led_by_each(&fixture).await;
     let victim = NodeId(2);
-    let node = fixture.cluster.handle().node(victim).await.unwrap();
     let mut connection = OpenConnection::open(fixture.node(victim)).await;
     assert!(connection.answers().await);
     let mut acknowledged = BTreeSet::new();
     for &kind in Part::ALL {
-        let before = node.parts().await;
-        assert_eq!(before.len(), Part::ALL.len(), "all parts run");
-        assert_eq!(node.kill(Victim::Part(kind)).await, 1);
-        eventually("the part runs again", async || {
-            node.parts().await.get(&kind).is_some_and(|now| *now != before[&kind])
-        })
-        .await;
-        let after = node.parts().await;
-        for other in Part::ALL.iter().copied().filter(|other| *other != kind) {
-            assert_eq!(after.get(&other), before.get(&other), "{other:?} after {kind:?}");
-        }
+        let mut expected = fixture.part_restarts(victim);
+        assert_eq!(expected.len(), Part::ALL.len(), "all parts run");
+        assert_eq!(fixture.kill(victim, kind.name()).await, 1);
+        expected.insert(kind.name().to_owned(), 1);
+        eventually("only that part restarted", async || fixture.part_restarts(victim) == expected)
+            .await;
         assert!(connection.answers().await, "the connection outlives {kind:?}");
         for id in &led {
             let value = format!("{kind:?}");
@@ -72,17 +81,19 @@ async fn what_a_part_supervises_restarts_without_it(links: LinkMode) {
     let supervisors = [Part::Controller, Part::Replicas, Part::Coordinators, Part::Edge];
     for kind in supervisors {
         for id in [1, 2, 3].map(NodeId) {
-            let node = fixture.cluster.handle().node(id).await.unwrap();
             let mut connection = OpenConnection::open(fixture.node(id)).await;
-            let before = node.parts().await;
-            assert!(node.kill(Victim::ChildrenOf(kind)).await > 0, "{kind:?} has children");
+            let before = fixture.part_restarts(id);
+            let mut children = fixture.node(id).host.tree.actors();
+            children.retain(|actor| actor.supervisor.as_deref() == Some(kind.name()));
+            assert!(!children.is_empty(), "{kind:?} has children");
+            children.iter().for_each(|child| child.kill());
             assert!(connection.answers().await, "the connection outlives children of {kind:?}");
             for id in &led {
                 let value = format!("{kind:?}-{}", acknowledged.len());
                 fixture.produce(*id, &value).await;
                 acknowledged.insert(value);
             }
-            assert_eq!(node.parts().await, before, "no part restarted");
+            assert_eq!(fixture.part_restarts(id), before, "no part restarted");
             // New connections are accepted as well.
             eventually("a listener accepts", async || {
                 OpenConnection::open(fixture.node(id)).await.answers().await
@@ -117,8 +128,7 @@ async fn a_killed_controller_drops_no_connection_and_decides_again(links: LinkMo
         for node in fixture.cluster.brokers().values() {
             connections.push(OpenConnection::open(node).await);
         }
-        let node = fixture.cluster.handle().node(leader).await.unwrap();
-        assert_eq!(node.kill(Victim::Part(Part::Controller)).await, 1);
+        assert_eq!(fixture.kill(leader, "controller").await, 1);
         for connection in &mut connections {
             assert!(connection.answers().await);
         }
@@ -170,17 +180,13 @@ async fn a_part_that_ends_too_often_stops_its_node(links: LinkMode) {
     }
     let victim = NodeId(3);
     let handle = fixture.cluster.handle().clone();
-    let node = handle.node(victim).await.unwrap();
     let mut connection = OpenConnection::open(fixture.node(victim)).await;
     assert_eq!(handle.why_ended(victim).await, None);
-    eventually("the node has ended", async || {
-        node.kill(Victim::Part(Part::Mirrors)).await;
-        handle.node(victim).await.is_none()
-    })
-    .await;
+    let ended = fixture.node(victim).clone();
+    panic_until(&fixture, victim, "mirrors", async || handle.why_ended(victim).await.is_some())
+        .await;
     let why = handle.why_ended(victim).await.unwrap();
     assert!(why.starts_with("node 3 stops: its Mirrors ended too often"), "{why}");
-    let ended = fixture.node(victim).clone();
     eventually("all of it stops", async || ended.host.stopped.is_cancelled()).await;
     eventually("its connections end", async || !connection.answers().await).await;
     fixture.cluster.crash_node(victim).await;
@@ -204,12 +210,13 @@ async fn a_killed_node_ends_whole_and_starts_again(links: LinkMode) {
     let mut acknowledged = BTreeSet::new();
     for victim in [1, 2, 3].map(NodeId) {
         let handle = fixture.cluster.handle().clone();
-        let node = handle.node(victim).await.unwrap();
         let mut connection = OpenConnection::open(fixture.node(victim)).await;
         let broker = fixture.node(victim).clone();
-        node.kill(Victim::Node).await;
-        eventually("the node has ended", async || handle.node(victim).await.is_none()).await;
-        assert!(handle.why_ended(victim).await.is_some());
+        // No command kills a node's own actor.
+        eventually("a partition runs", async || !broker.partitions.all().is_empty()).await;
+        let replicas = broker.partitions.all()[0].cell().try_get_supervisor().unwrap();
+        replicas.try_get_supervisor().unwrap().kill();
+        eventually("the node has ended", async || handle.why_ended(victim).await.is_some()).await;
         eventually("all of it stops", async || broker.host.stopped.is_cancelled()).await;
         eventually("its connections end", async || !connection.answers().await).await;
         drop(broker);
@@ -241,17 +248,17 @@ async fn a_partition_that_ends_too_often_is_led_elsewhere(links: LinkMode) {
     let old = fixture.leader(id).await;
     let kept: Vec<TopicIdPartition> =
         led.iter().copied().filter(|other| fixture.seen(*other).leader != Some(old)).collect();
-    let handle = fixture.cluster.handle().node(old).await.unwrap();
-    let parts = handle.parts().await;
+    let parts = fixture.part_restarts(old);
     fixture.produce(id, "before").await;
-    kill_until(&fixture, old, id, async || fixture.seen(id).leader != Some(old)).await;
+    panic_until(&fixture, old, "partition/t-0", async || fixture.seen(id).leader != Some(old))
+        .await;
     let partition = fixture.seen(id);
     assert!(!partition.is_in_sync(old), "{partition:?}");
     fixture.produce(id, "without").await;
     for other in kept {
         fixture.produce(other, "not touched").await;
     }
-    assert_eq!(handle.parts().await, parts, "nothing else of the node ended");
+    assert_eq!(fixture.part_restarts(old), parts, "nothing else of the node ended");
     assert!(fixture.node(old).partitions.get(&id).is_none(), "it stays offline there");
 
     fixture.cluster.crash_node(old).await;
@@ -269,7 +276,7 @@ async fn the_only_replica_that_ends_too_often_waits_for_its_node(links: LinkMode
     let id = fixture.id("t", 0);
     let only = fixture.leader(id).await;
     fixture.produce(id, "before").await;
-    kill_until(&fixture, only, id, async || fixture.seen(id).leader.is_none()).await;
+    panic_until(&fixture, only, "partition/t-0", async || fixture.seen(id).leader.is_none()).await;
     assert!(fixture.seen(id).is_in_sync(only), "it is the only complete replica");
     fixture.cluster.stop_node(only).await;
     fixture.cluster.start_node(only).await.unwrap();
@@ -280,17 +287,16 @@ async fn the_only_replica_that_ends_too_often_waits_for_its_node(links: LinkMode
     fixture.cluster.stop().await;
 }
 
-/// Kills a partition's actor whenever it runs, until `done`.
-async fn kill_until(
+/// Makes an actor panic whenever it runs, until `done`.
+async fn panic_until(
     fixture: &Fixture,
     node: NodeId,
-    id: TopicIdPartition,
+    name: &str,
     mut done: impl AsyncFnMut() -> bool,
 ) {
-    eventually("it was killed often enough", async || {
-        if let Some(partition) = fixture.node(node).partitions.get(&id) {
-            partition.cell().kill();
-        }
+    let tree = fixture.node(node).host.tree.clone();
+    eventually("it panicked often enough", async || {
+        tree.actors().iter().filter(|actor| &*actor.name == name).for_each(|actor| actor.panic());
         done().await
     })
     .await;

@@ -22,6 +22,7 @@ mod check;
 mod nemesis;
 
 mod acknowledged_is_kept;
+mod broken_actors;
 mod clock_jumps;
 mod failing_logs;
 mod formats;

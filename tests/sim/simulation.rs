@@ -6,11 +6,10 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use actors::chaos::Chaos;
 use actors::connection::broker::Broker;
 use actors::dev::{DevCluster, DevSpec, World};
 use actors::entropy::Entropy;
-use actors::node::Victim;
-use actors::part::Part;
 use actors::peers::LinkMode;
 use actors::process::ProcessHandle;
 use net::Faults;
@@ -187,8 +186,13 @@ impl Simulation {
 
     /// Kills the supervisor of a node's partitions, and the partitions with it.
     pub async fn kill_replicas(&self, node: NodeId) {
-        let node = self.cluster.handle().node(node).await.expect("the node runs");
-        assert_eq!(node.kill(Victim::Part(Part::Replicas)).await, 1);
+        let actors = format!("node/{node}/replicas");
+        self.chaos().execute(control::Command::Kill { actors }).await.unwrap();
+    }
+
+    /// The control interface. Nodes that it ends or starts are not updated in `running`.
+    pub fn chaos(&self) -> Chaos {
+        self.cluster.chaos()
     }
 
     /// Shuts a node down cleanly.

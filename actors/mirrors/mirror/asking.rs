@@ -13,7 +13,7 @@ use storage::ReadView;
 use tokio::time::{Instant, timeout};
 
 use super::{MirrorMsg, MirrorState, QUESTION_DEADLINE, REFRESH_MIN, Reply, source_error};
-use crate::mailbox::respond;
+use crate::mailbox::{respond, send_after};
 use crate::mirrors::source::common_epoch::SourceLog;
 use crate::mirrors::source::survey::{Missing, Survey, TopicFault};
 use crate::mirrors::source::{self, Failure, SurveyPlan};
@@ -196,7 +196,7 @@ impl MirrorState {
         if pause.is_zero() {
             self.begin_survey();
         } else {
-            self.myself.send_after(pause, || MirrorMsg::SurveyTimeout);
+            send_after(&self.myself, pause, MirrorMsg::SurveyTimeout);
         }
     }
 
@@ -211,7 +211,7 @@ impl MirrorState {
         let interval = self.host.config.mirror.metadata_refresh_interval.max(REFRESH_MIN);
         let spread = self.host.entropy.jitter_ms(millis(interval), 20);
         let pause = Duration::from_millis(spread);
-        self.myself.send_after(pause, || MirrorMsg::RefreshTimeout);
+        send_after(&self.myself, pause, MirrorMsg::RefreshTimeout);
     }
 
     pub(super) fn on_refresh_timeout(&mut self) {

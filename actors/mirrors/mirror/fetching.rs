@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use mirror::{FetchEvent, SourceError, SourceEvent};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition, TopicName};
 use ractor::{ActorRef, RpcReplyPort, SupervisionEvent};
+use raft::MirrorName;
 use tokio::sync::oneshot;
 
 use super::{MirrorMsg, MirrorState};
@@ -59,12 +60,13 @@ enum Placement {
 
 impl Fetching {
     /// Starts without partitions, for the mirror `myself`.
-    pub(super) fn of(myself: &ActorRef<MirrorMsg>, host: &Host) -> Fetching {
+    pub(super) fn of(myself: &ActorRef<MirrorMsg>, host: &Host, name: &MirrorName) -> Fetching {
         Fetching {
             partitions: BTreeMap::new(),
             fetchers: BTreeMap::new(),
             children: Children::new(
                 myself,
+                host.tree.branch(&format!("mirror/{name}")),
                 host.stopped.clone(),
                 |_child| RestartPolicy::Always,
                 MirrorMsg::Child,
@@ -476,7 +478,10 @@ impl MirrorState {
             client: self.client.clone(),
             id,
         };
-        self.fetching.children.spawn(id, MirrorFetcher, args);
+        let suffix = if id.throttled { "-throttled" } else { "" };
+        let name =
+            format!("mirror-fetcher/{}-{}-{}{suffix}", self.shared.name, id.broker, id.index);
+        self.fetching.children.spawn(id, &name, MirrorFetcher, args);
     }
 
     pub(super) fn on_fetcher_message(&mut self, message: ChildMsg<FetcherId>) {

@@ -12,6 +12,7 @@ use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
 use crate::controller_client;
 use crate::coordinators::locate;
 use crate::host::Host;
+use crate::mailbox::send_after;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::survey::Survey;
 use crate::mirrors::sync::{self, SyncContext};
@@ -144,7 +145,7 @@ impl MirrorState {
 
     fn schedule_early_sync(&self, pause: Duration) {
         let start = self.starts;
-        self.myself.send_after(pause, move || MirrorMsg::EarlySyncTimeout { start, pause });
+        send_after(&self.myself, pause, MirrorMsg::EarlySyncTimeout { start, pause });
     }
 
     pub(super) fn on_early_sync_timeout(&mut self, start: u64, pause: Duration) {

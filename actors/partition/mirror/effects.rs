@@ -10,6 +10,7 @@ use storage::Follows;
 
 use super::{LogChange, MirrorInput, MirrorRunner, own_log};
 use crate::crash_point::crash_point_of;
+use crate::mailbox::send_after;
 use crate::partition::leader::tell;
 use crate::partition::{PartitionMsg, PartitionState};
 
@@ -153,9 +154,8 @@ impl MirrorRunner {
         let (generation, timer) = (self.generation, self.timer);
         let wait = at.0.saturating_sub(self.host.clock.now().0);
         let wait = Duration::from_millis(u64::try_from(wait).unwrap_or(0));
-        self.partition.send_after(wait, move || {
-            PartitionMsg::Mirror(MirrorInput::Timer { generation, timer })
-        });
+        let timeout = PartitionMsg::Mirror(MirrorInput::Timer { generation, timer });
+        send_after(&self.partition, wait, timeout);
     }
 
     /// Queues an input for after the current message.

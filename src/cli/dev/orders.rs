@@ -10,9 +10,9 @@
 //! ```
 
 use actors::cluster::ClusterHandle;
-use actors::node::{StopScope, Victim};
-use anyhow::{Context, Result, bail, ensure};
-use protocol::ids::{NodeId, PartitionIndex, TopicPartition};
+use actors::node::StopScope;
+use anyhow::{Context, Result, bail};
+use protocol::ids::NodeId;
 
 use crate::cli::say;
 
@@ -44,13 +44,9 @@ async fn execute(cluster: &ClusterHandle, line: &str) -> Result<()> {
             cluster.start_node(self::node(node)?).await?;
         }
         ["kill-partition", topic, partition, node] => {
-            let replica = TopicPartition {
-                topic: (*topic).into(),
-                partition: PartitionIndex(partition.parse().context("not a partition number")?),
-            };
-            let node = cluster.node(self::node(node)?).await.context("the node is not running")?;
-            let killed = node.kill(Victim::Replica(replica)).await;
-            ensure!(killed > 0, "the node has no such replica");
+            let actors = format!("node/{node}/partition/{topic}-{partition}");
+            let chaos = actors::chaos::Chaos::new(cluster.clone());
+            chaos.execute(control::Command::Kill { actors }).await?;
         }
         _ => bail!("unknown command"),
     }

@@ -1,0 +1,106 @@
+//! A node's live supervision tree: the latest incarnation of each actor, by name. Supervisors
+//! write it. Reading it sends no message, so it works on paused actors and frozen nodes.
+
+mod incarnation;
+pub mod supervised;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+pub use incarnation::Incarnation;
+
+/// How long the children of a supervisor that has ended stay listed, as down. Its successor
+/// replaces those that are still needed, and they keep their restart counts.
+const ORPHAN_GRACE: Duration = Duration::from_secs(5);
+
+/// The actors of one run of a node. A name is a path without `node/ID/`: `partition/orders-0`.
+#[derive(Debug)]
+pub struct ActorTree {
+    started: Instant,
+    actors: Mutex<BTreeMap<Arc<str>, Arc<Incarnation>>>,
+}
+
+/// The place in a tree where one supervisor lists its children.
+#[derive(Debug)]
+pub struct Branch {
+    tree: Arc<ActorTree>,
+    supervisor: Option<Arc<str>>,
+}
+
+impl Default for ActorTree {
+    fn default() -> ActorTree {
+        ActorTree { started: Instant::now(), actors: Mutex::default() }
+    }
+}
+
+impl ActorTree {
+    /// The time since the node started.
+    pub fn uptime(&self) -> Duration {
+        self.started.elapsed()
+    }
+
+    /// The branch of the node's own actor.
+    pub fn root(self: &Arc<Self>) -> Branch {
+        Branch { tree: Arc::clone(self), supervisor: None }
+    }
+
+    /// The branch of the supervisor with this name.
+    pub fn branch(self: &Arc<Self>, supervisor: &str) -> Branch {
+        self.remove_orphans();
+        Branch { tree: Arc::clone(self), supervisor: Some(supervisor.into()) }
+    }
+
+    /// All actors, each followed by its descendants; siblings are sorted by name.
+    pub fn actors(&self) -> Vec<Arc<Incarnation>> {
+        self.remove_orphans();
+        let mut children: BTreeMap<Option<Arc<str>>, Vec<Arc<Incarnation>>> = BTreeMap::new();
+        for actor in self.actors.lock().values().rev() {
+            children.entry(actor.supervisor.clone()).or_default().push(Arc::clone(actor));
+        }
+        let mut pending = children.remove(&None).unwrap_or_default();
+        let mut listed = Vec::new();
+        while let Some(actor) = pending.pop() {
+            pending.extend(children.remove(&Some(Arc::clone(&actor.name))).unwrap_or_default());
+            listed.push(actor);
+        }
+        listed
+    }
+
+    /// Ends every pause.
+    pub fn resume_all(&self) {
+        self.actors().iter().for_each(|actor| actor.resume());
+    }
+
+    fn remove_orphans(&self) {
+        let mut actors = self.actors.lock();
+        actors.retain(|_, actor| actor.orphaned_for().is_none_or(|age| age < ORPHAN_GRACE));
+    }
+}
+
+impl Branch {
+    /// Lists an actor that is about to start, in place of its predecessor.
+    pub fn add(&self, name: &str) -> Arc<Incarnation> {
+        let mut actors = self.tree.actors.lock();
+        let earlier_starts = actors.get(name).map_or(0, |predecessor| predecessor.starts());
+        let actor = Arc::new(Incarnation::new(name, self.supervisor.clone(), earlier_starts));
+        actors.insert(Arc::clone(&actor.name), Arc::clone(&actor));
+        actor
+    }
+
+    /// Removes an actor that will not be restarted. Its pause ends, since nobody could end it
+    /// later.
+    pub fn remove(&self, actor: &Arc<Incarnation>) {
+        actor.resume();
+        let mut actors = self.tree.actors.lock();
+        if actors.get(&actor.name).is_some_and(|listed| Arc::ptr_eq(listed, actor)) {
+            actors.remove(&actor.name);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
