@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use raft::MetadataDelta;
 use raft::consensus::{Consensus, Published};
 
 use crate::folder::Folder;
@@ -51,10 +52,16 @@ impl Actor for MetadataPublisher {
         myself: ActorRef<Self::Msg>,
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        // A new subscription begins with the whole image, so a restarted publisher misses nothing.
         let mut published = args.consensus.published();
+        // A subscription begins with the whole image, which does not say what was removed while no
+        // publisher ran. So compare it with the node's image, like a snapshot.
+        let mut known = Some(args.host.image());
         let receive = async move {
-            while let Some(next) = published.recv().await {
+            while let Some(mut next) = published.recv().await {
+                if let Some(known) = known.take() {
+                    let missed = MetadataDelta::between(&known, &next.image);
+                    next.delta = MetadataDelta { from_snapshot: true, ..missed };
+                }
                 if myself.cast(MetadataPublisherMsg::Published(Box::new(next))).is_err() {
                     return;
                 }
