@@ -120,7 +120,7 @@ pub async fn fetch(context: RequestContext, request: FetchRequest) -> FetchRespo
         };
         due = session.lock().moved();
     }
-    respond(&context, options.replica.is_some(), kind, session, reads)
+    respond(&context, replica.map(|(follower, _)| follower), kind, session, reads)
 }
 
 impl ReadOptions {
@@ -176,7 +176,7 @@ fn refuse_all(context: &RequestContext, request: FetchRequest, code: ErrorCode) 
         let id = TopicIdPartition { topic_id: TopicId::ZERO, partition };
         reads.insert(due, Read::refused(context, id, code));
     }
-    respond(context, false, SessionKind::Temporary, Arc::new(Mutex::new(session)), reads)
+    respond(context, None, SessionKind::Temporary, Arc::new(Mutex::new(session)), reads)
 }
 
 /// Waits until this node's image has the follower's registration, which the follower may see
@@ -335,7 +335,7 @@ async fn read_all(
 
 fn respond(
     context: &RequestContext,
-    of_replica: bool,
+    follower: Option<NodeId>,
     kind: SessionKind,
     session: Arc<Mutex<Session>>,
     reads: Reads,
@@ -361,7 +361,7 @@ fn respond(
             let broker = &context.broker;
             let random = || broker.host.entropy.next_u64();
             let now = broker.host.clock.now();
-            broker.fetch_sessions.open(random, of_replica, now, session).unwrap_or(0)
+            broker.fetch_sessions.open(random, follower, now, session).unwrap_or(0)
         }
     };
     add_endpoints(context, &mut response);

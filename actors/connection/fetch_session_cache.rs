@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
+use protocol::ids::{
+    LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName,
+};
 use storage::ReadUpTo;
 
 use crate::clock::SharedMoment;
@@ -272,7 +274,8 @@ struct Cached {
     session: Arc<Mutex<Session>>,
     created_at: TimestampMs,
     used_at: TimestampMs,
-    of_replica: bool,
+    /// `None` for a client's session.
+    follower: Option<NodeId>,
     /// The number of partitions.
     size: usize,
 }
@@ -285,15 +288,20 @@ impl FetchSessions {
     }
 
     /// Stores a session if there is room or another one may be evicted. `random` picks its id.
+    /// A follower has one fetcher per leader, so its new session replaces any that it abandoned.
     pub fn open(
         &self,
         mut random: impl FnMut() -> u64,
-        of_replica: bool,
+        follower: Option<NodeId>,
         now: TimestampMs,
         session: Arc<Mutex<Session>>,
     ) -> Option<i32> {
         let size = session.lock().len();
         let mut cache = self.cache.lock();
+        let of_replica = follower.is_some();
+        if of_replica {
+            cache.sessions.retain(|_, cached| cached.follower != follower);
+        }
         if !of_replica && !cache.has_room_for(size, self.client_partitions_max, now) {
             return None;
         }
@@ -306,7 +314,7 @@ impl FetchSessions {
                 break id;
             }
         };
-        let cached = Cached { session, created_at: now, used_at: now, of_replica, size };
+        let cached = Cached { session, created_at: now, used_at: now, follower, size };
         cache.sessions.insert(id, cached);
         Some(id)
     }
@@ -371,7 +379,7 @@ impl Cache {
     /// Whether client sessions may add `more` partitions. Drops stale sessions if needed.
     fn has_room_for(&mut self, more: usize, partitions_max: usize, now: TimestampMs) -> bool {
         let clients = |sessions: &BTreeMap<i32, Cached>| {
-            let clients = sessions.values().filter(|cached| !cached.of_replica);
+            let clients = sessions.values().filter(|cached| cached.follower.is_none());
             clients.map(|cached| cached.size).sum::<usize>()
         };
         if clients(&self.sessions) + more > partitions_max {
@@ -385,7 +393,7 @@ impl Cache {
     fn resize(&mut self, id: i32, size: usize, partitions_max: usize, now: TimestampMs) -> bool {
         let Some(cached) = self.sessions.get_mut(&id) else { return true };
         let grew = size > std::mem::replace(&mut cached.size, size);
-        if cached.of_replica || !grew || self.has_room_for(0, partitions_max, now) {
+        if cached.follower.is_some() || !grew || self.has_room_for(0, partitions_max, now) {
             return true;
         }
         self.sessions.remove(&id);
@@ -404,10 +412,10 @@ impl Cache {
         let evicted = stale.or_else(|| {
             let evictable = self.sessions.iter().filter(|(_, cached)| {
                 let old = cached.used_at.0 - cached.created_at.0 > EVICT_AFTER_MS;
-                old || (for_replica && !cached.of_replica)
+                old || (for_replica && cached.follower.is_none())
             });
             evictable
-                .map(|(id, cached)| (cached.of_replica, cached.size, *id))
+                .map(|(id, cached)| (cached.follower.is_some(), cached.size, *id))
                 .min()
                 .filter(|(of_replica, held, _)| (*of_replica, *held) < (for_replica, size))
                 .map(|(_, _, id)| id)

@@ -28,12 +28,13 @@ fn session(partitions: i32) -> Session {
 
 fn open(sessions: &FetchSessions, now: i64, replica: bool, partitions: i32) -> Option<i32> {
     let mut next = u64::try_from(sessions.len()).unwrap() + u64::try_from(now).unwrap() * 100;
+    let follower = replica.then_some(NodeId(i32::try_from(next).unwrap()));
     let random = || {
         next += 1;
         next
     };
     let session = Arc::new(Mutex::new(session(partitions)));
-    sessions.open(random, replica, TimestampMs(now), session)
+    sessions.open(random, follower, TimestampMs(now), session)
 }
 
 fn resume(sessions: &FetchSessions, id: i32, epoch: i32, now: i64) -> Result<(), ErrorCode> {
