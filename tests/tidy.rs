@@ -913,3 +913,6 @@ fn assertions_are_counted() {
 
 #[path = "tidy/examples.rs"]
 mod examples;
+
+#[path = "tidy/cycles.rs"]
+mod cycles;
