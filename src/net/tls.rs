@@ -4,6 +4,7 @@
 //! connection, so that renewed ones take effect without a restart. It never falls back to plain
 //! text.
 
+mod java_store;
 mod pem;
 mod stores;
 mod verifier;

@@ -226,6 +226,63 @@ fn pkcs12_stores_are_read() {
     assert!(pem.to_string().contains("not in the format PEM"), "{pem}");
 }
 
+/// A JKS store with the password `hunter2`, whose key has the password `hunter3`.
+fn jks_store(private_key: Vec<u8>, own: &[u8], trusted: &[u8]) -> Vec<u8> {
+    let x509 =
+        |der: &[u8]| jks::Certificate { cert_type: "X.509".to_owned(), content: der.to_vec() };
+    let creation_time = std::time::UNIX_EPOCH;
+    let key =
+        jks::PrivateKeyEntry { creation_time, private_key, certificate_chain: vec![x509(own)] };
+    let trusted = jks::TrustedCertificateEntry { creation_time, certificate: x509(trusted) };
+    let (mut store, mut bytes) = (jks::KeyStore::new(), Vec::new());
+    store.set_private_key_entry("alice", key, b"hunter3").unwrap();
+    store.set_trusted_certificate_entry("ca", trusted).unwrap();
+    store.store(&mut bytes, b"hunter2").unwrap();
+    bytes
+}
+
+#[test]
+fn jks_stores_are_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("store");
+    let authority = Authority::new();
+    let alice = authority.identity("alice", &[]);
+    let bytes = jks_store(alice.key.serialize_der(), &alice.chain[0], &authority.der);
+    std::fs::write(&path, bytes).unwrap();
+    for password in [None, Some("hunter2")] {
+        assert!(stores::trusted(&file(&path, None, password)).unwrap().contains(&authority.der));
+    }
+    let wrong = stores::trusted(&file(&path, None, Some("hunter3"))).unwrap_err().to_string();
+    assert!(wrong.contains("password is wrong") && !wrong.contains("hunter"), "{wrong}");
+
+    let mut keystore = KeyStore { store: file(&path, None, Some("hunter2")), key_password: None };
+    assert!(stores::identity(&keystore).unwrap_err().to_string().contains("ssl.key.password"));
+    keystore.key_password = Some(Secret::new("hunter3"));
+    let (chain, key) = stores::identity(&keystore).unwrap();
+    assert_eq!((chain, key.secret_der().to_vec()), (alice.chain, alice.key.serialize_der()));
+}
+
+#[test]
+fn jks_store_with_any_byte_damaged_is_refused_without_a_panic() {
+    let intact = jks_store(b"key".to_vec(), b"own", b"ca");
+    for at in 0..intact.len() {
+        assert!(java_store::entries(&intact[..at], Some("hunter2")).is_err());
+        for flipped in [0x01, 0x08, 0x40, 0x7f, 0x80, 0xff] {
+            let mut damaged = intact.clone();
+            damaged[at] ^= flipped;
+            assert!(java_store::entries(&damaged, Some("hunter2")).is_err());
+            // Without the store's password, damage reaches the decryption of the key.
+            for entry in java_store::entries(&damaged, None).into_iter().flatten() {
+                if let jks::Entry::PrivateKey(entry) = entry {
+                    assert!(
+                        java_store::private_key(&entry, "hunter3").is_none_or(|key| key == b"key")
+                    );
+                }
+            }
+        }
+    }
+}
+
 #[test]
 fn a_store_that_cannot_be_used_says_why() {
     let folder = tempfile::tempdir().unwrap();
@@ -234,7 +291,7 @@ fn a_store_that_cannot_be_used_says_why() {
     let missing = stores::trusted(&file(&path, None, None)).unwrap_err().to_string();
     assert!(missing.contains("cannot be read: No such file"), "{missing}");
     for (content, expected) in [
-        (&[0xfe, 0xed, 0xfe, 0xed, 0, 0, 0, 2][..], "keytool -importkeystore"),
+        (&[0xfe, 0xed, 0xfe, 0xed, 0, 0, 0, 2][..], "is damaged"),
         (&b"-----BEGIN CERTIFICATE-----"[..], "holds no certificate"),
         (&b"-----BEGIN CERTIFICATE-----?-----END CERTIFICATE-----"[..], "format PEM"),
         (

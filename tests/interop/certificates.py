@@ -48,6 +48,16 @@ class Issuer:
                  "-passout", f"pass:{STORE_PASSWORD}")
         return keystore
 
+    def jks_keystore(self, name, key_password):
+        """The same as JKS, with a separate password for the key."""
+        source = self.keystore(name)
+        keystore = source.with_suffix(".jks")
+        self.run("env", "LC_ALL=C.UTF-8", "keytool", "-importkeystore", "-srckeystore", source,
+                 "-srcstorepass", STORE_PASSWORD, "-srcalias", "1", "-destkeystore", keystore,
+                 "-deststoretype", "JKS", "-deststorepass", STORE_PASSWORD,
+                 "-destkeypass", key_password)
+        return keystore
+
     def truststore(self, kind):
         """The issuer's certificate in a store of Java: JKS or PKCS12."""
         store = self.folder / f"{self.name}-trust.{kind.lower()}"

@@ -304,12 +304,11 @@ def test_a_renewed_truststore_needs_no_restart(source, destination, issuer, uniq
     cli.wait_state(mirror, topic, "MIRRORING", partitions=2, lag=0)
 
 
-def test_a_jks_store_is_refused_with_advice(source, destination, issuer, unique):
-    store = issuer.truststore("JKS")
-    settings = login(issuer) | {"ssl.truststore.location": store,
-                                "ssl.truststore.password": STORE_PASSWORD}
-    with pytest.raises(AssertionError, match="keytool -importkeystore -srckeystore"):
-        destination.mirrors().create(unique("mirror"), source.listener("SASL"), **settings)
+def test_jks_stores_are_read(source, destination, issuer, unique):
+    settings = {"security.protocol": "SSL", "ssl.truststore.location": issuer.truststore("JKS"),
+                "ssl.keystore.location": issuer.jks_keystore("alice", SECRET),
+                "ssl.keystore.password": STORE_PASSWORD, "ssl.key.password": SECRET}
+    assert_mirrors(source, destination, unique, source.listener("MUTUAL"), settings)
 
 
 def connected_ports(port):

@@ -1,10 +1,11 @@
-//! Reads keystores and truststores: PEM and PKCS#12, in files or in the settings.
+//! Reads keystores and truststores: PEM, PKCS#12 and JKS, in files or in the settings.
 //!
 //! Owns the formats, and what is wrong with a store. It never writes one. Its functions block.
 
 use std::io::{self, Read};
 
 use config::{KeyStore, Secret, Store, StoreFormat, TlsConfig};
+use jks::Entry;
 use p12_keystore::{Pkcs12Archive, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::pkcs5::EncryptionScheme;
@@ -14,21 +15,15 @@ use rustls::pki_types::{
 };
 use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
-use super::pem;
-
-/// The first bytes of a file in Java's old format.
-const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+use super::{java_store, pem};
 
 /// What is wrong with a mirror's stores.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error("{path} cannot be read: {source}")]
     Unreadable { path: String, source: io::Error },
-    #[error(
-        "{path} is a JKS file: convert it with 'keytool -importkeystore -srckeystore {path} \
-         -destkeystore {path}.p12 -deststoretype PKCS12', and set the location to {path}.p12"
-    )]
-    Jks { path: String },
+    #[error("{path} is damaged, or its password is wrong ({source})")]
+    Jks { path: String, source: jks::KeyStoreError },
     #[error("{store} is not in the format {expected}")]
     Format { store: String, expected: &'static str },
     #[error("{store} cannot be opened, possibly because its password is wrong ({source})")]
@@ -56,6 +51,7 @@ pub(crate) enum StoreError {
 /// The content of a store.
 enum Content<'a> {
     Pem(String),
+    Jks(Vec<Entry>),
     Pkcs12 { bytes: Vec<u8>, password: &'a str },
 }
 
@@ -64,6 +60,14 @@ pub(super) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Sto
     let name = name(store);
     let certificates = match read(store)? {
         Content::Pem(text) => certificates(&name, &text)?,
+        Content::Jks(entries) => {
+            // Java also trusts the certificate of each private key.
+            let found = entries.into_iter().filter_map(|entry| match entry {
+                Entry::TrustedCertificate(trusted) => Some(trusted.certificate),
+                Entry::PrivateKey(key) => key.certificate_chain.into_iter().next(),
+            });
+            found.map(|certificate| CertificateDer::from(certificate.content)).collect()
+        }
         Content::Pkcs12 { bytes, password } => {
             let archive = Pkcs12Archive::from_pkcs12(&bytes, password)
                 .map_err(|source| StoreError::Locked { store: name.clone(), source })?;
@@ -112,6 +116,21 @@ fn read_identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
             let password = keystore.key_password.as_ref().or(password(&keystore.store));
             Ok((chain, private_key(store, &text, password)?))
         }
+        Content::Jks(entries) => {
+            let found = entries.into_iter().find_map(|entry| match entry {
+                Entry::PrivateKey(key) => Some(key),
+                Entry::TrustedCertificate(_) => None,
+            });
+            let Some(found) = found else { return Err(StoreError::NoKey { store }) };
+            let Some(password) = keystore.key_password.as_ref().or(password(&keystore.store))
+            else {
+                return Err(StoreError::NoKeyPassword { store });
+            };
+            let key = java_store::private_key(&found, password.reveal());
+            let key = PrivatePkcs8KeyDer::from(key.ok_or(StoreError::WrongKeyPassword { store })?);
+            let chain = found.certificate_chain.into_iter();
+            Ok((chain.map(|certificate| certificate.content.into()).collect(), key.into()))
+        }
         Content::Pkcs12 { bytes, password } => {
             let opened =
                 p12_keystore::KeyStore::from_pkcs12(&bytes, password, Pkcs12ImportPolicy::Strict);
@@ -148,7 +167,7 @@ pub(super) fn check_passwords(config: &TlsConfig) -> Result<(), StoreError> {
         Content::Pem(text) if private_key(name(store), &text, None).is_ok() => {
             Err(StoreError::IdlePassword { setting, store: name(store) })
         }
-        Content::Pem(_) | Content::Pkcs12 { .. } => Ok(()),
+        Content::Pem(_) | Content::Jks(_) | Content::Pkcs12 { .. } => Ok(()),
     }
 }
 
@@ -209,13 +228,17 @@ fn read(store: &Store) -> Result<Content<'_>, StoreError> {
     };
     let bytes =
         read_file(path).map_err(|source| StoreError::Unreadable { path: path.clone(), source })?;
-    if bytes.starts_with(&JKS_MAGIC) {
-        return Err(StoreError::Jks { path: path.clone() });
-    }
     let is_pem = pem::is_pem(&bytes);
     let wrong = |expected| StoreError::Format { store: path.clone(), expected };
     match format {
         Some(StoreFormat::Pem) if !is_pem => Err(wrong("PEM")),
+        // Java reads both of its formats under either type.
+        _ if java_store::is_jks(&bytes) => {
+            let entries = java_store::entries(&bytes, password(store).map(Secret::reveal));
+            entries
+                .map(Content::Jks)
+                .map_err(|source| StoreError::Jks { path: path.clone(), source })
+        }
         Some(StoreFormat::Pkcs12) if is_pem => Err(wrong("PKCS12")),
         // Comments around the sections may be in any encoding.
         _ if is_pem => Ok(Content::Pem(String::from_utf8_lossy(&bytes).into_owned())),
