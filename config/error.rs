@@ -16,6 +16,14 @@ pub enum Fault {
         /// The closest known key, if any is close.
         suggestion: Option<String>,
     },
+    /// A key of librdkafka, where those of Kafka's Java clients are expected.
+    #[error("'{name}' is a setting of librdkafka: use '{java}', as for Kafka's Java clients.")]
+    LibrdkafkaKey {
+        /// The key.
+        name: &'static str,
+        /// The key that takes its place.
+        java: &'static str,
+    },
     /// The value has the wrong type or lies out of range.
     #[error("Invalid value '{value}' for '{name}': {reason}.")]
     InvalidValue {

@@ -3,7 +3,7 @@
 //! Owns parsing and printing. It never resolves a name.
 
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
 /// A host name or address with a port; an empty host means every interface, port 0 a free one.
@@ -21,6 +21,23 @@ impl HostPort {
     /// Joins a host and a port.
     pub fn new(host: impl Into<String>, port: u16) -> HostPort {
         HostPort { host: host.into(), port }
+    }
+
+    /// Parses the address of a server as Kafka's clients do: a listener's name may precede it
+    /// (`PLAINTEXT://host:9092`) and means nothing, an empty host is this machine, and an IPv6
+    /// address needs no brackets.
+    ///
+    /// # Errors
+    /// A sentence that says what to correct.
+    pub fn parse_server(text: &str) -> Result<HostPort, String> {
+        let address = text.split_once("://").map_or(text, |(_listener, address)| address);
+        match address.rsplit_once(':') {
+            Some(("", port)) => format!("localhost:{port}").parse(),
+            Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => {
+                format!("[{host}]:{port}").parse()
+            }
+            Some(_) | None => address.parse(),
+        }
     }
 
     /// Whether the host stands for every interface: it is empty, `0.0.0.0` or `::`.
@@ -65,6 +82,20 @@ impl fmt::Display for HostPort {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn server_addresses_take_every_form_that_kafka_takes() {
+        for (text, expected) in [
+            (":9094", "localhost:9094"),
+            ("PLAINTEXT://a:1", "a:1"),
+            ("SASL_SSL://:1", "localhost:1"),
+            ("SSL://[::1]:1", "[::1]:1"),
+            ("::1:9092", "[::1]:9092"),
+        ] {
+            assert_eq!(HostPort::parse_server(text).unwrap().to_string(), expected);
+        }
+        assert!(HostPort::parse_server("PLAINTEXT://a").is_err());
+    }
 
     #[test]
     fn reads_and_prints_addresses() {

@@ -3,14 +3,15 @@
 //! Owns the tables of broker, topic and mirror settings, their validation, and their
 //! DescribeConfigs entries. It never reads a file, a clock or a global: text comes in, plain data
 //! goes out. Unknown keys and settings that are not built are refused, except in a node's startup
-//! settings, where the harmless ones are ignored with a warning. All faults in a set of settings
-//! are reported together.
+//! settings and in client files, where the harmless ones are ignored with a warning. All faults in
+//! a set of settings are reported together.
 
 pub mod schema;
 
 mod broker;
 mod broker_keys;
 mod broker_not_built;
+mod client_files;
 mod describe;
 mod dynamic;
 mod error;
@@ -37,6 +38,7 @@ pub use broker::mirror::MirrorBrokerConfig;
 pub use broker::network::NetworkConfig;
 pub use broker::quorum::{Roles, Voter};
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
+pub use client_files::{ignored_keys_note, is_ignored_client_key};
 pub use describe::{Described, Source, Synonym};
 pub use dynamic::{DynamicConfig, describe_broker};
 pub use error::{Error, Fault};

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::client_files::{self, canonical, is_ignored_client_key};
 use crate::describe::{Described, Source, Synonym, synonym};
 use crate::error::{Error, Fault};
 use crate::host_port::HostPort;
@@ -48,7 +49,10 @@ impl MirrorConfig {
         }
         // Settings that are invalid by themselves are reported once.
         let combined = if faults.is_empty() {
-            SourceSecurity::from_settings(settings)
+            let values = settings
+                .iter()
+                .map(|(name, raw)| (name.clone(), canonical(name, raw).into_owned()));
+            SourceSecurity::from_settings(&values.collect())
         } else {
             Ok(SourceSecurity::default())
         };
@@ -63,7 +67,7 @@ impl MirrorConfig {
         let config = MirrorConfig {
             bootstrap_servers: list("bootstrap.servers")
                 .iter()
-                .filter_map(|address| address.parse().ok())
+                .filter_map(|address| HostPort::parse_server(address).ok())
                 .collect(),
             topics_include: list("mirror.topics.include"),
             topics_exclude: list("mirror.topics.exclude"),
@@ -97,7 +101,12 @@ pub fn check_mirror_change(name: &str, raw: &str) -> Result<(), Fault> {
 
 /// Checks one setting of a mirror. A setting that is not built is refused at any value.
 fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
-    let key = find(name).ok_or_else(|| Fault::unknown(name, MIRROR.iter().map(|key| key.name)))?;
+    let key = match find(name) {
+        Some(key) => key,
+        None if is_ignored_client_key(name) => return Ok(()),
+        None => return Err(client_files::refusal(name, MIRROR.iter().map(|key| key.name))),
+    };
+    let raw = &*canonical(name, raw);
     if let Some(reason) = source_security::inapplicable(name) {
         return key.refuse_if_not_built(raw).map_err(|_| Fault::invalid(name, raw, reason));
     }
@@ -107,8 +116,8 @@ fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
     key.parse(raw)?;
     match name {
         "bootstrap.servers" => split_list(raw).iter().try_for_each(|entry| {
-            let address: HostPort =
-                entry.parse().map_err(|reason: String| Fault::invalid(name, raw, reason))?;
+            let address = HostPort::parse_server(entry)
+                .map_err(|reason| Fault::invalid(name, raw, reason))?;
             if address.host.is_empty() || address.port == 0 {
                 return Err(Fault::invalid(name, raw, "every address needs a host and a port"));
             }
@@ -171,17 +180,14 @@ mod tests {
     #[test]
     fn all_faults_come_together() {
         let error = MirrorConfig::from_settings(&settings(&[
-            ("mirror.groups.include", "(b"),
-            ("mirror.topics.include", "a("),
             ("sasl.mechanism", "GSSAPI"),
             ("security.protocol", "SASL"),
             ("ssl.truststore.pasword", "secret"),
         ]))
         .unwrap_err();
-        assert_eq!(error.faults().len(), 6, "{error}");
+        assert_eq!(error.faults().len(), 4, "{error}");
         let text = error.to_string();
         assert!(text.contains("'bootstrap.servers' is required"), "{text}");
-        assert!(text.contains("'(b' is not a regular expression"), "{text}");
         assert!(text.contains("Did you mean 'ssl.truststore.password'?"), "{text}");
         assert!(!text.contains("secret"), "{text}");
     }

@@ -143,7 +143,7 @@ pub(crate) const MIRROR: &[Key] = &[
         "Whether a broker's certificate must name its host: https if so, empty if not.",
     )),
     java_only("ssl.engine.factory.class", None),
-    dynamic(Key::new("ssl.key.password", Password, None, "The password of an encrypted PEM key.")),
+    dynamic(Key::new("ssl.key.password", Password, None, "The password of a PEM or JKS key.")),
     java_only("ssl.keymanager.algorithm", Some("SunX509")),
     dynamic(Key::new(
         "ssl.keystore.certificate.chain",
@@ -211,7 +211,7 @@ const CIPHER_SUITES: &[&str] = &[
 ];
 
 const STORE_TYPES: Valid = Valid::OneOf(&["JKS", "PEM", "PKCS12"]);
-const STORE_TYPE: &str = "PEM or PKCS12. The default means that the file's content decides.";
+const STORE_TYPE: &str = "JKS, PEM or PKCS12. With the default, the file's content decides.";
 
 const fn dynamic(key: Key) -> Key {
     key.cluster_wide()

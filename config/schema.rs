@@ -83,7 +83,7 @@ pub enum Valid {
     Fraction,
     /// One of these texts; for a list, each entry is one of them.
     OneOf(&'static [&'static str]),
-    /// Regular expressions.
+    /// Regular expressions. The controller checks them, by compiling them as brokers will.
     Regex,
     /// Text or list that is not empty.
     NotEmpty,
@@ -272,9 +272,6 @@ impl Key {
             (Valid::OneOf(allowed), Value::List(entries)) => {
                 entries.iter().try_for_each(|entry| one_of(entry, allowed))
             }
-            (Valid::Regex, Value::List(entries)) => {
-                entries.iter().try_for_each(|entry| check_regex(entry))
-            }
             (Valid::NotEmpty, Value::Text(text)) if text.is_empty() => {
                 Err("it must not be empty".to_owned())
             }
@@ -303,8 +300,17 @@ pub enum Value {
 }
 
 /// Splits a comma-separated list; ignores empty entries and blanks around entries.
+/// The comma in a pattern's repetition, such as `{1,3}`, separates nothing.
 pub fn split_list(raw: &str) -> Vec<String> {
-    raw.split(',').map(str::trim).filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
+    let is_digit = |c: char| c.is_ascii_digit();
+    let separates = |at: &usize| {
+        !(raw[..*at].trim_end_matches(is_digit).ends_with('{')
+            && raw[at + 1..].trim_start_matches(is_digit).starts_with('}'))
+    };
+    let ends = raw.match_indices(',').map(|(at, _)| at).filter(separates).chain([raw.len()]);
+    let mut start = 0;
+    let entries = ends.map(|end| raw[std::mem::replace(&mut start, end + 1)..end].trim());
+    entries.filter(|entry| !entry.is_empty()).map(str::to_owned).collect()
 }
 
 fn number(raw: &str, low: i64, high: i64) -> Result<Value, String> {
@@ -322,25 +328,17 @@ fn one_of(text: &str, allowed: &[&str]) -> Result<(), String> {
     Err(format!("it must be one of {}", allowed.join(", ")))
 }
 
-/// Checks a pattern's syntax without compiling it, which can be expensive: a size limit of 0 stops
-/// the build right after parsing.
-fn check_regex(pattern: &str) -> Result<(), String> {
-    // Not a valid pattern, but ACL rules and several Kafka tools use it for "everything".
-    if pattern == "*" {
-        return Ok(());
-    }
-    match regex::RegexBuilder::new(pattern).size_limit(0).build() {
-        Err(regex::Error::Syntax(text)) => {
-            let last = text.lines().last().unwrap_or("it does not parse").trim();
-            Err(format!("'{pattern}' is not a regular expression ({last})"))
-        }
-        Ok(_) | Err(_) => Ok(()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn list_is_not_split_inside_a_repetition() {
+        assert_eq!(
+            split_list(" a{1,3}, ,b{2,},c{1},{x,y},"),
+            ["a{1,3}", "b{2,}", "c{1}", "{x", "y}"]
+        );
+    }
 
     #[test]
     fn numbers_know_their_width() {

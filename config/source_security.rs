@@ -75,7 +75,7 @@ pub enum StoreFormat {
 pub struct KeyStore {
     /// Where both are.
     pub store: Store,
-    /// The password of an encrypted PEM key.
+    /// The password of a PEM or JKS key.
     pub key_password: Option<Secret>,
 }
 

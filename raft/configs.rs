@@ -316,6 +316,9 @@ fn alter_key(
         let reason = format!("Unknown operation {} on '{name}'.", entry.config_operation);
         Error::InvalidRequest { reason }
     })?;
+    if kind == ResourceKind::Mirror && config::is_ignored_client_key(name) {
+        return Ok(());
+    }
     if operation == Operation::Delete {
         // As in Kafka, removing an unset key succeeds whatever its name. Only for mirrors, whose
         // settings are all ours, is an unknown name an error.

@@ -190,6 +190,7 @@ fn mirror_settings(request: &CreateMirrorRequest) -> Result<ExplicitSettings, Er
             return Err(invalid(format!("'{name}' is given twice.")));
         }
     }
+    settings.retain(|name, _| !config::is_ignored_client_key(name));
     config::MirrorConfig::from_settings(&settings).map_err(|error| invalid(error.to_string()))?;
     for (name, value) in &settings {
         config::check_mirror_change(name, value).map_err(|fault| invalid(fault.to_string()))?;

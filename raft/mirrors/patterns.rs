@@ -1,10 +1,10 @@
-//! Lists of patterns: how they match, and how a Start changes them.
+//! Lists of patterns: how they match, and how a Start or Stop changes them.
 //!
 //! Owns the rules for lists of regular expressions. Never contacts a source.
 
 use std::collections::BTreeSet;
 
-use config::schema::split_list;
+use config::schema::{Valid, split_list};
 use mirror::patterns::PatternSet;
 use protocol::reader::STRING_BYTES_MAX;
 
@@ -13,14 +13,6 @@ use crate::image::{ExplicitSettings, MetadataImage};
 
 const INCLUDE: &str = "mirror.topics.include";
 const EXCLUDE: &str = "mirror.topics.exclude";
-/// Every setting that brokers compile as one pattern.
-const PATTERNS: [&str; 5] = [
-    INCLUDE,
-    EXCLUDE,
-    "mirror.topic.properties.exclude",
-    "mirror.groups.include",
-    "mirror.groups.exclude",
-];
 
 /// A list of patterns; a name matches if one of them matches it completely. An empty list matches
 /// nothing.
@@ -33,7 +25,8 @@ impl Patterns {
     /// patterns are too expensive (40).
     pub(super) fn new<S: AsRef<str>>(patterns: &[S]) -> Result<Self, Error> {
         let invalid = |reason: String| Error::InvalidConfig { reason };
-        if let Some(pattern) = patterns.iter().map(AsRef::as_ref).find(|text| text.contains(',')) {
+        let is_split = |text: &&str| text.contains(',') && split_list(text) != [text.trim()];
+        if let Some(pattern) = patterns.iter().map(AsRef::as_ref).find(is_split) {
             return Err(invalid(format!(
                 "The pattern '{pattern}' has a comma: use two patterns."
             )));
@@ -62,10 +55,23 @@ pub(super) fn check_length(patterns: &[String]) -> Result<(), Error> {
 /// # Errors
 /// They are invalid or too expensive (40).
 pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
-    if !PATTERNS.contains(&name) {
+    if !config::mirror_keys().iter().any(|key| key.name == name && key.valid == Valid::Regex) {
         return Ok(());
     }
     Patterns::new(&split_list(value)).map(|_| ())
+}
+
+/// A mirror's settings after a Stop of these patterns, which then discover no more topics.
+pub(super) fn without_included(before: &ExplicitSettings, stopped: &[String]) -> ExplicitSettings {
+    let stopped: BTreeSet<&str> = stopped.iter().map(|pattern| pattern.trim()).collect();
+    let included = before.get(INCLUDE).map(|list| split_list(list)).unwrap_or_default();
+    let (removed, kept): (Vec<String>, Vec<String>) =
+        included.into_iter().partition(|pattern| stopped.contains(pattern.as_str()));
+    let mut after = before.clone();
+    if !removed.is_empty() {
+        after.insert(INCLUDE.to_owned(), kept.join(","));
+    }
+    after
 }
 
 impl MetadataImage {

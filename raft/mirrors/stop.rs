@@ -14,11 +14,12 @@ use protocol::messages::{
 
 use super::patterns::{self, Patterns};
 use super::topic_name;
+use crate::configs::config_changes;
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::{MetadataImage, MirrorTopic, TopicImage};
 use crate::mirror_name::MirrorName;
-use crate::records::{MetadataRecord, MirrorDesired, MirrorTopicState};
+use crate::records::{MetadataRecord, MirrorDesired, MirrorTopicState, ResourceKind};
 
 /// The outcome for each topic: its name, and why it was refused.
 type Outcomes = Vec<(String, Result<(), Error>)>;
@@ -40,7 +41,8 @@ macro_rules! results {
 
 impl MetadataImage {
     /// Stops the named topics of a mirror and those that match a pattern; one result per topic. A
-    /// topic that is stopping or stopped already succeeds unchanged.
+    /// topic that is stopping or stopped already succeeds unchanged. The patterns are removed from
+    /// `mirror.topics.include`.
     ///
     /// # Errors
     /// No such mirror (137); an invalid pattern (40).
@@ -59,6 +61,9 @@ impl MetadataImage {
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named.chain(matching), |_, _| Ok(MirrorDesired::Stopped));
+        let before = self.configs.settings(ResourceKind::Mirror, &mirror);
+        let after = patterns::without_included(before, &request.patterns);
+        records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
         if request.validate_only {
             records.clear();
         }

@@ -7,12 +7,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use config::HostPort;
 use config::schema::split_list;
 use net::{Client, ClientOptions, EndpointType};
 use protocol::api::{Request, Response};
 
+use super::columns::{paragraph, terminal_width};
+
 /// Time limit for finding a server that responds at all.
-const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
+pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The addresses of a tool that works with brokers or with controllers.
 #[derive(Debug, PartialEq)]
@@ -57,7 +60,13 @@ fn addresses(option: &str, servers: &str) -> std::result::Result<Vec<String>, St
     };
     let servers = split_list(servers);
     match servers.iter().find(|server| !has_port(server)) {
-        None if !servers.is_empty() => Ok(servers),
+        None if !servers.is_empty() => {
+            let parsed = servers.iter().map(|server| match HostPort::parse_server(server) {
+                Ok(address) => Ok(address.to_string()),
+                Err(reason) => Err(format!("{option} {reason}")),
+            });
+            parsed.collect()
+        }
         None => Err(format!("{option} must be specified")),
         Some(server) => Err(format!("{option} {server} has no port: give HOST:PORT")),
     }
@@ -71,20 +80,27 @@ pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>> {
 }
 
 /// Reads the client id from `--command-config`; without one, it is the tool's name. Refuses
-/// settings that are not built yet instead of ignoring them.
+/// security settings, which are not built yet, and prints a note on those that it ignores.
 pub fn client_id(command_config: Option<&Path>, tool: &str) -> Result<String> {
     let mut client_id = tool.to_owned();
     let Some(path) = command_config else {
         return Ok(client_id);
     };
-    for (key, value) in read_properties(path)? {
+    let settings = read_properties(path)?;
+    for (key, value) in &settings {
         match (key.as_str(), value.as_str()) {
             ("client.id", value) => value.clone_into(&mut client_id),
-            ("security.protocol", "PLAINTEXT") => {}
+            ("security.protocol", value) if value.eq_ignore_ascii_case("PLAINTEXT") => {}
+            (key, _) if config::is_ignored_client_key(key) => {}
             // The option decides, as in Kafka's tools.
             ("bootstrap.servers", _) => {}
             _ => bail!("{}: '{key}' is not built yet: remove it", path.display()),
         }
+    }
+    if let Some(note) =
+        config::ignored_keys_note(settings.keys().filter(|key| *key != "client.id"))
+    {
+        eprint!("{}", paragraph(&note, terminal_width()));
     }
     Ok(client_id)
 }
@@ -154,7 +170,7 @@ mod tests {
     #[test]
     fn client_settings_that_are_not_built_are_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let text = "bootstrap.servers=a:1\nclient.id=me\nsecurity.protocol=PLAINTEXT\n";
+        let text = "bootstrap.servers=a:1\nclient.id=me\nacks=1\nsecurity.protocol=PLAINTEXT\n";
         std::fs::write(file.path(), text).unwrap();
         assert_eq!(client_id(Some(file.path()), "tool").unwrap(), "me");
         assert_eq!(client_id(None, "tool").unwrap(), "tool");

@@ -17,7 +17,7 @@ use segment::SegmentOptions;
 const EXAMPLES: &str = "\
 Examples:
   heliograph kafka-dump-log --print-data-log \\
-      --files data/orders-0/00000000000000000000.log
+      --files data/orders-0/*.log
   heliograph kafka-dump-log --mirror-state-decoder \\
       --files data/__mirror_state-7/00000000000000000000.log
   heliograph kafka-dump-log --verify-index-only \\
@@ -34,8 +34,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES, arg_required_else_help = true)]
 pub struct Arguments {
-    /// Files to print, comma-separated
-    #[arg(long, value_name = "FILES", value_delimiter = ',', required = true)]
+    /// Files to print, separated by commas or spaces
+    #[arg(long, value_name = "FILES", value_delimiter = ',', num_args = 1.., required = true)]
     files: Vec<PathBuf>,
     /// Print a line for each record, not only for each batch
     #[arg(long)]

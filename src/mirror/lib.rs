@@ -94,6 +94,7 @@ pub mod describe;
 pub mod epochs;
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
+mod java_regex;
 pub mod keys;
 pub mod machine;
 pub mod names;

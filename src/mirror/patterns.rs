@@ -2,7 +2,7 @@
 
 use regex::{Regex, RegexBuilder};
 
-use crate::names;
+use crate::{java_regex, names};
 
 /// Maximum size of a compiled pattern set, which bounds the cost of a hostile one.
 const COMPILED_SIZE_MAX: usize = 1 << 20;
@@ -10,13 +10,22 @@ const COMPILED_SIZE_MAX: usize = 1 << 20;
 /// Why patterns are refused (INVALID_CONFIG, 40).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// A pattern that does not compile. Look-around and back-references are not supported.
+    /// A pattern that does not compile.
     #[error("pattern \"{pattern}\" is not a valid regular expression: {reason}")]
     Invalid {
         /// The refused pattern.
         pattern: String,
         /// The regex compiler's message, in one line.
         reason: String,
+    },
+    /// A pattern that cannot be matched in linear time.
+    #[error(
+        "pattern \"{pattern}\" uses look-around or a back-reference, which are not supported: to \
+         leave names out, use --exclude, mirror.topics.exclude or mirror.groups.exclude"
+    )]
+    Unsupported {
+        /// The refused pattern.
+        pattern: String,
     },
     /// Patterns that are valid one by one, but too large when compiled together.
     #[error("the patterns are too complex together: {reason}")]
@@ -46,7 +55,7 @@ impl PatternSet {
             .filter(|pattern| !pattern.is_empty())
             .collect();
         // Each on its own, so that none can close a group that another one opened.
-        patterns.iter().try_for_each(|pattern| check_syntax(expression(pattern)))?;
+        patterns.iter().try_for_each(|pattern| check_syntax(pattern))?;
         if patterns.is_empty() {
             return Ok(PatternSet { regex: None });
         }
@@ -109,15 +118,19 @@ pub fn is_literal(argument: &str) -> bool {
 }
 
 /// The regular expression that a pattern stands for.
-fn expression(pattern: &str) -> &str {
-    if pattern == "*" { ".*" } else { pattern }
+fn expression(pattern: &str) -> String {
+    java_regex::translate(if pattern == "*" { ".*" } else { pattern })
 }
 
 /// Checks a pattern's syntax only: the size limit of 0 stops the compiler right after parsing.
 fn check_syntax(pattern: &str) -> Result<(), Error> {
-    match RegexBuilder::new(pattern).size_limit(0).build() {
+    match RegexBuilder::new(&expression(pattern)).size_limit(0).build() {
         Err(regex::Error::Syntax(text)) => {
-            Err(Error::Invalid { pattern: pattern.to_owned(), reason: last_line(&text) })
+            let (pattern, reason) = (pattern.to_owned(), last_line(&text));
+            if reason.starts_with("look-around") || reason.starts_with("backreferences") {
+                return Err(Error::Unsupported { pattern });
+            }
+            Err(Error::Invalid { pattern, reason })
         }
         Ok(_) | Err(_) => Ok(()),
     }
@@ -156,6 +169,36 @@ mod tests {
             assert!(set.matches("a") && set.matches("orders.eu"), "{patterns:?}");
         }
         assert!(PatternSet::new(&["**"]).is_err());
+    }
+
+    #[test]
+    fn java_syntax_has_javas_meaning() {
+        for (pattern, matching, other) in [
+            (r"\Qa.b\E-.*", "a.b-1", "axb-1"),
+            (r"\Qa.b", "a.b", "axb"),
+            (r"\p{Alnum}+\P{Alpha}", "a1-", "a1b"),
+            (r"[\p{XDigit}\-]+\Z", "ab-9", "ag"),
+            (r"\p{javaLowerCase}+\p{IsAlphabetic}", "abC", "Abc"),
+            (r"\w{1,249}", "a_1", "ä"),
+            (r"[^\d.]+\D", "ab-", "a1-"),
+            (r"a?+\d{2}+", "a12", "aa1234"),
+            (r"(?>eu|us)[*+]\++", "eu+++", "eu"),
+            (r"(?i)^(?<region>eu)\_x$", "EU_x", "us_x"),
+        ] {
+            let set = PatternSet::new(&[pattern, "z"]).unwrap();
+            assert!(set.matches(matching) && !set.matches(other), "{pattern}");
+        }
+        for invalid in [r"a\", r"\p{Alpha", r"\p{}"] {
+            assert!(PatternSet::new(&[invalid]).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn look_around_and_back_references_get_a_hint_at_exclude() {
+        for pattern in ["(?!tmp).*", ".*(?<=x)", r"(a)\1", r"(?<n>a)\k<n>"] {
+            let error = PatternSet::new(&[pattern]).unwrap_err().to_string();
+            assert!(error.contains("--exclude") && error.contains(pattern), "{error}");
+        }
     }
 
     #[test]
@@ -198,7 +241,7 @@ mod tests {
     #[test]
     fn patterns_that_cost_much_are_refused_before_they_are_compiled() {
         // Each fits alone; compiled one by one they would take minutes.
-        for (pattern, count) in [(r"\w{9}", 1_000), ("((a{9}){9}){9}", 500)] {
+        for (pattern, count) in [(r"\pL{9}", 1_000), ("((a{9}){9}){9}", 500)] {
             assert!(PatternSet::new(&[pattern]).is_ok(), "{pattern}");
             let error = PatternSet::new(&vec![pattern; count]).unwrap_err();
             assert!(matches!(error, Error::TooComplex { .. }), "{error}");

@@ -169,3 +169,9 @@ fn a_producer_reset_shows_its_source() {
     let expected = r#" MirrorPidReset {"version":0,"sourceClusterId":"MkU3OEVBNTcwNTJENDM2Qk"}"#;
     assert!(record_line(&text).ends_with(expected), "{text}");
 }
+
+#[test]
+fn files_may_come_from_a_shell_glob() {
+    let (text, _) = dump_file(Path::new("a.log"), "b.log,c.log --print-data-log");
+    assert_eq!(text.matches("Dumping ").count(), 3, "{text}");
+}

@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 
+use config::schema::split_list;
 use mirror::patterns::is_literal;
 
 use super::Arguments;
@@ -106,7 +107,7 @@ pub struct TopicArguments {
 impl TopicArguments {
     /// Splits a comma-separated list.
     pub fn parse(list: &str) -> TopicArguments {
-        let (literals, patterns) = split(list).into_iter().partition(|item| is_literal(item));
+        let (literals, patterns) = split_list(list).into_iter().partition(|item| is_literal(item));
         TopicArguments { literals, patterns }
     }
 }
@@ -260,7 +261,7 @@ fn action(name: ActionName, arguments: &Arguments) -> std::result::Result<Action
         ActionName::Start => Action::Start {
             mirror: mirror()?,
             topics: topics(arguments, "starting")?,
-            exclude: arguments.exclude.as_deref().map(split).unwrap_or_default(),
+            exclude: arguments.exclude.as_deref().map(split_list).unwrap_or_default(),
             mode: start_mode(arguments),
             wait: arguments.wait,
         },
@@ -322,11 +323,6 @@ fn topics(arguments: &Arguments, doing: &str) -> std::result::Result<TopicArgume
         Some(topics) => Ok(topics),
         None => refuse(format!("--topics must be specified when {doing} mirror topic(s)")),
     }
-}
-
-fn split(list: &str) -> Vec<String> {
-    let items = list.split(',').map(str::trim).filter(|item| !item.is_empty());
-    items.map(str::to_owned).collect()
 }
 
 #[cfg(test)]

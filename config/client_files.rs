@@ -1,0 +1,167 @@
+//! Lets a mirror take a properties file that was written for an ordinary Kafka client: which keys
+//! it ignores, which spellings of values it accepts, and what it says about other keys.
+
+use std::borrow::Cow;
+
+use crate::error::Fault;
+use crate::schema::split_list;
+
+/// Keys of the producer, consumer and admin client of Kafka 4.4 that affect neither what a mirror
+/// copies nor how secure its connections are.
+const CLIENT_KEYS: &str = "\
+    acks allow.auto.create.topics auto.commit.interval.ms auto.include.jmx.reporter
+    auto.offset.reset batch.size bootstrap.resolve.timeout.ms buffer.memory
+    buffer.memory.allocation.strategy check.crcs client.dns.lookup client.id client.rack
+    compression.gzip.level compression.lz4.level compression.type compression.zstd.level
+    connections.max.idle.ms default.api.timeout.ms delivery.timeout.ms enable.auto.commit
+    enable.idempotence enable.metrics.push exclude.internal.topics fetch.max.bytes
+    fetch.max.wait.ms fetch.min.bytes group.id group.instance.id group.protocol
+    group.remote.assignor heartbeat.interval.ms interceptor.classes
+    internal.throw.on.fetch.stable.offset.unsupported isolation.level key.deserializer
+    key.serializer linger.ms max.block.ms max.in.flight.requests.per.connection
+    max.partition.fetch.bytes max.poll.interval.ms max.poll.records max.request.size
+    metadata.cluster.check.enable metadata.max.age.ms metadata.max.idle.ms
+    metadata.recovery.rebootstrap.trigger.ms metadata.recovery.strategy metric.reporters
+    metrics.num.samples metrics.recording.level metrics.sample.window.ms
+    partition.assignment.strategy partitioner.adaptive.partitioning.enable
+    partitioner.availability.timeout.ms partitioner.class partitioner.ignore.keys
+    partitioner.rack.aware receive.buffer.bytes reconnect.backoff.max.ms reconnect.backoff.ms
+    request.timeout.ms retries retry.backoff.max.ms retry.backoff.ms
+    sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh.buffer.seconds
+    sasl.login.refresh.min.period.seconds sasl.login.refresh.window.factor
+    sasl.login.refresh.window.jitter sasl.login.retry.backoff.max.ms sasl.login.retry.backoff.ms
+    send.buffer.bytes session.timeout.ms share.acknowledgement.mode share.acquire.mode
+    socket.connection.setup.timeout.max.ms socket.connection.setup.timeout.ms
+    transaction.timeout.ms transaction.two.phase.commit.enable transactional.id
+    value.deserializer value.serializer";
+
+/// Prefixes of the keys that clients pass on to serializers, schema registries and reporters.
+const PLUGIN_PREFIXES: [&str; 12] = [
+    "auto.register.schemas",
+    "basic.auth.",
+    "bearer.auth.",
+    "key.deserializer.",
+    "key.serializer.",
+    "metrics.context.",
+    "schema.registry.",
+    "specific.avro.",
+    "use.latest.version",
+    "value.deserializer.",
+    "value.serializer.",
+    "value.subject.",
+];
+
+/// Prefixes of Java's keys that a login would depend on, and that are not supported.
+const UNSUPPORTED_PREFIXES: [&str; 7] = [
+    "config.providers",
+    "sasl.kerberos.",
+    "sasl.oauthbearer.assertion.",
+    "sasl.oauthbearer.header.",
+    "sasl.oauthbearer.jwks.",
+    "sasl.oauthbearer.jwt.",
+    "security.providers",
+];
+
+/// Keys of librdkafka, each with the key of the Java clients that takes its place.
+const LIBRDKAFKA_KEYS: [(&str, &str); 15] = [
+    ("enable.ssl.certificate.verification", "ssl.truststore.location"),
+    ("metadata.broker.list", "bootstrap.servers"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+    ("sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"),
+    ("sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"),
+    ("sasl.oauthbearer.extensions", "sasl.jaas.config"),
+    ("sasl.oauthbearer.method", "sasl.oauthbearer.token.endpoint.url"),
+    ("sasl.password", "sasl.jaas.config"),
+    ("sasl.username", "sasl.jaas.config"),
+    ("ssl.ca.location", "ssl.truststore.location"),
+    ("ssl.ca.pem", "ssl.truststore.certificates"),
+    ("ssl.certificate.location", "ssl.keystore.location"),
+    ("ssl.certificate.pem", "ssl.keystore.certificate.chain"),
+    ("ssl.key.location", "ssl.keystore.location"),
+    ("ssl.key.pem", "ssl.keystore.key"),
+];
+
+/// Whether this is a key of Kafka's clients that is accepted, but neither used nor stored.
+pub fn is_ignored_client_key(name: &str) -> bool {
+    CLIENT_KEYS.split_ascii_whitespace().any(|key| key == name)
+        || PLUGIN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// A sentence that names the ignored keys among `names`; `None` if there are none.
+pub fn ignored_keys_note<'a>(names: impl Iterator<Item = &'a String>) -> Option<String> {
+    let ignored: Vec<&str> =
+        names.map(String::as_str).filter(|name| is_ignored_client_key(name)).collect();
+    let list = ignored.join(", ");
+    (!ignored.is_empty()).then(|| format!("These client settings have no effect here: {list}."))
+}
+
+/// Why a key is refused that is neither among `known` nor ignored.
+pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> Fault {
+    if let Some(&(name, java)) = LIBRDKAFKA_KEYS.iter().find(|(key, _)| *key == name) {
+        Fault::LibrdkafkaKey { name, java }
+    } else if UNSUPPORTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        Fault::NotBuilt { name: name.to_owned(), default: None }
+    } else {
+        Fault::unknown(name, known.chain(CLIENT_KEYS.split_ascii_whitespace()))
+    }
+}
+
+/// A value in the spelling that the table of mirror settings has.
+pub(crate) fn canonical<'a>(name: &str, raw: &'a str) -> Cow<'a, str> {
+    match name {
+        "security.protocol" | "ssl.keystore.type" | "ssl.truststore.type" => {
+            raw.to_ascii_uppercase().into()
+        }
+        "ssl.endpoint.identification.algorithm" => raw.to_ascii_lowercase().into(),
+        // Many files repeat Kafka's old default. Java no longer offers these versions either.
+        "ssl.enabled.protocols" => {
+            let mut versions = split_list(raw);
+            versions.retain(|version| version != "TLSv1" && version != "TLSv1.1");
+            if versions.is_empty() { raw.into() } else { versions.join(",").into() }
+        }
+        _ => raw.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{MirrorConfig, mirror_keys, parse_properties};
+
+    fn config(lines: &str) -> Result<MirrorConfig, String> {
+        let settings = parse_properties(&format!("bootstrap.servers=a:1\n{lines}")).unwrap();
+        MirrorConfig::from_settings(&settings).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn client_keys_and_javas_spellings_change_nothing() {
+        let file = "security.protocol=ssl\nssl.truststore.type=jks\nacks=all\nclient.id=x\n\
+                    ssl.endpoint.identification.algorithm=HTTPS\nbasic.auth.user.info=a:b\n\
+                    ssl.enabled.protocols=TLSv1.2,TLSv1.1,TLSv1";
+        let plain = config("security.protocol=SSL\nssl.enabled.protocols=TLSv1.2").unwrap();
+        assert_eq!(config(file), Ok(plain));
+        let note = ignored_keys_note(parse_properties(file).unwrap().keys()).unwrap();
+        assert!(note.ends_with(": acks, basic.auth.user.info, client.id."), "{note}");
+    }
+
+    #[test]
+    fn misspelt_unsupported_and_librdkafka_keys_are_refused() {
+        for (key, expected) in [
+            ("sesion.timeout.ms", "Did you mean 'session.timeout.ms'?"),
+            ("sasl.password", "use 'sasl.jaas.config'"),
+            ("config.providers", "is not built"),
+            ("sasl.oauthbearer.assertion.file", "is not built"),
+        ] {
+            let error = config(&format!("{key}=hunter2")).unwrap_err();
+            assert!(error.contains(expected) && !error.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn tables_agree_with_the_mirror_settings() {
+        assert!(!mirror_keys().iter().any(|key| is_ignored_client_key(key.name)));
+        for (_, java) in LIBRDKAFKA_KEYS {
+            assert!(mirror_keys().iter().any(|key| key.name == java), "{java}");
+        }
+    }
+}
