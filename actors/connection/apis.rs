@@ -7,6 +7,7 @@ use super::context::RequestContext;
 use super::groups::{deletion, offsets};
 use super::link;
 use super::listener_purpose::ListenerPurpose;
+use super::mirrors::summary::Summary;
 use super::started_request::{Answer, StartedRequest};
 use super::{
     acls, admin, api_versions, delete_records, describe_client_quotas, describe_cluster,
@@ -147,11 +148,14 @@ apis! {
         DescribeMirrors, Clients: mirrors::describe::describe(&context, request).await;
         CreateMirror, MirrorAdmins: mirrors::create(&context, request).await;
         DeleteMirror, MirrorAdmins: mirrors::delete(&context, request).await;
-        StartMirrorTopics, MirrorAdmins: mirrors::start::start(&context, request).await;
-        StopMirrorTopics, MirrorAdmins: mirrors::stop(&context, request).await;
+        StartMirrorTopics, MirrorAdmins:
+            mirrors::start::start(&context, request).await.summarized();
+        StopMirrorTopics, MirrorAdmins: mirrors::stop(&context, request).await.summarized();
 
-        PauseMirrorTopics, MirrorAdmins: mirrors::pause::pause(&context, request).await;
-        ResumeMirrorTopics, MirrorAdmins: mirrors::pause::resume(&context, request).await;
+        PauseMirrorTopics, MirrorAdmins:
+            mirrors::pause::pause(&context, request).await.summarized();
+        ResumeMirrorTopics, MirrorAdmins:
+            mirrors::pause::resume(&context, request).await.summarized();
 
         LowerOffsets, Brokers: lower_offsets::serve(&context.broker.shards, request).await;
         LocateOffsets, Brokers: locate_offsets::locate_offsets(&context.broker, &request).await;

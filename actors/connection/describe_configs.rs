@@ -44,9 +44,14 @@ pub fn describe_configs(
                     .configuration_keys
                     .as_ref()
                     .map(|keys| keys.iter().map(String::as_str).collect::<BTreeSet<&str>>());
+                // The tool of KIP-1279 loads a mirror's settings into Java's `Properties`, which
+                // cannot hold null.
+                let shows_null =
+                    keys.is_some() || resource.resource_type != ResourceKind::Mirror.code();
                 let configs: Vec<DescribeConfigsResourceResult> = described
                     .into_iter()
                     .filter(|one| keys.as_ref().is_none_or(|keys| keys.contains(one.name)))
+                    .filter(|one| shows_null || one.value.is_some())
                     .map(|one| config_result(one, &request))
                     .collect();
                 bytes += configs.iter().map(size_of_setting).sum::<usize>();

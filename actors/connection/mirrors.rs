@@ -8,6 +8,7 @@ pub mod describe;
 pub mod pause;
 pub mod retry;
 pub mod start;
+pub mod summary;
 
 mod source_ends;
 mod states;
@@ -36,7 +37,7 @@ const LEARN_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Handles a CreateMirror request. It succeeds without the source, with a message that says so:
 /// the mirror then learns the source's cluster id at first contact. It fails if the settings name
-/// certificates or keys that this broker cannot read.
+/// certificates or keys that this broker cannot read. The message also names ignored client keys.
 pub async fn create(
     context: &RequestContext,
     mut request: CreateMirrorRequest,
@@ -59,15 +60,21 @@ pub async fn create(
         Some(config) => match learn_cluster_id(context, &name, config).await {
             Ok(id) => id,
             Err(error) => {
-                problem = Some(format!("The source cannot be used yet. {error}"));
+                problem = Some(format!(
+                    "The source cannot be used yet. {error} The mirror keeps trying. If its \
+                     settings are wrong, correct them with kafka-configs --entity-type mirrors \
+                     --entity-name {name} --alter."
+                ));
                 own_id_behind(context, config)
             }
         },
         None => None,
     };
+    let ignored = config::ignored_keys_note(request.config.iter().map(|entry| &entry.name));
     let mut response: CreateMirrorResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
-        response.error_message = problem;
+        response.error_message =
+            ignored.into_iter().chain(problem).reduce(|a, b| format!("{a} {b}"));
         admin::wait_until_seen(&context.broker.host, |image| image.mirror_exists(&name)).await;
     }
     response

@@ -22,9 +22,9 @@ use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use protocol::messages::{
-    DescribeConfigsRequest, DescribeConfigsResponse, DescribeMirrorsRequest,
-    DescribeMirrorsResponse, FetchRequest, FetchResponse, ListMirrorsRequest, ListMirrorsResponse,
-    ListOffsetsRequest, ListOffsetsResponse, MetadataResponse, OffsetForLeaderEpochRequest,
+    DescribeConfigsRequest, DescribeConfigsResponse, DescribeMirrorsResponse, FetchRequest,
+    FetchResponse, ListMirrorsRequest, ListMirrorsResponse, ListOffsetsRequest,
+    ListOffsetsResponse, MetadataResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
 use raft::ExplicitSettings;
@@ -238,8 +238,7 @@ async fn ask_mirrors(
     if mirror_names.is_empty() {
         return Ok(SourceMirrors::default());
     }
-    let request = DescribeMirrorsRequest { mirror_names, ..DescribeMirrorsRequest::default() };
-    let described = client.call_any(request, deadline).await?;
+    let described = client.describe_mirrors(mirror_names, deadline).await?;
     SourceMirrors::new(&DescribeMirrorsResponse::try_from(described)?).map_err(Failure::Source)
 }
 

@@ -4,6 +4,7 @@
 
 pub mod admin;
 mod catch_up;
+mod dialect;
 mod dry_run;
 mod export;
 pub mod plan;
@@ -204,6 +205,7 @@ fn report(outcome: &Outcome) -> ExitCode {
 async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Outcome> {
     let client_id = cluster::client_id(arguments.command_config.as_deref(), "kafka-mirrors")?;
     let admin = MirrorAdmin::new(&plan.bootstrap, &client_id);
+    dialect::check_options(&admin, arguments).await?;
     match &plan.action {
         Action::Create { mirror, config } => create(&admin, mirror, config).await,
         Action::Start { mirror, topics, exclude, mode, wait } => {
@@ -252,14 +254,8 @@ fn success(output: String) -> Outcome {
 
 async fn create(admin: &MirrorAdmin, mirror: &str, config: &Path) -> Result<Outcome> {
     let settings = cluster::read_properties(config)?;
-    let problem = admin.create(mirror, &settings).await?;
-    let note = problem.map(|problem| {
-        let note = format!(
-            "{problem} The mirror keeps trying. If its settings are wrong, correct them with \
-             kafka-configs --entity-type mirrors --entity-name {mirror} --alter."
-        );
-        paragraph(&note, terminal_width()).trim_end().to_owned()
-    });
+    let note = admin.create(mirror, &settings).await?;
+    let note = note.map(|note| paragraph(&note, terminal_width()).trim_end().to_owned());
     let notes = note.into_iter().collect();
     Ok(Outcome { notes, ..success(format!("Created mirror {mirror}\n")) })
 }

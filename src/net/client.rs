@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::messages::{DescribeClusterRequest, MetadataRequest};
+use protocol::messages::{ApiVersionsResponse, DescribeClusterRequest, MetadataRequest};
 use tokio::time::{Instant, timeout_at};
 
 use crate::connection::ConnectionOptions;
@@ -23,6 +23,7 @@ use crate::reconnecting::{ReconnectBackoff, Reconnecting};
 use crate::sasl::Sasl;
 use crate::stream::{Connector, TcpConnector};
 use crate::tls::TlsConnector;
+use crate::versions::{self, Dialect, PeerVersions};
 
 /// How long one broker may take to accept a connection before another is tried at the same time.
 const CONNECT_PAUSE: Duration = Duration::from_millis(250);
@@ -266,6 +267,21 @@ impl Client {
             self.learn(controllers, Some(cluster.cluster_id), cluster.controller_id);
         }
         Ok(self.view())
+    }
+
+    /// How much of cluster mirroring the cluster understands. Needs no request while a connection
+    /// is open.
+    pub async fn dialect(&self, deadline: Duration) -> Result<Dialect, Error> {
+        let open = lock(&self.inner.connections).values().find_map(|one| one.open_connection());
+        let open =
+            open.or_else(|| self.inner.bootstrap.iter().find_map(Reconnecting::open_connection));
+        if let Some(connection) = open {
+            return Ok(connection.versions().dialect());
+        }
+        let response = self.call_any(versions::request(), deadline).await?;
+        let response = ApiVersionsResponse::try_from(response)
+            .map_err(|source| Error::Protocol { peer: "the cluster".to_owned(), source })?;
+        Ok(PeerVersions::from_response(&response).dialect())
     }
 
     /// Whether this client talks to brokers or to controllers.

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::frame::{read_response, request_frame};
 use protocol::ids::NodeId;
-use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, OpenLinkRequest};
+use protocol::messages::{ApiVersionsResponse, OpenLinkRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -383,11 +383,7 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     peer: &str,
     client_id: &str,
 ) -> Result<PeerVersions, Error> {
-    let request = Request::ApiVersions(ApiVersionsRequest {
-        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
-        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        ..ApiVersionsRequest::default()
-    });
+    let request = Request::ApiVersions(crate::versions::request());
     let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
     let mut version = *ApiKey::ApiVersions.versions().end();
     loop {

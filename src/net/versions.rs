@@ -5,56 +5,116 @@
 use std::collections::BTreeMap;
 
 use protocol::api::ApiKey;
-use protocol::messages::ApiVersionsResponse;
+use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+
+/// The feature that only Heliograph lists.
+const OWN_FEATURE: &str = "heliograph.version";
+
+/// The versions that KIP-1279 adds to existing APIs. Kafka may define them differently.
+const MIRRORING_VERSIONS: [(ApiKey, i16); 3] =
+    [(ApiKey::Fetch, 19), (ApiKey::CreateTopics, 8), (ApiKey::FindCoordinator, 7)];
+
+/// Keys that KIP-1279 leaves unused, within its range and right after it. Kafka numbers its APIs
+/// without gaps, so a peer that lists one of these means something else by the keys around it.
+const UNUSED_KEYS: [i16; 2] = [97, 106];
+
+/// How much of cluster mirroring a peer understands.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Dialect {
+    /// KIP-1279 and our tagged fields.
+    Heliograph,
+    /// Revision 205 of KIP-1279. It skips our tagged fields without an error.
+    Kip1279,
+    /// None of it, whatever keys it lists.
+    #[default]
+    Kafka,
+}
 
 /// The versions that a peer supports.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerVersions {
     served: BTreeMap<i16, (i16, i16)>,
+    dialect: Dialect,
+}
+
+/// The request that a peer answers with its versions.
+pub(crate) fn request() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..ApiVersionsRequest::default()
+    }
 }
 
 impl PeerVersions {
     /// From the peer's response.
     pub fn from_response(response: &ApiVersionsResponse) -> PeerVersions {
-        let served = response
+        let served: BTreeMap<i16, (i16, i16)> = response
             .api_keys
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
-        PeerVersions { served }
+        let lists = |key: i16| served.contains_key(&key);
+        let dialect = if response.supported_features.iter().any(|it| it.name == OWN_FEATURE) {
+            Dialect::Heliograph
+        } else if lists(ApiKey::ListMirrors.as_i16())
+            && lists(ApiKey::DescribeMirrors.as_i16())
+            && !UNUSED_KEYS.into_iter().any(lists)
+        {
+            Dialect::Kip1279
+        } else {
+            Dialect::Kafka
+        };
+        PeerVersions { served, dialect }
     }
 
-    /// The highest version that both sides support. Mirroring keys for clients are only used with
-    /// a peer that lists 98 and 99, because Kafka uses key 94 for something else. This does not
-    /// apply to those between the nodes of a cluster.
+    /// The highest version that both sides support and mean the same by.
     pub fn pick(&self, key: ApiKey) -> Option<i16> {
-        let between_nodes = matches!(
-            key,
-            ApiKey::ReadMirrorStates | ApiKey::WriteMirrorStates | ApiKey::BumpLeaderEpochs
-        );
-        if key.is_mirroring() && !between_nodes && !self.serves_mirroring() {
-            return None;
+        let (low, mut high) = *self.served.get(&key.as_i16())?;
+        if self.dialect == Dialect::Kafka {
+            if key.is_mirroring() {
+                return None;
+            }
+            if let Some((_, added)) = MIRRORING_VERSIONS.iter().find(|(api, _)| *api == key) {
+                high = high.min(added - 1);
+            }
         }
-        let (low, high) = *self.served.get(&key.as_i16())?;
         let ours = key.versions();
         let version = high.min(*ours.end());
         (version >= low.max(*ours.start())).then_some(version)
     }
 
-    /// True if the peer has the mirroring APIs.
-    pub fn serves_mirroring(&self) -> bool {
-        self.served.contains_key(&ApiKey::ListMirrors.as_i16())
-            && self.served.contains_key(&ApiKey::DescribeMirrors.as_i16())
+    /// How much of cluster mirroring the peer understands.
+    pub fn dialect(&self) -> Dialect {
+        self.dialect
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::messages::api_versions_response::ApiVersion;
+
     use super::*;
 
     fn peer(served: &[(i16, i16, i16)]) -> PeerVersions {
-        PeerVersions {
-            served: served.iter().map(|(key, low, high)| (*key, (*low, *high))).collect(),
+        let api = |&(api_key, min_version, max_version): &(i16, i16, i16)| ApiVersion {
+            api_key,
+            min_version,
+            max_version,
+        };
+        let api_keys = served.iter().map(api).collect();
+        PeerVersions::from_response(&ApiVersionsResponse { api_keys, ..Default::default() })
+    }
+
+    #[test]
+    fn later_kafka_gets_no_key_or_version_of_mirroring() {
+        let served = [(1, 4, 19), (19, 2, 8), (10, 0, 7), (98, 0, 0), (99, 0, 0)];
+        let keys =
+            [ApiKey::Fetch, ApiKey::CreateTopics, ApiKey::FindCoordinator, ApiKey::ListMirrors];
+        assert_eq!(keys.map(|key| peer(&served).pick(key)), [19, 8, 7, 0].map(Some));
+        for unused in [97, 106] {
+            let kafka = peer(&[&served[..], &[(unused, 0, 0)]].concat());
+            assert_eq!(keys.map(|key| kafka.pick(key)), [Some(18), Some(7), Some(6), None]);
         }
     }
 
@@ -62,7 +122,10 @@ mod tests {
     fn the_highest_common_version_is_picked() {
         let top = *ApiKey::Fetch.versions().end();
         assert_eq!(peer(&[(1, 4, 12)]).pick(ApiKey::Fetch), Some(12));
-        assert_eq!(peer(&[(1, 4, top + 9)]).pick(ApiKey::Fetch), Some(top));
+        assert_eq!(
+            peer(&[(1, 4, top + 9), (98, 0, 0), (99, 0, 0)]).pick(ApiKey::Fetch),
+            Some(top)
+        );
         assert_eq!(peer(&[(1, top + 1, top + 9)]).pick(ApiKey::Fetch), None);
         assert_eq!(peer(&[]).pick(ApiKey::Fetch), None);
     }

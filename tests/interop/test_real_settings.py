@@ -1,4 +1,4 @@
-"""Broker and topic settings as public projects use them (settings.json) work as they stand."""
+"""Broker, topic and client settings of public projects (settings.json) work as they stand."""
 
 import contextlib
 import json
@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import harness
 import pytest
 import servers
+from certificates import STORE_PASSWORD, Issuer
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import ConfigResource, NewTopic, ResourceType
 from test_confluent import consume, consumer, produce
@@ -19,6 +20,7 @@ ENTRIES = json.loads(Path(__file__).with_name("settings.json").read_text())
 BROKERS = [entry for entry in ENTRIES if entry["kind"] == "broker"]
 SECURED = [entry for entry in BROKERS if "authorizer.class.name" in entry["settings"]]
 TOPICS = [entry for entry in ENTRIES if entry["kind"] == "topic"]
+CLIENTS = [entry["settings"] for entry in ENTRIES if entry["kind"] == "client"]
 PORT = re.compile(r"(?<=127\.0\.0\.1:)\d+")
 
 
@@ -88,3 +90,28 @@ def test_topic_keeps_its_settings_and_takes_a_write(entry):
         resource = ConfigResource(ResourceType.TOPIC, "orders")
         shown = admin.describe_configs([resource])[resource].result(20)
         assert {key: shown[key].value for key in entry["settings"]} == entry["settings"]
+
+
+def test_client_files_create_mirrors_with_a_note_on_ignored_keys(tmp_path):
+    issuer, key_password = Issuer(tmp_path), "schlüssel"
+    local = {"bootstrap.servers": "SSL://:1", "ssl.keystore.location": issuer.keystore("user"),
+             "ssl.truststore.location": issuer.truststore("JKS"),
+             **{f"ssl.{of}.password": STORE_PASSWORD for of in ("key", "keystore", "truststore")}}
+    files = [{key: local.get(key, value) for key, value in file.items()} for file in CLIENTS]
+    files.append(local | {"security.protocol": "SSL", "ssl.key.password": key_password,
+                          "ssl.keystore.location": issuer.jks_keystore("old", key_password)})
+    with harness.Heliograph(nodes=1) as cluster:
+        port = cluster.bootstrap.rsplit(":", 1)[1]
+        for number, settings in enumerate(files):
+            path = tmp_path / "client.properties"
+            path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
+            created = servers.run("kafka-mirrors", "--bootstrap-server", f":{port}", "--create",
+                                  "--mirror", f"m{number}", "--mirror-config", path)
+            assert created.returncode == 0, created
+            shown = servers.run("kafka-configs", "--bootstrap-server", f"PLAINTEXT://:{port}",
+                                "--describe", "--entity-type", "mirrors",
+                                "--entity-name", f"m{number}")
+            for key in settings:
+                is_used = key.startswith(("bootstrap.", "security.", "sasl.", "ssl."))
+                assert (f" {key}=" in shown.stdout) == is_used, shown
+                assert is_used or key in created.stderr, created

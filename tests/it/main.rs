@@ -7,6 +7,7 @@
 )]
 
 mod cluster;
+mod disguise;
 mod fixture;
 mod mirror_commands;
 
@@ -16,6 +17,7 @@ mod damaged_replica;
 mod data_folders;
 mod first_start;
 mod mirror_compacted;
+mod mirror_compatibility;
 mod mirror_deleted_topic;
 mod mirror_epochs;
 mod mirror_failback;

@@ -115,7 +115,7 @@ impl Fixture {
             ..start(mirror, topic)
         };
         let answer: StartMirrorTopicsResponse = self.ask(1, request).await;
-        assert_eq!(answer.error_code, 0, "{answer:?}");
+        assert_eq!(answer.topics.len(), 1, "{answer:?}");
         answer.topics.into_iter().next().unwrap()
     }
 

@@ -182,7 +182,7 @@ async fn a_failed_partition_cannot_be_paused(here: &Fixture, id: TopicId) {
     assert_eq!(failed.attempt, -1, "{failed:?}");
     let paused: PauseMirrorTopicsResponse = here.ask(1, pause("held")).await;
     let refused = &paused.topics[0];
-    assert_eq!((paused.error_code, refused.error_code), (0, 145));
+    assert_eq!((paused.error_code, refused.error_code), (145, 145));
     assert_eq!(
         refused.error_message.as_ref().unwrap(),
         "Partition 0 of topic 'held' is FAILED: wait until every partition is MIRRORING, or stop \
@@ -212,7 +212,7 @@ async fn a_partition_that_is_not_stopped_cannot_start(here: &mut Fixture) {
     let started: StartMirrorTopicsResponse = here.ask(1, start("dr", &["orders"], &[])).await;
     let refused = &started.topics[0];
     let why = refused.error_message.as_ref().unwrap();
-    assert_eq!((started.error_code, refused.error_code), (0, 145), "{why}");
+    assert_eq!((started.error_code, refused.error_code), (145, 145), "{why}");
     let state = format!("partition {without_leader} of topic 'orders' is MIRRORING; stop");
     assert!(why.starts_with(&state), "{why}");
 

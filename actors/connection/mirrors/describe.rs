@@ -2,7 +2,8 @@
 //! and offsets, the mirror coordinators for what no leader knows, and each mirror's own
 //! coordinator for problems of the whole mirror. A partition without a leader keeps its row.
 //! Brokers send each other the same request, with a field that limits the response to what the
-//! receiver knows itself.
+//! receiver knows itself. Clients that send none of our tags ask every broker, and get each
+//! partition from exactly one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,16 +85,18 @@ pub async fn describe(
         let coordinated = known.iter().filter(coordinates);
         source_ends::refresh(broker, &image, &known).await;
         (led_here(broker, &image, &known).await, overviews_here(broker, &image, coordinated))
+    } else if !request.whole_cluster {
+        (own_share(broker, &image, &known).await, Overviews::new())
     } else {
         let (rows, mut overviews) = ask_brokers(broker, &image, &known).await;
         // If a mirror's coordinator is down, report the problems that this broker knows of.
         let unanswered = known.iter().filter(|mirror| !overviews.contains_key(*mirror));
         let here = overviews_here(broker, &image, unanswered);
         overviews.extend(here);
-        (complete(broker, &image, &known, rows).await, overviews)
+        (complete(broker, &image, &known, rows, |_| true).await, overviews)
     };
     let missing = unknown.into_iter().map(|mirror_name| DescribedMirror {
-        error_code: MirrorErrorCode::UnknownMirror.code(),
+        error_code: if request.whole_cluster { MirrorErrorCode::UnknownMirror.code() } else { 0 },
         mirror_name,
         ..DescribedMirror::default()
     });
@@ -283,6 +286,15 @@ pub fn should_copy(state: MirroringState) -> bool {
     }
 }
 
+/// The partitions that this broker leads. The lowest live broker adds those without a leader.
+async fn own_share(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[String]) -> Rows {
+    let me = broker.host.node_id();
+    let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
+    source_ends::refresh(broker, image, mirrors).await;
+    let rows = led_here(broker, image, mirrors).await;
+    complete(broker, image, mirrors, rows, |leader| leader.or(lowest) == Some(me)).await
+}
+
 /// Collects what the leaders of all partitions and the mirrors' coordinators know.
 async fn ask_brokers(
     broker: &Arc<Broker>,
@@ -343,18 +355,20 @@ async fn ask_broker(
 }
 
 /// Adds the partitions that no leader reported, and the coordinators' rows where a leader does not
-/// know them.
+/// know them, for the partitions whose leader `includes` accepts.
 async fn complete(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
     reported: Rows,
+    includes: impl Fn(Option<NodeId>) -> bool,
 ) -> Rows {
     let mut rows = Rows::new();
     for mirror in mirrors {
         let mut unanswered = Vec::new();
         for topic in image.mirror_topics(mirror) {
-            for (index, partition) in &topic.partitions {
+            for (index, partition) in topic.partitions.iter().filter(|(_, it)| includes(it.leader))
+            {
                 let key = (mirror.clone(), topic.name.to_string(), *index);
                 let at = TopicIdPartition { topic_id: topic.id, partition: *index };
                 let row = reported.get(&key).cloned();

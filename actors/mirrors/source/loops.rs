@@ -10,9 +10,7 @@ use config::MirrorConfig;
 use mirror::MirroringState;
 use net::Client;
 use protocol::messages::list_mirrors_response::ListedMirror;
-use protocol::messages::{
-    DescribeMirrorsRequest, DescribeMirrorsResponse, ListMirrorsRequest, ListMirrorsResponse,
-};
+use protocol::messages::{DescribeMirrorsResponse, ListMirrorsRequest, ListMirrorsResponse};
 use raft::ExplicitSettings;
 use tokio::time::Instant;
 
@@ -97,8 +95,7 @@ async fn active_mirrors(
     if list.mirrors.is_empty() {
         return None;
     }
-    let described =
-        client.call_any(DescribeMirrorsRequest::default(), CALL_DEADLINE).await.ok()?;
+    let described = client.describe_mirrors(Vec::new(), CALL_DEADLINE).await.ok()?;
     let described = DescribeMirrorsResponse::try_from(described).ok()?;
     let mut active = Vec::new();
     for listed in list.mirrors {

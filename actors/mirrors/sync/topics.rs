@@ -112,7 +112,7 @@ fn errors(
     refused: Vec<String>,
 ) -> Result<Vec<String>, String> {
     match code {
-        0 => Ok(refused),
+        _ if code == 0 || !refused.is_empty() => Ok(refused),
         code => Err(message.unwrap_or_else(|| format!("error {code}"))),
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use net::{Client, EndpointType};
+use net::{Client, Dialect, EndpointType};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -20,6 +20,7 @@ use protocol::messages::{
 
 use super::plan::{Entity, EntityType};
 use crate::cli::cluster;
+use crate::cli::columns::{paragraph, terminal_width};
 
 /// Time limit for a response, including the election of a controller.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -70,11 +71,14 @@ impl ConfigAdmin {
         &self,
         entity: &Entity,
     ) -> Result<Option<Vec<DescribeConfigsResourceResult>>> {
+        // A mirror's secrets and unset keys are listed only when they are requested by name.
+        let mirror_keys = || config::mirror_keys().iter().map(|key| key.name.to_owned()).collect();
+        let configuration_keys = self.is_heliograph_mirror(entity).await?.then(mirror_keys);
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
                 resource_type: entity.kind.code(),
                 resource_name: entity.name.clone(),
-                configuration_keys: None,
+                configuration_keys,
             }],
             include_synonyms: true,
             ..DescribeConfigsRequest::default()
@@ -93,6 +97,11 @@ impl ConfigAdmin {
         Ok(Some(result.configs))
     }
 
+    async fn is_heliograph_mirror(&self, entity: &Entity) -> Result<bool> {
+        Ok(entity.kind == EntityType::Mirrors
+            && self.client.dialect(cluster::CONNECT_DEADLINE).await? == Dialect::Heliograph)
+    }
+
     /// Removes and sets settings of an entity: all of them, or none if one is refused.
     pub async fn alter(
         &self,
@@ -100,6 +109,11 @@ impl ConfigAdmin {
         add: BTreeMap<String, String>,
         delete: Vec<String>,
     ) -> Result<()> {
+        if let Some(note) = config::ignored_keys_note(add.keys())
+            && self.is_heliograph_mirror(entity).await?
+        {
+            eprint!("{}", paragraph(&note, terminal_width()));
+        }
         let deleted = delete.into_iter().map(|name| AlterableConfig {
             name,
             config_operation: DELETE,

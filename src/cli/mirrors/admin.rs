@@ -163,7 +163,7 @@ impl MirrorAdmin {
         MirrorAdmin { client: cluster::client(bootstrap, client_id) }
     }
 
-    /// Creates a mirror. Returns what is wrong with its source for now, if anything is.
+    /// Creates a mirror. Returns a note on ignored settings and on a source that is not usable yet.
     pub async fn create(
         &self,
         mirror: &str,
@@ -391,7 +391,7 @@ impl MirrorAdmin {
         let until = Instant::now() + DEADLINE;
         loop {
             let left = until.saturating_duration_since(Instant::now());
-            let answer = cluster::send_to_a_broker(&self.client, request.clone(), left).await;
+            let answer = super::dialect::send(&self.client, request.clone(), left).await;
             let answer = R::try_from(answer.map_err(net_failure)?)?;
             let (code, message) = answer.error();
             let Some(failure) = failure(code, message) else {

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::frame::response_frame;
-use protocol::messages::api_versions_response::ApiVersion;
+use protocol::messages::api_versions_response::{ApiVersion, SupportedFeatureKey};
 use protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -84,7 +84,9 @@ fn versions() -> ApiVersionsResponse {
         max_version: *key.versions().end(),
     };
     let api_keys = ApiKey::ALL.iter().filter(|key| !key.is_private()).map(version).collect();
-    ApiVersionsResponse { api_keys, ..ApiVersionsResponse::default() }
+    let name = "heliograph.version".to_owned();
+    let supported_features = vec![SupportedFeatureKey { name, min_version: 1, max_version: 1 }];
+    ApiVersionsResponse { api_keys, supported_features, ..ApiVersionsResponse::default() }
 }
 
 fn metadata(port: u16, names: impl Iterator<Item = String>) -> MetadataResponse {

@@ -20,7 +20,7 @@ use super::plan::TopicArguments;
 use super::problems::TOPICS_MAX;
 use super::render::PartitionRow;
 use super::timestamp::utc;
-use super::{Outcome, failures, succeeded};
+use super::{Outcome, dialect, failures, succeeded};
 use crate::cli::columns::{paragraph, terminal_width};
 
 /// Time limit for reading the previous states, which `discard` needs only for a note.
@@ -29,12 +29,39 @@ const NOTE_PATIENCE: Duration = Duration::from_secs(2);
 /// Starts the topics if no local record stands in the way.
 pub async fn keep(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {
     let policy = LocalRecordsPolicy::Keep;
+    if dialect::is_foreign(admin.client()).await? {
+        return Box::pin(without_preview(admin, request, policy)).await;
+    }
     let failures = obstacles(&admin.preview_start(request).await?, policy);
     if !failures.is_empty() {
         return Ok(Outcome { failures, ..Outcome::default() });
     }
     let outcomes = admin.start(request, policy).await?;
     Ok(outcome(request.mirror, request.topics, &outcomes))
+}
+
+/// Starts topics on a cluster that is not Heliograph, which truncates existing ones unasked.
+async fn without_preview(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    policy: LocalRecordsPolicy,
+) -> Result<Outcome> {
+    let request = &TopicRequest { exclude: &dialect::exclusions(request), ..*request };
+    let at_risk = dialect::topics_at_risk(admin, request).await?;
+    if policy == LocalRecordsPolicy::Keep && !at_risk.is_empty() {
+        let why = "Nothing was started: this cluster is not Heliograph, and cannot say which \
+                   records a start would discard. It may be all of them. To start anyway, add \
+                   --discard-local-records.";
+        let existing = at_risk.iter().map(|topic| format!("Topic {topic} already exists here."));
+        let why = paragraph(why, terminal_width()).trim_end().to_owned();
+        return Ok(Outcome { failures: existing.chain([why]).collect(), ..Outcome::default() });
+    }
+    let outcomes = admin.start(request, LocalRecordsPolicy::Discard).await?;
+    let mut outcome = outcome(request.mirror, request.topics, &outcomes);
+    if !request.topics.patterns.is_empty() {
+        outcome.notes.push("This cluster looks for matching topics at its next sync.".to_owned());
+    }
+    Ok(outcome)
 }
 
 /// Why nothing may be started, and the ways out; empty if nothing is in the way.
@@ -65,6 +92,9 @@ pub fn incomparable(previews: &[TopicPreview]) -> Vec<String> {
 /// Starts the topics and discards what only this cluster has.
 pub async fn discard(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {
     let policy = LocalRecordsPolicy::Discard;
+    if dialect::is_foreign(admin.client()).await? {
+        return Box::pin(without_preview(admin, request, policy)).await;
+    }
     let failures = obstacles(&admin.preview_start(request).await?, policy);
     if !failures.is_empty() {
         return Ok(Outcome { failures, ..Outcome::default() });
