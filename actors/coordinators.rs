@@ -6,7 +6,6 @@
 
 pub mod handle;
 pub mod locate;
-pub mod lower_offsets;
 pub mod mirror_states;
 pub mod served_states;
 
@@ -14,6 +13,7 @@ pub mod coordinator_shard;
 
 mod appends;
 mod load;
+mod mirrored;
 mod stale;
 mod timers;
 

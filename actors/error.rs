@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mirror::epochs::EpochEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset};
 
@@ -60,10 +59,6 @@ pub enum Refusal {
         /// Where the leader's begins.
         leader_log_start: Offset,
     },
-    /// The leader has other records in an epoch of the same number. This is the last one that both
-    /// logs may share.
-    #[error("the last records here differ from the leader's, from offset {} on", .0.end_offset)]
-    OtherRecords(EpochEnd),
     /// Too few replicas are in sync for a write with acks=all. Nothing was written.
     #[error("partition {partition} has {in_sync} in-sync replicas, {required} are required")]
     TooFewInSync {
@@ -139,9 +134,7 @@ impl Refusal {
         match self {
             Refusal::NotLeader => ErrorCode::NotLeaderOrFollower,
             Refusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
-            Refusal::OutsideOfLeadersLog { .. } | Refusal::OtherRecords(_) => {
-                ErrorCode::OffsetOutOfRange
-            }
+            Refusal::OutsideOfLeadersLog { .. } => ErrorCode::OffsetOutOfRange,
             Refusal::TooFewInSync { .. } => ErrorCode::NotEnoughReplicas,
             Refusal::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Refusal::MirrorTopic { .. }

@@ -99,6 +99,11 @@ impl FetchSession {
         self.sent.contains_key(&id)
     }
 
+    /// Whether a partition was in the last request and stays in the next.
+    pub fn is_fetching(&self, id: TopicIdPartition) -> bool {
+        self.has_sent(id) && self.positions.contains_key(&id) && !self.held.contains(&id)
+    }
+
     /// Every partition of the session.
     pub fn partitions(&self) -> impl Iterator<Item = (&TopicIdPartition, &FetchPosition)> {
         self.positions.iter()

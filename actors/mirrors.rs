@@ -10,6 +10,8 @@ pub mod mirror;
 pub mod mirror_fetcher;
 
 pub mod batches;
+mod history;
+mod offset_changes;
 pub mod shared;
 pub mod shared_budget;
 pub mod source;

@@ -45,8 +45,8 @@ pub use error::{Error, Fault};
 pub use host_port::HostPort;
 pub use listener::{ListenerConfig, ListenerKind};
 pub use mirror::{
-    MirrorConfig, check_mirror_change, describe_mirror, loggable, mirror_keys, needs_reconnect,
-    throttled_by_mirror,
+    MirrorConfig, check_mirror_change, describe_mirror, groups_sync_interval, loggable,
+    mirror_keys, needs_reconnect, throttled_by_mirror,
 };
 pub use properties::{Properties, parse_properties};
 pub use secret::Secret;

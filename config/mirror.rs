@@ -4,6 +4,7 @@
 //! SASL go together is in `source_security.rs`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::client_files::{self, canonical, is_ignored_client_key};
 use crate::describe::{Described, Source, Synonym, synonym};
@@ -85,6 +86,13 @@ impl MirrorConfig {
 pub fn throttled_by_mirror(settings: &BTreeMap<String, String>) -> ThrottledReplicas {
     let entries = settings.get(MIRROR_THROTTLED_REPLICAS).map(|raw| split_list(raw));
     entries.and_then(|entries| ThrottledReplicas::parse(&entries).ok()).unwrap_or_default()
+}
+
+/// `mirror.groups.sync.interval.ms` in a mirror's validated settings.
+pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Duration> {
+    let key = find("mirror.groups.sync.interval.ms")?;
+    let raw = settings.get(key.name).map(String::as_str).or(key.default)?;
+    raw.trim().parse().ok().map(Duration::from_millis)
 }
 
 /// All settings of a mirror, built or not.

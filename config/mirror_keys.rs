@@ -3,7 +3,7 @@
 //! Owns their names, types, defaults and texts. It never reads a value. Secrets are of type
 //! PASSWORD, so that they are never shown.
 
-use crate::schema::Kind::{List, Password, String};
+use crate::schema::Kind::{Int, List, Password, String};
 use crate::schema::{Key, Valid};
 
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
@@ -43,6 +43,14 @@ pub(crate) const MIRROR: &[Key] = &[
         "Groups whose offsets are copied, as regular expressions.",
     ))
     .valid(Valid::Regex),
+    dynamic(Key::new(
+        "mirror.groups.sync.interval.ms",
+        Int,
+        Some("5000"),
+        "How often the offsets of groups are copied. The brokers' \
+         mirror.metadata.refresh.interval.ms applies if it is shorter.",
+    ))
+    .valid(Valid::Between(100, i32::MAX as i64)),
     dynamic(Key::new(
         "mirror.replication.throttled.replicas",
         List,

@@ -102,6 +102,9 @@ impl MetadataDelta {
             MetadataRecord::MirrorPartitionStarted(r) => {
                 self.note_partition(r.topic_id, r.partition);
             }
+            MetadataRecord::MirrorPartitionHistory(r) => {
+                self.note_partition(r.topic_id, r.partition);
+            }
             MetadataRecord::MirrorTopicListing(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }

@@ -52,7 +52,7 @@ pub struct MetadataImage {
     pub answers: AnswersImage,
 }
 
-/// The first producer id that is not allocated yet, from 0.
+/// The first producer id that is not allocated yet; 0 before the first block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdCursor(pub ProducerId);
 
@@ -86,6 +86,7 @@ impl MetadataImage {
             MetadataRecord::MirrorTopicRemoved(r) => self.replay_mirror_topic_removed(r)?,
             MetadataRecord::MirrorPartitionStopped(r) => self.replay_partition_stopped(r)?,
             MetadataRecord::MirrorPartitionStarted(r) => self.replay_partition_started(r)?,
+            MetadataRecord::MirrorPartitionHistory(r) => self.replay_partition_history(r)?,
             MetadataRecord::MirrorTopicListing(r) => self.replay_topic_listing(r),
             MetadataRecord::RequestAnswered(r) => self.replay_request_answered(r),
             MetadataRecord::DeletedMirrorTopics(r) => self.mirrors.note_deleted(*r),

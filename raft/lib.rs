@@ -37,7 +37,7 @@ pub use image::{
 };
 pub use last_stop::LastStop;
 pub use mirror_name::MirrorName;
-pub use mirrors::StartArgs;
+pub use mirrors::{MirrorEventKind, StartArgs};
 pub use partitions::ELECTIONS_MAX;
 pub use producer_ids::PRODUCER_IDS_BLOCK;
 pub use records::*;

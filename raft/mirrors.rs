@@ -4,6 +4,7 @@
 //! Owns the controller's part of the checks: desired states, never actual ones. Never connects to
 //! a source.
 
+mod history;
 pub(crate) mod patterns;
 mod start;
 mod stop;
@@ -16,6 +17,7 @@ use protocol::messages::{
     RecordSourceClusterIdRequest, RecordSourceClusterIdResponse,
 };
 
+pub use history::MirrorEventKind;
 pub use start::StartArgs;
 
 use crate::configs::config_changes;

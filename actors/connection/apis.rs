@@ -15,7 +15,7 @@ use super::{
     fetch, find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
     locate_offsets, metadata, mirrors, produce, quorum, sasl,
 };
-use crate::coordinators::{lower_offsets, served_states};
+use crate::coordinators::served_states;
 
 /// Who may call an API, and so which listeners serve it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +157,6 @@ apis! {
         ResumeMirrorTopics, MirrorAdmins:
             mirrors::pause::resume(&context, request).await.summarized();
 
-        LowerOffsets, Brokers: lower_offsets::serve(&context.broker.shards, request).await;
         LocateOffsets, Brokers: locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewMirrorStart, Brokers: mirrors::start::cuts::here(&context, &request).await;
         RetryMirrorTopics, Brokers: mirrors::retry::here(&context, &request);
@@ -172,6 +171,7 @@ apis! {
         BrokerRegistration, Nodes: quorum::submit(&context, request).await;
         BrokerHeartbeat, Nodes: quorum::submit(&context, request).await;
         AllocateProducerIds, Nodes: quorum::submit(&context, request).await;
+        RecordMirrorEvents, Nodes: quorum::submit(&context, request).await;
         RecordMirrorStops, Nodes: quorum::submit(&context, request).await;
         RecordSourceClusterId, Nodes: quorum::submit(&context, request).await;
         OpenLink, BrokersAndNodes: link::open(&context, &request);

@@ -49,6 +49,7 @@ fn partition(leader: Option<i32>) -> PartitionImage {
         leader_epoch: LeaderEpoch(5),
         partition_epoch: PartitionEpoch(6),
         stop: StopState::Never,
+        history: std::sync::Arc::default(),
     }
 }
 

@@ -21,7 +21,7 @@ pub async fn locate_offsets(
         let partitions = topic.partitions.iter().map(async |asked| {
             let partition = PartitionIndex(asked.partition);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            let view = match describe::is_copy(broker, id).await {
+            let view = match describe::follows_source(broker, id).await {
                 true => broker.partitions.get(&id).and_then(|found| found.shared().view()),
                 false => None,
             };

@@ -12,6 +12,7 @@ pub mod summary;
 
 mod source_ends;
 mod states;
+mod topic_notes;
 
 use std::time::Duration;
 

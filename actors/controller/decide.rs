@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use config::BrokerConfig;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, Response};
-use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, TopicId, TopicName};
+use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, TimestampMs, TopicId, TopicName};
 use protocol::messages::forward_request::TopicConfigs;
 use protocol::messages::{
     BrokerRegistrationRequest, BrokerRegistrationResponse, ForwardRequest, ForwardResponse,
@@ -30,6 +30,8 @@ pub struct Inputs {
     pub topic_ids: Vec<TopicId>,
     /// The seed for replica placement.
     pub seed: u64,
+    /// The wall time.
+    pub now: TimestampMs,
     /// The broker epoch for a registration.
     pub broker_epoch: BrokerEpoch,
     /// Whether the registering broker's earlier session has not expired.
@@ -129,8 +131,11 @@ fn decide_request(
         Request::BumpLeaderEpochs(request) => {
             image.decide_bump_leader_epochs(request).map(Response::from)
         }
+        Request::RecordMirrorEvents(request) => {
+            image.decide_record_mirror_events(request).map(Response::from)
+        }
         Request::RecordMirrorStops(request) => {
-            answer(key, image.decide_record_mirror_stops(request))
+            answer(key, image.decide_record_mirror_stops(request, inputs.now))
         }
         Request::RecordSourceClusterId(request) => {
             answer(key, image.decide_record_source_cluster_id(request))
@@ -366,6 +371,7 @@ mod tests {
                 config: Arc::new(config),
                 topic_ids: (0..10).map(|n| TopicId(Uuid::from_u128(self.ids + n))).collect(),
                 seed: 0,
+                now: TimestampMs(0),
                 broker_epoch: BrokerEpoch(5),
                 session_alive: false,
             };

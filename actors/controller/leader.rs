@@ -262,6 +262,7 @@ impl ControllerLeaderState {
             config: Arc::clone(&self.host.config),
             topic_ids: (0..incoming.topic_ids()).map(|_| TopicId(entropy.next_uuid())).collect(),
             seed: entropy.next_u64(),
+            now: self.host.clock.wall_time(),
             broker_epoch: BrokerEpoch(-1),
             session_alive: false,
         };

@@ -23,6 +23,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::ShardKind;
 use super::appends::{self, InFlight, Outcome, Reports};
 use super::load::{self, LoadSource};
+use super::mirrored::CurrentImage;
 use super::stale::{self, Stale};
 use super::timers::Timers;
 use crate::admission::AppendPermit;
@@ -45,7 +46,7 @@ pub trait ShardMachine:
     const KIND: ShardKind;
 
     /// An empty state machine with this node's settings.
-    fn start(host: &Host) -> Self;
+    fn start(host: &Arc<Host>) -> Self;
 
     /// The command that removes stale data, if this machine may have any.
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<Self::Command>;
@@ -57,9 +58,9 @@ pub trait ShardMachine:
 impl ShardMachine for GroupMachine {
     const KIND: ShardKind = ShardKind::Group;
 
-    fn start(host: &Host) -> GroupMachine {
+    fn start(host: &Arc<Host>) -> GroupMachine {
         let groups = &host.config.groups;
-        GroupMachine::new(GroupLimits {
+        let limits = GroupLimits {
             session_timeout_min_ms: as_millis(groups.min_session_timeout),
             session_timeout_max_ms: as_millis(groups.max_session_timeout),
             initial_rebalance_delay_ms: as_millis(groups.initial_rebalance_delay),
@@ -71,7 +72,8 @@ impl ShardMachine for GroupMachine {
                 groups.offsets_retention_check_interval,
             ),
             ..GroupLimits::default()
-        })
+        };
+        GroupMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
@@ -86,7 +88,7 @@ impl ShardMachine for GroupMachine {
 impl ShardMachine for MirrorStateMachine {
     const KIND: ShardKind = ShardKind::MirrorState;
 
-    fn start(_host: &Host) -> MirrorStateMachine {
+    fn start(_host: &Arc<Host>) -> MirrorStateMachine {
         MirrorStateMachine::new()
     }
 

@@ -92,17 +92,6 @@ fn partition(image: &MetadataImage, id: ShardId) -> Option<&Arc<PartitionImage>>
 pub fn group_shard(shards: &Shards, group_id: &str) -> Result<GroupShardHandle, Refusal> {
     let partition =
         group_partition(&shards.host.image(), group_id).ok_or(Refusal::NotCoordinator)?;
-    group_shard_of(shards, partition)
-}
-
-/// This node's group coordinator for one partition of `__consumer_offsets`.
-///
-/// # Errors
-/// As [`group_shard`].
-pub fn group_shard_of(
-    shards: &Shards,
-    partition: PartitionIndex,
-) -> Result<GroupShardHandle, Refusal> {
     let id = ShardId { kind: ShardKind::Group, partition };
     shard(shards, id)?.group().ok_or(Refusal::NotCoordinator)
 }

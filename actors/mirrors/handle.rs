@@ -155,6 +155,20 @@ impl MirrorHandle {
         }
     }
 
+    /// Copies the offsets that the source's groups have now, for all active topics. Returns a
+    /// sentence on the groups that were skipped, if any.
+    ///
+    /// # Errors
+    /// Why not all other offsets were copied. Only the mirror's coordinator copies any.
+    pub async fn copy_offsets(&self, deadline: Duration) -> Result<Option<String>, String> {
+        let message = |reply| MirrorMsg::CopyOffsets { reply };
+        match mailbox::ask(&self.actor, Some(deadline), message).await {
+            Ok(result) => result,
+            Err(NoReply::Gone) => Err("the mirror is restarting".to_owned()),
+            Err(NoReply::Late) => Err("the offsets were not copied in time".to_owned()),
+        }
+    }
+
     /// If the source is unreachable, probes it again soon.
     pub fn probe_soon(&self) {
         if self.shared.unreachable_since().is_some() {

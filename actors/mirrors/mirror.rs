@@ -119,6 +119,13 @@ pub enum MirrorMsg {
     SurveyTimeout,
     /// Time for the periodic survey.
     RefreshTimeout,
+    /// Time for the periodic copy of the groups' offsets.
+    OffsetCopyTimeout,
+    /// See [`super::handle::MirrorHandle::copy_offsets`].
+    CopyOffsets {
+        /// Receives the result.
+        reply: RpcReplyPort<Result<Option<String>, String>>,
+    },
     /// Topics of this mirror were started: its syncs follow each other closely for a while.
     TopicsStarted,
     /// Time for one of these syncs, unless topics were started since.
@@ -189,6 +196,10 @@ pub struct MirrorState {
     recorded_cluster_id: Option<String>,
     /// The last periodic sync, which may still run.
     sync: Option<AbortHandle>,
+    /// The last periodic copy of the groups' offsets, which may still run.
+    offset_copy: Option<AbortHandle>,
+    /// The timer for the next one.
+    offset_copy_timer: Option<AbortHandle>,
     /// How often topics were started.
     starts: u64,
 }
@@ -222,10 +233,13 @@ impl Actor for Mirror {
             tasks: JoinSet::new(),
             recorded_cluster_id: None,
             sync: None,
+            offset_copy: None,
+            offset_copy_timer: None,
             starts: 0,
         };
         state.refresh();
         state.schedule_refresh();
+        state.schedule_offset_copy();
         Ok(state)
     }
 
@@ -257,6 +271,8 @@ impl Actor for Mirror {
             MirrorMsg::Surveyed { number, outcome } => state.on_surveyed(number, outcome),
             MirrorMsg::SurveyTimeout => state.on_survey_timeout(),
             MirrorMsg::RefreshTimeout => state.on_refresh_timeout(),
+            MirrorMsg::OffsetCopyTimeout => state.on_offset_copy_timeout(),
+            MirrorMsg::CopyOffsets { reply } => state.on_copy_offsets(reply),
             MirrorMsg::TopicsStarted => state.on_topics_started(),
             MirrorMsg::EarlySyncTimeout { start, pause } => {
                 state.on_early_sync_timeout(start, pause);

@@ -9,6 +9,7 @@
 //! requests are ignored.
 
 mod answers;
+mod contact;
 mod epoch_check;
 mod history_check;
 mod obstacles;
@@ -46,6 +47,7 @@ use crate::partition::{FollowerPosition, Partitions};
 use crate::runtimes::AbortOnDrop;
 
 use answers::Outstanding;
+use contact::{Contact, ContactReports};
 use epoch_check::EpochCheck;
 use history_check::HistoryCheck;
 
@@ -124,13 +126,13 @@ pub enum MirrorFetcherMsg {
         /// Start and end.
         bounds: Result<(Offset, Offset), Failure>,
     },
-    /// The source was asked whether it has replaced records before they were copied.
+    /// A partition's log was compared with the source's.
     HistoryCompared {
         /// Which partition.
         partition: TopicIdPartition,
         /// The number of the question; the answer to an earlier one is ignored.
         question: u64,
-        /// Whether it has.
+        /// Whether the source has replaced records before they were copied.
         outdated: Result<bool, Failure>,
     },
     /// The pause after a request is over.
@@ -233,6 +235,9 @@ pub struct MirrorFetcherState {
     backoff: Duration,
     /// Whether the mirror was told that the broker does not respond.
     failing: bool,
+    /// Whether the connection or the session was lost since the last response.
+    was_interrupted: bool,
+    contacts: ContactReports,
     last_answer: SharedMoment,
     sent_at: TimestampMs,
     /// Requests other than fetches.
@@ -253,8 +258,7 @@ struct AssignedPartition {
     valid_from: u64,
     /// Not fetched until it is assigned again.
     parked: bool,
-    /// Whether the last records here are known to be the source's.
-    is_compared: bool,
+    contact: Contact,
     success_reported: bool,
     reported_epoch: LeaderEpoch,
     /// Consecutive failed appends.
@@ -314,6 +318,8 @@ impl Actor for MirrorFetcher {
             short_until: Instant::now(),
             backoff: LINK_BACKOFF_MIN,
             failing: false,
+            was_interrupted: false,
+            contacts: ContactReports::default(),
             last_answer: SharedMoment::default(),
             sent_at: TimestampMs::NONE,
             tasks: JoinSet::new(),
@@ -351,14 +357,16 @@ impl MirrorFetcherState {
     fn on_assign(&mut self, assignment: Assignment) {
         let Assignment { partition, leader_epoch, source_epoch } = assignment;
         let id = partition.id();
+        let before = self.partitions.get(&id).filter(|before| !before.parked);
+        let same_leader = before.filter(|before| before.source_epoch == source_epoch);
         let assigned = AssignedPartition {
             partition,
             leader_epoch,
             source_epoch,
-            history: HistoryCheck::Due,
+            history: same_leader.map_or(HistoryCheck::Due, |before| before.history),
             valid_from: self.number + 1,
             parked: false,
-            is_compared: false,
+            contact: before.map(|before| before.contact).unwrap_or_default(),
             success_reported: false,
             reported_epoch: LeaderEpoch::NONE,
             failures: 0,
@@ -505,11 +513,16 @@ impl MirrorFetcherState {
         if code != ErrorCode::None {
             tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, ?code, "new session");
             self.session.restart();
+            self.was_interrupted = true;
             return self.back_off();
         }
         self.unchecked.retain(|_, first| *first > self.number);
         self.session.on_response(answer.response.session_id);
+        if std::mem::take(&mut self.was_interrupted) {
+            self.compare_again();
+        }
         self.take_partitions(answer);
+        self.report_contacts();
         self.backoff = LINK_BACKOFF_MIN;
         self.send_request();
     }
@@ -524,9 +537,9 @@ impl MirrorFetcherState {
     }
 
     fn on_link_failed(&mut self, why: &str) {
-        self.report_unreachable(why);
+        self.report_unreachable(why, self.partitions.keys().copied());
         self.session.restart();
-        self.compare_again();
+        self.was_interrupted = true;
         self.report_link_failed(why, self.sent_at);
         self.back_off();
     }

@@ -313,3 +313,16 @@ async fn a_broker_that_does_not_respond_is_reported_again_with_the_next_partitio
         assert!(matches!(report, FetcherReport::LinkFailed(..)));
     }
 }
+
+#[tokio::test]
+async fn logs_are_compared_again_after_a_lost_connection() {
+    let mut fetcher = Fetcher::start_with(false, Some(5)).await;
+    fetcher.compared(1, false);
+    let outcome = Err(Failure::Link("reset".to_owned()));
+    fetcher.actor.cast(MirrorFetcherMsg::Answered { number: 1, outcome }).unwrap();
+    fetcher.actor.cast(MirrorFetcherMsg::BackoffTimeout(1)).unwrap();
+    fetcher.respond(2, records(6, 1));
+    fetcher.compared(2, true);
+    // Fails if the record was appended first.
+    fetcher.event(FetchEvent::Outdated).await;
+}

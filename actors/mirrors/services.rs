@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::LogCut;
 use futures_util::future::BoxFuture;
 use mirror::epochs::EpochEnd;
 use mirror::{MirroringState, SourceError, SourceFacts, StoredState};
@@ -12,16 +11,18 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use protocol::messages::bump_leader_epochs_request::{BumpPartition, BumpTopic};
+use protocol::messages::record_mirror_events_request::PartitionEvent;
 use protocol::messages::record_mirror_stops_request::{StoppedPartition, StoppedTopic};
-use protocol::messages::{BumpLeaderEpochsRequest, RecordMirrorStopsRequest};
-use raft::MirrorName;
+use protocol::messages::{
+    BumpLeaderEpochsRequest, RecordMirrorEventsRequest, RecordMirrorStopsRequest,
+};
+use raft::{MirrorEventKind, MirrorName};
 use storage::ReadView;
 use uuid::Uuid;
 
 use super::{MirrorHandle, RunningMirrors};
 use crate::batcher::{Batch, Batcher};
 use crate::controller_client;
-use crate::coordinators::lower_offsets::OffsetLowering;
 use crate::coordinators::{Shards, mirror_states};
 use crate::error::Error;
 use crate::host::Host;
@@ -52,7 +53,7 @@ pub struct NodeMirrorServices {
     shards: Shards,
     /// The mirrors that run here.
     mirrors: RunningMirrors,
-    offset_lowering: OffsetLowering,
+    truncations: Batcher<(), PartitionEvent, Result<(), Error>>,
     epoch_bumps: Batcher<(), BumpPartition, Result<(), Error>>,
     stops: Batcher<MirrorName, StoppedPartition, Result<(), Error>>,
 }
@@ -64,7 +65,7 @@ impl NodeMirrorServices {
             host: Arc::clone(&shards.host),
             shards: shards.clone(),
             mirrors: mirrors.clone(),
-            offset_lowering: OffsetLowering::default(),
+            truncations: Batcher::default(),
             epoch_bumps: Batcher::default(),
             stops: Batcher::default(),
         }
@@ -138,15 +139,17 @@ impl MirrorServices for NodeMirrorServices {
         epoch: LeaderEpoch,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let host = Arc::clone(&self.host);
-        let cut = LogCut {
-            topic: partition.topic.to_string(),
-            topic_id: partition.topic_id.0,
-            partition: partition.partition.0,
+        let id = partition.id();
+        let event = PartitionEvent {
             offset: to.0,
             leader_epoch: epoch.0,
+            ..MirrorEventKind::Truncation.event(id, host.clock.wall_time())
         };
-        let lowering = self.offset_lowering.clone();
-        Box::pin(async move { lowering.lower(&host, cut).await })
+        let truncations = self.truncations.clone();
+        Box::pin(async move {
+            let send = move |(), batch| send_truncations(Arc::clone(&host), batch);
+            truncations.submit((), id, event, send).await.ok_or(Error::ControllerSilent)?
+        })
     }
 
     fn probe_source(&self, mirror: &MirrorName) -> BoxFuture<'static, Result<(), SourceError>> {
@@ -238,6 +241,15 @@ async fn send_bumps(host: Arc<Host>, batch: ControllerBatch<BumpPartition>) {
     .await;
 }
 
+async fn send_truncations(host: Arc<Host>, batch: ControllerBatch<PartitionEvent>) {
+    let broker_id = host.node_id().0;
+    send_to_controller(&host, batch, |topics| {
+        let events = topics.into_iter().flat_map(|(_, events)| events).collect();
+        RecordMirrorEventsRequest { broker_id, events }.into()
+    })
+    .await;
+}
+
 async fn send_stops(
     host: Arc<Host>,
     mirror: MirrorName,
@@ -285,6 +297,10 @@ fn partition_codes(response: Response) -> Result<Vec<i16>, Error> {
             check_code(response.error_code, None)?;
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
             Ok(partitions.map(|partition| partition.error_code).collect())
+        }
+        Response::RecordMirrorEvents(response) => {
+            check_code(response.error_code, None)?;
+            Ok(response.results.iter().map(|result| result.error_code).collect())
         }
         Response::RecordMirrorStops(response) => {
             check_code(response.error_code, response.error_message)?;

@@ -6,6 +6,7 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;
+use tokio::sync::Semaphore;
 
 use super::shared_budget::{MIRROR_BYTES_MAX, SharedBudget};
 use super::source::survey::TopicListing;
@@ -30,6 +31,8 @@ pub struct MirrorShared {
     unreachable_since: Mutex<Option<TimestampMs>>,
     /// How the periodic sync goes; only the mirror's coordinator runs it.
     pub syncs: SyncStatus,
+    /// One copy of the groups' offsets at a time: an older one must not overwrite a newer one.
+    pub(super) offset_copies: Semaphore,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
 }
@@ -46,6 +49,7 @@ impl MirrorShared {
             inventory: ArcSwapOption::empty(),
             unreachable_since: Mutex::new(None),
             syncs: SyncStatus::default(),
+            offset_copies: Semaphore::new(1),
             refusal: ArcSwapOption::empty(),
         }
     }

@@ -49,10 +49,6 @@ const CONFIGS_BATCH: usize = 500;
 /// Size of a sample of a log; a larger first batch is sent whole.
 const SAMPLE_BYTES: i32 = 16 * 1024;
 
-/// Settings that decide what a topic keeps and accepts.
-const DECISIVE: [&str; 4] =
-    ["cleanup.policy", "max.message.bytes", "retention.bytes", "retention.ms"];
-
 /// How long a broker may take to learn about a new topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(500);
 
@@ -443,8 +439,8 @@ fn check_partition(api: &str, partition: &SourcePartition, code: i16) -> Result<
 pub struct SourceSettings {
     /// Those that are explicitly set on the topic.
     pub explicit: ExplicitSettings,
-    /// The values in force of those that decide what the topic keeps and accepts.
-    pub decisive: ExplicitSettings,
+    /// The values in force of all settings.
+    pub effective: ExplicitSettings,
 }
 
 /// The settings of topics, or why the source does not show them.
@@ -521,9 +517,7 @@ fn settings_of(
     let mut settings = SourceSettings::default();
     for config in result.configs {
         let Some(value) = config.value else { continue };
-        if DECISIVE.contains(&&*config.name) {
-            settings.decisive.insert(config.name.clone(), value.clone());
-        }
+        settings.effective.insert(config.name.clone(), value.clone());
         if config.config_source == SET_ON_TOPIC {
             settings.explicit.insert(config.name, value);
         }

@@ -8,10 +8,13 @@
 mod epochs;
 mod groups;
 mod locate;
+mod offset_copy;
 mod offsets;
 mod partitions;
 pub mod settings;
 mod topics;
+
+pub use offset_copy::{copy_offsets, copy_offsets_completely};
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -62,18 +65,16 @@ pub async fn run(context: SyncContext) {
     let (config, survey) = match survey_source(&context).await {
         Ok(found) => found,
         // The survey that looks for leaders has logged why.
-        Err(error) => return context.shared.syncs.fail_all(&error),
+        Err(error) => {
+            settings::note_unread(&context, &error);
+            return context.shared.syncs.fail_all(&error);
+        }
     };
     record(Step::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
     let copied = locate::copied_topics(&context).await;
     record(Step::Partitions, partitions::sync(&context, &survey, &copied).await.map(|()| None));
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
-    if context.host.image().active_topics(context.mirror()).next().is_some() {
-        record(Step::Groups, groups::sync(&context, &config).await);
-    } else {
-        // A success would be reported as the age of offsets that were never copied.
-        context.shared.syncs.skip(Step::Groups);
-    }
+    copy_offsets(&context).await;
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
 }
 

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use protocol::ids::TimestampMs;
+use protocol::ids::{TimestampMs, TopicId};
+use raft::ExplicitSettings;
+
+use super::offset_changes::OffsetChanges;
 
 /// One kind of data that is kept in sync with the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,10 +53,22 @@ pub struct StepStatus {
 /// What a step left out on purpose, or why it failed.
 pub(super) type StepResult = Result<Option<String>, String>;
 
+/// The results for one topic. They remain after its stop.
+#[derive(Debug, Clone, Default)]
+pub struct TopicStatus {
+    /// The wall time at which the last complete copy of its committed offsets began. `None` if it
+    /// included no group.
+    pub offsets_copied_at: Option<TimestampMs>,
+    /// The source's values of the settings that are not copied, or why they are unknown.
+    pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
+}
+
 /// The results of all steps that have run.
 #[derive(Debug, Default)]
 pub struct SyncStatus {
     steps: Mutex<BTreeMap<Step, StepStatus>>,
+    topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
+    pub(super) offset_changes: Mutex<OffsetChanges>,
 }
 
 impl SyncStatus {
@@ -65,6 +80,23 @@ impl SyncStatus {
     /// Forgets all results: another broker coordinates the mirror now.
     pub fn clear(&self) {
         self.steps.lock().clear();
+        self.topics.lock().clear();
+        *self.offset_changes.lock() = OffsetChanges::default();
+    }
+
+    /// The results for a topic.
+    pub fn topic(&self, id: TopicId) -> TopicStatus {
+        self.topics.lock().get(&id).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn edit_topic(&self, id: TopicId, edit: impl FnOnce(&mut TopicStatus)) {
+        edit(self.topics.lock().entry(id).or_default());
+    }
+
+    /// Forgets the topics that have left the mirror.
+    pub(super) fn retain_topics(&self, is_member: impl Fn(TopicId) -> bool) {
+        self.topics.lock().retain(|id, _| is_member(*id));
+        self.offset_changes.lock().retain_topics(is_member);
     }
 
     /// The step has nothing to do, so it neither fails nor succeeds.

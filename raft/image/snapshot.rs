@@ -4,8 +4,9 @@ use super::{MetadataImage, StopState, TopicImage};
 use crate::error::ReplayError;
 use crate::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
-    MirrorPartitionStarted, MirrorPartitionStopped, MirrorSourceClusterId, MirrorTopicListing,
-    MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds, TopicRecord,
+    MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped, MirrorSourceClusterId,
+    MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
+    TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
 
@@ -94,6 +95,9 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             leader_epoch: image.leader_epoch,
             partition_epoch: image.partition_epoch,
         }));
+        if *image.history != MirrorHistory::default() {
+            records.push((*image.history).clone().into_record(topic_id, partition));
+        }
         if let Some(stop) = image.stop.last() {
             let stop = (**stop).clone();
             records.push(MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped {

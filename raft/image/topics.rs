@@ -15,9 +15,9 @@ use super::{MetadataImage, edit};
 use crate::error::ReplayError;
 use crate::mirror_name::MirrorName;
 use crate::records::{
-    DeletedMirrorTopics, MirrorDesired, MirrorPartitionStarted, MirrorPartitionStopped,
-    MirrorStop, MirrorTopicRemoved, MirrorTopicState, PartitionChange, PartitionRecord,
-    RemoveTopic, TopicRecord,
+    DeletedMirrorTopics, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
+    MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
+    MirrorTopicState, PartitionChange, PartitionRecord, RemoveTopic, TopicRecord,
 };
 
 /// Every topic, by id and by name.
@@ -96,6 +96,8 @@ pub struct PartitionImage {
     pub partition_epoch: PartitionEpoch,
     /// How its last mirroring ended, and whether it has started again since.
     pub stop: StopState,
+    /// What mirroring has done to it.
+    pub history: Arc<MirrorHistory>,
 }
 
 /// The state of a partition's failover, according to the controller log.
@@ -456,6 +458,7 @@ impl MetadataImage {
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
             stop: StopState::Never,
+            history: Arc::default(),
         };
         let topic = self.topics.topic_mut(record.topic_id)?;
         edit(topic, |topic| {
@@ -508,6 +511,15 @@ impl MetadataImage {
     ) -> Result<(), ReplayError> {
         self.topics.edit_partition(record.topic_id, record.partition, |image| {
             image.stop = StopState::Stopped(Arc::new(record.stop.clone()));
+        })
+    }
+
+    pub(super) fn replay_partition_history(
+        &mut self,
+        record: &MirrorPartitionHistory,
+    ) -> Result<(), ReplayError> {
+        self.topics.edit_partition(record.topic_id, record.partition, |image| {
+            image.history = Arc::new(record.history.clone());
         })
     }
 

@@ -3,7 +3,7 @@
 //! Owns the rule that only a partition's current leader can end its mirroring, and only after a
 //! Stop.
 
-use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 use protocol::messages::{
     RecordMirrorStopsRequest, RecordMirrorStopsResponse,
     record_mirror_stops_request::StoppedPartition,
@@ -18,13 +18,14 @@ use crate::records::{MetadataRecord, MirrorDesired, MirrorPartitionStopped, Mirr
 
 impl MetadataImage {
     /// Records partitions as STOPPED, one error code per partition. A repeated report succeeds;
-    /// one from a deposed leader is fenced.
+    /// one from a deposed leader is fenced. `now` is the wall time.
     ///
     /// # Errors
     /// No such mirror (137).
     pub fn decide_record_mirror_stops(
         &self,
         request: &RecordMirrorStopsRequest,
+        now: TimestampMs,
     ) -> Result<Decision<RecordMirrorStopsResponse>, Error> {
         let mirror = self.existing_mirror(&request.mirror)?;
         let sender = NodeId(request.broker_id);
@@ -33,9 +34,9 @@ impl MetadataImage {
         for topic in &request.topics {
             let partitions = topic.partitions.iter().map(|stopped| {
                 let outcome =
-                    self.stop_partition(sender, &mirror, TopicId(topic.topic_id), stopped);
+                    self.stop_partition(sender, &mirror, TopicId(topic.topic_id), stopped, now);
                 let error_code = outcome.as_ref().map_or_else(Error::code, |_| 0);
-                records.extend(outcome.ok().flatten());
+                records.extend(outcome.unwrap_or_default());
                 StoppedPartitionResult { partition: stopped.partition, error_code }
             });
             let partitions = partitions.collect();
@@ -50,7 +51,8 @@ impl MetadataImage {
         mirror: &MirrorName,
         topic_id: TopicId,
         stopped: &StoppedPartition,
-    ) -> Result<Option<MetadataRecord>, Error> {
+        now: TimestampMs,
+    ) -> Result<Vec<MetadataRecord>, Error> {
         let topic = self.topics.by_id(topic_id).ok_or(Error::UnknownTopicId { topic_id })?;
         let partition = PartitionIndex(stopped.partition);
         let image = topic
@@ -83,7 +85,7 @@ impl MetadataImage {
             });
         }
         if matches!(image.stop, StopState::Stopped(_)) {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let stop = MirrorStop {
             mirror: mirror.clone(),
@@ -93,7 +95,8 @@ impl MetadataImage {
             source_end: Offset(stopped.source_end),
             log_end: Offset(stopped.log_end),
         };
+        let history = image.history.after_stop(stop.log_end, now).into_record(topic_id, partition);
         let record = MirrorPartitionStopped { topic_id, partition, stop };
-        Ok(Some(MetadataRecord::MirrorPartitionStopped(record)))
+        Ok(vec![history, MetadataRecord::MirrorPartitionStopped(record)])
     }
 }

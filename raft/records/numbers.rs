@@ -24,6 +24,7 @@ numbered!(MetadataRecord {
     16 => MirrorTopicListing(record),
     17 => RequestAnswered(record),
     18 => DeletedMirrorTopics(record),
+    19 => MirrorPartitionHistory(record),
 });
 
 numbered!(ResourceKind {

@@ -98,6 +98,23 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             last_incarnation: MirrorIncarnation(6),
             last_leader_epoch: LeaderEpoch(14),
         }),
+        MetadataRecord::MirrorPartitionHistory(MirrorPartitionHistory {
+            topic_id,
+            partition,
+            history: MirrorHistory {
+                truncations: vec![Truncation {
+                    number: 3,
+                    offset: Offset(70),
+                    leader_epoch: LeaderEpoch(4),
+                    first_discarded_epoch: LeaderEpoch(5),
+                    last_discarded_epoch: LeaderEpoch(6),
+                }],
+                stopped_at: TimestampMs(8),
+                has_copied_offsets: true,
+                fetched_at: TimestampMs(9),
+                may_lack_tombstones: true,
+            },
+        }),
     ]
 }
 

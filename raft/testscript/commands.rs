@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use protocol::ids::{
-    BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TopicId, TopicIdPartition, TopicName,
+    BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
+    TopicName,
 };
 use protocol::messages::*;
 use uuid::Uuid;
@@ -98,6 +99,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
         "pause" => pause(script, &args),
         "resume" => resume(script, &args),
         "stopped" => stopped(script, &args),
+        "event" => event(script, &args),
         "show" => match args.word(0) {
             "brokers" => show::brokers(&script.image),
             "topics" => show::topics(&script.image),
@@ -657,12 +659,27 @@ fn stopped(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
                 last_mirror_epoch: args.get("lme").unwrap_or(-1),
                 last_mirrored_offset: args.get("lmo").unwrap_or(-1),
                 source_end: args.get("source-end").unwrap_or(-1),
-                log_end: -1,
+                log_end: args.get("offset").unwrap_or(-1),
             }],
         }],
     };
-    let decision = script.image.decide_record_mirror_stops(&request);
+    let decision = script.image.decide_record_mirror_stops(&request, TimestampMs(1_000));
     finish(script, decision, |response| {
         vec![format!("= {}", response.topics[0].partitions[0].error_code)]
     })
+}
+
+/// `event TOPIC KIND TIME` for partition 0.
+fn event(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let event = record_mirror_events_request::PartitionEvent {
+        topic_id: topic_id(script, args.word(0)).0,
+        kind: args.number(1),
+        time_ms: args.number(2),
+        offset: args.get("offset").unwrap_or(-1),
+        ..Default::default()
+    };
+    let request =
+        RecordMirrorEventsRequest { broker_id: args.get("by").unwrap_or(1), events: vec![event] };
+    let decision = script.image.decide_record_mirror_events(&request);
+    finish(script, Ok(decision), |response| vec![format!("= {}", response.results[0].error_code)])
 }

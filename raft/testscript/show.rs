@@ -62,6 +62,7 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::MirrorPartitionStarted(r) => {
             format!("MirrorPartitionStarted {}-{}", topic(r.topic_id), r.partition)
         }
+        MetadataRecord::MirrorPartitionHistory(r) => history(&topic(r.topic_id), r),
         MetadataRecord::MirrorTopicListing(r) => {
             format!("MirrorTopicListing {} {} {:?}", r.mirror, r.topic, r.listing)
         }
@@ -185,4 +186,17 @@ pub(super) fn mirrors(image: &MetadataImage) -> Vec<String> {
         }
     }
     lines
+}
+
+fn history(topic: &str, record: &crate::MirrorPartitionHistory) -> String {
+    let history = &record.history;
+    let offsets: Vec<i64> = history.truncations.iter().map(|one| one.offset.0).collect();
+    format!(
+        "MirrorPartitionHistory {topic}-{} truncations={offsets:?} stopped={} fetched={}{}{}",
+        record.partition,
+        history.stopped_at,
+        history.fetched_at,
+        if history.has_copied_offsets { " offsets-copied" } else { "" },
+        if history.may_lack_tombstones { " late" } else { "" },
+    )
 }

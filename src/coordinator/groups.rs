@@ -4,8 +4,8 @@
 mod group;
 mod join;
 mod listing;
-mod lowering;
 mod membership;
+mod mirrored;
 pub mod offset_fetch;
 mod offsets;
 #[cfg(test)]
@@ -37,9 +37,9 @@ use uuid::Uuid;
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
-use group::{CommittedOffset, Group, Member};
+use group::{Group, Member};
 use join::Join;
-pub use lowering::LogCut;
+pub use mirrored::MirroredPartitions;
 use offsets::Commit;
 pub use records::GroupRecord;
 use removal::{Removal, RemovalAnswer};
@@ -149,9 +149,6 @@ pub enum GroupCommand {
         /// topics do.
         until: TimestampMs,
     },
-    /// The logs of mirror partitions end earlier than they did, or are about to: offsets above the
-    /// new ends are lowered to them.
-    LogsCut(Vec<LogCut>),
 }
 
 /// A group coordinator's response; one variant per command.
@@ -180,8 +177,6 @@ pub enum GroupResponse {
     /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
     /// retries.
     TopicsDeleted(ErrorCode),
-    /// To LogsCut: no committed offset lies above the cuts any more, unless there is an error.
-    LogsCut(ErrorCode),
 }
 
 /// The timers of a group coordinator.
@@ -223,8 +218,6 @@ enum Pending {
     StaticMember { group_id: String, old: Box<Member>, new_id: String, answer: JoinAnswer },
     /// Committed offsets.
     Offsets { group_id: String, to: RequestId, commit: Commit },
-    /// Committed offsets that were lowered.
-    Lowered { to: RequestId, offsets: BTreeMap<OffsetName, CommittedOffset> },
     /// Tombstones of offsets and groups.
     Removal { removal: Removal, answer: RemovalAnswer },
 }
@@ -258,6 +251,7 @@ impl LeaveAnswer {
 #[derive(Debug)]
 pub struct GroupMachine {
     config: GroupLimits,
+    mirrored: Box<dyn MirroredPartitions>,
     groups: BTreeMap<String, Group>,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
@@ -267,6 +261,7 @@ pub struct GroupMachine {
 struct Context<'a> {
     now: TimestampMs,
     config: &'a GroupLimits,
+    mirrored: &'a dyn MirroredPartitions,
     pending: &'a mut BTreeMap<Token, Pending>,
     last_token: &'a mut u64,
     out: Vec<Effect<GroupResponse, GroupTimer>>,
@@ -308,14 +303,23 @@ impl Context<'_> {
 impl GroupMachine {
     /// An empty machine.
     #[must_use]
-    pub fn new(config: GroupLimits) -> GroupMachine {
-        GroupMachine { config, groups: BTreeMap::new(), pending: BTreeMap::new(), last_token: 0 }
+    pub fn new(config: GroupLimits, mirrored: Box<dyn MirroredPartitions>) -> GroupMachine {
+        GroupMachine {
+            config,
+            mirrored,
+            groups: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            last_token: 0,
+        }
     }
 
     /// Splits the shard's state, so that a group and the rest can change together.
     fn split(&mut self, now: TimestampMs) -> (&mut BTreeMap<String, Group>, Context<'_>) {
-        let GroupMachine { config, groups, pending, last_token } = self;
-        (groups, Context { now, config, pending, last_token, out: Vec::new() })
+        let GroupMachine { config, mirrored, groups, pending, last_token } = self;
+        (
+            groups,
+            Context { now, config, mirrored: &**mirrored, pending, last_token, out: Vec::new() },
+        )
     }
 
     /// Removes a group that never had members or offsets.
@@ -361,9 +365,6 @@ impl GroupMachine {
             }
             Pending::Offsets { group_id, to, commit } => {
                 offsets::on_appended(groups, &mut cx, &group_id, to, commit, result);
-            }
-            Pending::Lowered { to, offsets } => {
-                lowering::on_appended(groups, &mut cx, to, offsets, result);
             }
             Pending::Removal { removal, answer } => {
                 removal::on_appended(groups, &mut cx, removal, answer, result);
@@ -428,7 +429,6 @@ impl Machine for GroupMachine {
                 self.on_delete_group(now, request, &group_id)
             }
             GroupCommand::DeleteOffsets(body) => self.on_delete_offsets(now, request, body),
-            GroupCommand::LogsCut(cuts) => self.on_logs_cut(now, request, cuts),
             GroupCommand::TopicsDeleted { topics, until } => {
                 self.on_topics_deleted(now, request, &topics, until)
             }
@@ -498,7 +498,6 @@ impl Machine for GroupMachine {
                     let response = GroupResponse::CommitOffsets(commit.answer(code));
                     cx.reply(to, response);
                 }
-                Pending::Lowered { to, .. } => cx.reply(to, GroupResponse::LogsCut(code)),
                 Pending::Removal { answer, .. } => answer.send(&mut cx, code),
             }
         }

@@ -34,7 +34,9 @@ pub mod mirror_state;
 pub mod partition_for;
 mod record_form;
 
-pub use groups::{GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, LogCut};
+pub use groups::{
+    GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, MirroredPartitions,
+};
 pub use machine::{CoordinatorRecord, Effect, Machine, RequestId, Token, UnreadableRecord};
 pub use mirror_state::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 pub use partition_for::partition_for;

@@ -29,6 +29,7 @@
 //! had failovers can have written different records in epochs of the same number. So whoever finds
 //! an epoch in two logs also compares the last records they have in it ([`overlap`]). If those
 //! differ, the logs have nothing of that epoch in common, and the next lower one is compared.
+//! If that is found while mirroring, the partition becomes FAILED and keeps its records.
 //!
 //! **Local records.** A log that was never mirrored, in either direction, is not cut: its
 //! partition becomes FAILED, and the reason says how many records are in the way. Records that
@@ -72,8 +73,9 @@
 //! **Periodic sync.** One broker per mirror, its coordinator, surveys the whole source every 30 s.
 //! New topics that match the patterns are started, unless the name is taken here. Partitions are
 //! added, and topic settings are set and unset to match the source, except those that the mirror
-//! excludes. Offsets of the source's groups are committed here as far as the log goes, never
-//! backwards, and only for groups without members here.
+//! excludes; defaults of the source that decide what a topic keeps count as set. Every 5 s, the
+//! offsets of the source's groups are committed here as far as the log goes, for groups without
+//! members here. They move backwards only after a start, or when they change at the source.
 //!
 //! **Log start.** A copy has no retention of its own. Its log start follows the source's, up to
 //! the high watermark, so that both logs hold the same offsets. Records that the source deletes

@@ -252,7 +252,8 @@ def test_describe_has_a_line_for_every_problem(unique):
         cli, stem = destination.mirrors(), unique("problems")
         topic = create_topic(source, f"{stem}-1", 2)
         produce(source, topic, 10)
-        cli.create("watched", source.bootstrap)
+        cli.create("watched", source.bootstrap,
+                   **{"mirror.topic.properties.exclude": "retention.ms"})
         started = cli.run("--start", "--mirror", "watched", "--topics", f"{stem}-.*")
         assert started.returncode == 0, started.stderr
         assert f"Topic {topic}: Some settings will differ from the source's: retention.ms is " in (

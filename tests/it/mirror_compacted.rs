@@ -1,5 +1,5 @@
-//! First copies of compacted topics that are interrupted. The logs are written directly, as
-//! compactions and elections at the right moments would leave them.
+//! Copies of compacted topics that are interrupted. The logs are written directly, as
+//! compactions, restores and elections at the right moments would leave them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use storage::{Append, CompactionReach, Follows, Lease, LogDir, Origin, Reply};
 
 use crate::fixture::{Fixture, eventually};
+use crate::mirror_commands::TOPIC_CONFIG;
 
 const NODE: NodeId = NodeId(1);
 const SETTINGS: [(&str, &str); 2] =
@@ -39,8 +40,12 @@ impl<'a> Log<'a> {
     /// Adds batches of one record each. Compaction may have read the records below `read_to` where
     /// they come from, up to the epoch 2.
     async fn add(&self, offsets: &[i64], epoch: i32, read_to: i64) {
+        self.add_with_prefix("", offsets, epoch, read_to).await;
+    }
+
+    async fn add_with_prefix(&self, prefix: &str, offsets: &[i64], epoch: i32, read_to: i64) {
         for offset in offsets {
-            let value = offset.to_string();
+            let value = format!("{prefix}{offset}");
             let batch = BatchBuilder::new()
                 .record(TimestampMs(1), Some(value.as_bytes()), Some(value.as_bytes()))
                 .base_offset(Offset(*offset))
@@ -162,6 +167,56 @@ async fn a_first_copy_continues_after_a_stop_and_a_start() {
     copy.wait_for_mirror_state("t", 0, "STOPPED").await;
     copy.start_mirroring("t").await;
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15, 19, 30, 49, 60])).await;
+    copy.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+/// The source has written other records in the same epoch, and ends below the copy or above it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
+    for offsets in [&[7][..], &[7, 10, 12]] {
+        let (mut source, mut copy) = begin("restored").await;
+        let before = copy.log(NODE, "t");
+        let log = Log::take(&source).await;
+        log.empty().await;
+        log.add(&[0, 5], 1, 0).await;
+        log.add_with_prefix("other-", offsets, 1, 0).await;
+        log.give_back().await;
+        assert_eq!(copy.resume("t").await, 0);
+        let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
+        assert!(row.reason.as_ref().unwrap().contains("restore from a backup"), "{row:?}");
+        assert_eq!((row.attempt, row.records_cut), (-1, 0));
+        assert_eq!(copy.log(NODE, "t"), before);
+        copy.cluster.stop().await;
+        source.cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pause_beyond_delete_retention_is_a_standing_problem() {
+    let (mut source, mut copy) = begin("out-of-touch").await;
+    let id = copy.id("t", 0);
+    source.set(TOPIC_CONFIG, "t", "delete.retention.ms", Some("1000")).await;
+    assert_eq!(copy.resume("t").await, 0);
+    eventually("the setting is copied", async || {
+        copy.setting("t", "delete.retention.ms").is_some()
+    })
+    .await;
+    assert_eq!(copy.described_topic("t").await.problems.concat(), "", "that pause was harmless");
+
+    assert_eq!(copy.pause("t").await, 0);
+    copy.wait_for_mirror_state("t", 0, "PAUSED").await;
+    eventually("tombstones may have expired", async || {
+        copy.any().host.clock.wall_time().0 - copy.seen(id).history.fetched_at.0 > 1_000
+    })
+    .await;
+    assert_eq!(copy.resume("t").await, 0);
+    let has_problem =
+        async || copy.described_topic("t").await.problems.concat().contains("out of touch");
+    eventually("the problem is reported", &has_problem).await;
+    copy.stop_mirroring("t").await;
+    copy.wait_for_mirror_state("t", 0, "STOPPED").await;
+    assert!(has_problem().await);
     copy.cluster.stop().await;
     source.cluster.stop().await;
 }

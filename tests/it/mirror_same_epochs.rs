@@ -159,9 +159,14 @@ async fn a_copy_of_a_copy_was_paused_while_that_was_replaced(links: LinkMode) {
     middle.wait_until_equal(&first).await;
 
     assert_eq!(last.resume("t").await, 0);
+    // No leader epoch explains the difference, so the operator decides.
+    assert_eq!(last.wait_for_mirror_state("t", 0, "FAILED").await.records_cut, 0);
+    last.stop_mirroring("t").await;
+    last.wait_for_mirror_state("t", 0, "STOPPED").await;
+    last.start_mirroring("t").await;
     last.wait_until_equal(&middle).await;
     let row = last.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!((row.records_cut, row.cut_offset), (3, SHARED), "{row:?}");
+    assert_eq!(row.cut_offset, SHARED, "{row:?}");
     for mut cluster in [last, middle, first] {
         cluster.cluster.stop().await;
     }

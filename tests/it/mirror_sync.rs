@@ -21,11 +21,11 @@ use crate::mirror_commands::{MIRROR_CONFIG as MIRROR, TOPIC_CONFIG as TOPIC};
 over_both_links! { a_mirror_follows_its_source }
 
 impl Fixture {
-    fn setting(&self, topic: &str, key: &str) -> Option<String> {
+    pub fn setting(&self, topic: &str, key: &str) -> Option<String> {
         self.any().host.image().configs.topic_settings(topic).get(key).cloned()
     }
 
-    async fn commit(&self, group: &str, topic: &str, offset: i64) {
+    pub async fn commit(&self, group: &str, topic: &str, offset: i64) {
         let partition = OffsetCommitRequestPartition {
             committed_offset: offset,
             committed_metadata: Some("note".to_owned()),
@@ -55,7 +55,7 @@ impl Fixture {
     }
 
     /// The group's offset and its leader epoch in partition 0 of the topic; −1 without one.
-    async fn committed(&self, group: &str, topic: &str) -> (i64, i32) {
+    pub async fn committed(&self, group: &str, topic: &str) -> (i64, i32) {
         let id = self.id(topic, 0).topic_id.0;
         for node in self.cluster.brokers().keys() {
             let group = OffsetFetchRequestGroup {
@@ -76,7 +76,7 @@ impl Fixture {
     }
 
     /// The errors of the mirror's syncs, by step.
-    async fn syncs(&self) -> BTreeMap<String, Option<String>> {
+    pub async fn syncs(&self) -> BTreeMap<String, Option<String>> {
         let answer: DescribeMirrorsResponse = self
             .ask(1, DescribeMirrorsRequest { whole_cluster: true, ..Default::default() })
             .await;
@@ -151,13 +151,13 @@ async fn a_mirror_follows_its_source(links: LinkMode) {
     source.cluster.stop().await;
 }
 
-/// Offsets are copied as far as the log goes, more than once, and never go back.
+/// Offsets are copied as far as the log goes, more than once, and follow a reset.
 async fn check_offsets(source: &Fixture, here: &Fixture) {
     let id = source.id("orders-us", 0);
     for index in 0..4 {
         source.produce(id, &format!("record-{index}")).await;
     }
-    for (offset, expected) in [(2, 2), (4, 4), (99, 4), (1, 4), (4, 4)] {
+    for (offset, expected) in [(2, 2), (4, 4), (99, 4), (1, 1), (4, 4)] {
         source.commit("billing", "orders-us", offset).await;
         source.commit("private-1", "orders-us", offset).await;
         eventually("the offset is copied", async || {

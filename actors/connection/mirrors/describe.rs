@@ -24,6 +24,7 @@ use raft::{MetadataImage, MirrorDesired, MirrorRole, MirrorStop};
 use tokio::sync::oneshot;
 
 use super::source_ends;
+use super::topic_notes::TopicNotes;
 use crate::connection::broker::Broker;
 use crate::connection::context::RequestContext;
 use crate::coordinators::{locate, mirror_states};
@@ -56,11 +57,12 @@ type Overviews = BTreeMap<String, Overview>;
 struct Overview {
     problems: Vec<String>,
     syncs: Vec<MirrorSync>,
+    topics: TopicNotes,
 }
 
 impl Overview {
     fn is_empty(&self) -> bool {
-        self.problems.is_empty() && self.syncs.is_empty()
+        self.problems.is_empty() && self.syncs.is_empty() && self.topics.is_empty()
     }
 }
 
@@ -120,7 +122,9 @@ fn overviews_here<'a>(
             last_error: status.error,
             errors: status.errors,
         });
-        let overview = Overview { problems: handle.problems(image), syncs: syncs.collect() };
+        let topics = TopicNotes::here(&broker.host, image, handle.shared());
+        let overview =
+            Overview { problems: handle.problems(image), syncs: syncs.collect(), topics };
         (!overview.is_empty()).then(|| (mirror.clone(), overview))
     });
     found.collect()
@@ -249,9 +253,19 @@ async fn ask(partition: &PartitionHandle) -> Option<MirrorReport> {
 /// Whether the log of a partition led here is known to have only what the source has: until that
 /// is compared, and after a failover, it may have records of its own.
 pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
-    let Some(partition) = broker.partitions.get(&at) else { return false };
-    let Some(report) = ask(&partition).await else { return false };
-    should_copy(report.state) && holds_copy(&report)
+    report_of_copy(broker, at).await.is_some()
+}
+
+/// Like [`is_copy`], but false after a permanent failure: the source's log may be another one.
+pub async fn follows_source(broker: &Broker, at: TopicIdPartition) -> bool {
+    report_of_copy(broker, at).await.is_some_and(|report| {
+        report.state != MirroringState::Failed || report.row.is_some_and(|row| row.attempt >= 0)
+    })
+}
+
+async fn report_of_copy(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {
+    let report = ask(&broker.partitions.get(&at)?).await?;
+    (should_copy(report.state) && holds_copy(&report)).then_some(report)
 }
 
 /// Whether a log that is not stopped was compared with the source's.
@@ -519,7 +533,8 @@ fn lag_at_stop(lag: Lag, stop: &MirrorStop) -> Lag {
 fn flat(response: DescribeMirrorsResponse) -> (Rows, Overviews) {
     let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
     for mirror in response.mirrors {
-        let overview = Overview { problems: mirror.problems, syncs: mirror.syncs };
+        let topics = TopicNotes::of(&mirror.topics);
+        let overview = Overview { problems: mirror.problems, syncs: mirror.syncs, topics };
         if !overview.is_empty() {
             overviews.insert(mirror.mirror_name.clone(), overview);
         }
@@ -538,11 +553,12 @@ fn nested(mirrors: &[String], rows: Rows, mut overviews: Overviews) -> Vec<Descr
     let mut nested: BTreeMap<&String, DescribedMirror> = mirrors
         .iter()
         .map(|name| {
-            let Overview { problems, syncs } = overviews.remove(name).unwrap_or_default();
+            let Overview { problems, syncs, topics } = overviews.remove(name).unwrap_or_default();
             let mirror = DescribedMirror {
                 mirror_name: name.clone(),
                 problems,
                 syncs,
+                topics: topics.into_topics(),
                 ..DescribedMirror::default()
             };
             (name, mirror)
@@ -552,13 +568,12 @@ fn nested(mirrors: &[String], rows: Rows, mut overviews: Overviews) -> Vec<Descr
         let Some(described) = nested.get_mut(&mirror) else {
             continue;
         };
-        if described.topics.last().is_none_or(|last| last.topic_name != topic) {
-            let topic_name = topic;
-            described.topics.push(DescribedMirrorTopic { topic_name, partitions: Vec::new() });
-        }
-        if let Some(last) = described.topics.last_mut() {
-            last.partitions.push(row);
-        }
+        let topics = &mut described.topics;
+        let at = topics.binary_search_by(|one| one.topic_name.cmp(&topic)).unwrap_or_else(|at| {
+            topics.insert(at, DescribedMirrorTopic { topic_name: topic, ..Default::default() });
+            at
+        });
+        topics[at].partitions.push(row);
     }
     nested.into_values().collect()
 }

@@ -1,18 +1,20 @@
 //! Reacts to changes of the source and of the mirror's settings: records the cluster id, connects
 //! to new addresses, and starts the periodic sync. It answers no questions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
 use protocol::messages::RecordSourceClusterIdRequest;
+use ractor::RpcReplyPort;
 
 use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
 use crate::controller_client;
 use crate::coordinators::locate;
 use crate::host::Host;
-use crate::mailbox::send_after;
+use crate::mailbox::{respond, send_after};
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::survey::Survey;
 use crate::mirrors::sync::{self, SyncContext};
@@ -31,6 +33,9 @@ impl MirrorState {
         self.release_departed();
         self.reassign_throttled();
         let image = self.host.image();
+        let topics: BTreeSet<_> =
+            image.mirror_topics(&self.shared.name).map(|topic| topic.id).collect();
+        self.shared.syncs.retain_topics(|id| topics.contains(&id));
         // The supervisor stops deleted mirrors.
         let Some(settings) = image.configs.mirror(&self.shared.name) else {
             return;
@@ -41,7 +46,8 @@ impl MirrorState {
         }
         let reconnect = needs_reconnect(&self.settings, &settings);
         self.settings = settings;
-        if let Some(sync) = self.sync.take() {
+        self.schedule_offset_copy();
+        for sync in self.sync.take().into_iter().chain(self.offset_copy.take()) {
             // It works with the old settings.
             sync.abort();
         }
@@ -162,8 +168,7 @@ impl MirrorState {
     /// Starts the periodic sync if this broker coordinates the mirror. Other brokers query the
     /// source only about what they fetch.
     pub(super) fn refresh(&mut self) {
-        let (image, me) = (self.host.image(), self.host.node_id());
-        if locate::mirror_coordinator(&image, &self.shared.name) != Some(me) {
+        if !self.is_coordinator() {
             self.shared.set_inventory(None);
             return self.shared.syncs.clear();
         }
@@ -171,12 +176,68 @@ impl MirrorState {
         if self.sync.as_ref().is_some_and(|sync| !sync.is_finished()) {
             return;
         }
-        let context = SyncContext {
+        self.sync = Some(self.spawn(sync::run(self.sync_context())));
+    }
+
+    /// Schedules a copy of the groups' offsets, unless the periodic sync comes often enough.
+    pub(super) fn schedule_offset_copy(&mut self) {
+        if let Some(timer) = self.offset_copy_timer.take() {
+            timer.abort();
+        }
+        let image = self.host.image();
+        let sync_interval =
+            self.host.config.mirror.metadata_refresh_interval.max(super::REFRESH_MIN);
+        if let Some(settings) = image.configs.mirror(&self.shared.name)
+            && let Some(interval) = config::groups_sync_interval(settings)
+            && interval < sync_interval
+        {
+            let myself = self.myself.clone();
+            self.offset_copy_timer = Some(self.spawn(async move {
+                tokio::time::sleep(interval).await;
+                drop(myself.cast(MirrorMsg::OffsetCopyTimeout));
+            }));
+        }
+    }
+
+    pub(super) fn on_offset_copy_timeout(&mut self) {
+        self.schedule_offset_copy();
+        // A source that is down or refuses the login is probed at its own pace.
+        let is_usable =
+            self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none();
+        if is_usable
+            && self.is_coordinator()
+            && self.offset_copy.as_ref().is_none_or(|copy| copy.is_finished())
+        {
+            let context = self.sync_context();
+            self.offset_copy = Some(self.spawn(async move { sync::copy_offsets(&context).await }));
+        }
+    }
+
+    pub(super) fn on_copy_offsets(&mut self, reply: RpcReplyPort<Result<Option<String>, String>>) {
+        if !self.is_coordinator() {
+            return respond(reply, Err("another broker coordinates the mirror now".to_owned()));
+        }
+        let context = self.sync_context();
+        self.spawn(async move {
+            // Requests whose callers have given up must not pile up behind a slow source.
+            drop(context.shared.offset_copies.acquire().await);
+            if !reply.is_closed() {
+                respond(reply, sync::copy_offsets_completely(&context).await);
+            }
+        });
+    }
+
+    fn is_coordinator(&self) -> bool {
+        locate::mirror_coordinator(&self.host.image(), &self.shared.name)
+            == Some(self.host.node_id())
+    }
+
+    fn sync_context(&self) -> SyncContext {
+        SyncContext {
             host: Arc::clone(&self.host),
             shared: Arc::clone(&self.shared),
             client: self.client.clone(),
-        };
-        self.sync = Some(self.spawn(sync::run(context)));
+        }
     }
 }
 

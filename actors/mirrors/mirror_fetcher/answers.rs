@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mirror::epochs::EpochEnd;
 use mirror::{FetchEvent, MirrorEvent, SourceError, SourceEvent};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
@@ -15,6 +14,7 @@ use ractor::RpcReplyPort;
 use super::history_check::HistoryCheck;
 use super::{Answer, FetcherReport, MirrorFetcherMsg, MirrorFetcherState};
 use crate::error::{Error, Refusal};
+use crate::fetch_session::FetchPosition;
 use crate::mailbox::respond;
 use crate::mirrors::batches::{self, Halt};
 use crate::mirrors::source::survey::SourceLeader;
@@ -52,20 +52,13 @@ pub(super) struct Outstanding {
 struct Append {
     leader_epoch: LeaderEpoch,
     fetched_from: Offset,
-    /// Batches below the log's end, to be compared with it first.
-    known: Bytes,
     batches: Bytes,
     source: SourceBounds,
 }
 
 impl Append {
     async fn run(self, partition: &PartitionHandle) -> Result<FollowerPosition, Error> {
-        let Append { leader_epoch, fetched_from, known, batches, source } = self;
-        if let Some(view) = partition.shared().view()
-            && let Some(shared) = same_epochs::divergence(&view, known).await?
-        {
-            return Err(Refusal::OtherRecords(shared).into());
-        }
+        let Append { leader_epoch, fetched_from, batches, source } = self;
         let deadline = APPEND_DEADLINE;
         partition.mirror_append(leader_epoch, fetched_from, batches, source, deadline).await
     }
@@ -188,19 +181,13 @@ impl MirrorFetcherState {
         };
         let (leader_epoch, source_epoch) = (assigned.leader_epoch, assigned.source_epoch);
         let fetched_from = position.offset;
-        let (known, records) =
-            same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
+        let (_, records) = same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
         let seen = batches::inspect(&records, fetched_from, leader_epoch);
         let high_watermark = Offset(data.high_watermark);
         let source_start = Offset(data.log_start_offset);
-        if seen.next.is_some() || !known.is_empty() {
-            self.partitions.entry(id).and_modify(|assigned| assigned.is_compared = true);
-            let mut next = position;
-            next.compare_from = Offset::NONE;
-            if let Some((offset, epoch)) = seen.next {
-                (next.offset, next.last_fetched_epoch) = (offset, epoch);
-            }
-            self.session.set(id, next);
+        self.note_fetch(id, &records, fetched_from, high_watermark);
+        if let Some((offset, last_fetched_epoch)) = seen.next {
+            self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
         }
         if seen.halt.is_some() {
             self.park(id);
@@ -210,14 +197,14 @@ impl MirrorFetcherState {
             .get(&id)
             .and_then(|partition| partition.shared().view())
             .is_some_and(|view| source_start > view.log_start());
-        if seen.append.is_empty() && known.is_empty() && !start_moved {
+        if seen.append.is_empty() && !start_moved {
             self.succeeded(id, high_watermark, None, LeaderEpoch::NONE);
             self.halt(id, seen.halt);
             return;
         }
         let source =
             SourceBounds { log_start: source_start, high_watermark, leader_epoch: source_epoch };
-        let append = Append { leader_epoch, fetched_from, known, batches: seen.append, source };
+        let append = Append { leader_epoch, fetched_from, batches: seen.append, source };
         let task = self.append(id, append);
         let outstanding = Outstanding {
             waiters: Vec::new(),
@@ -333,7 +320,6 @@ impl MirrorFetcherState {
         };
         let doubled = APPEND_BACKOFF.0.saturating_mul(1 << assigned.failures.min(10));
         assigned.failures = assigned.failures.saturating_add(1);
-        assigned.is_compared = false;
         // Requests in flight have a position that the log did not reach.
         assigned.valid_from = self.number + 1;
         self.session.hold(id, true);
@@ -388,6 +374,7 @@ impl MirrorFetcherState {
             Failure::Source(error) => self.end(id, SourceEvent::Failed(error)),
             Failure::Link(why) => {
                 // Perhaps nothing else is fetched from there, which would show it, too.
+                self.report_unreachable(&why, [id].into_iter());
                 self.report_link_failed(&why, self.host.clock.now());
                 self.hold_back(id);
             }
@@ -412,10 +399,6 @@ impl Remedy {
     fn of(error: &Error, failures: u32) -> Remedy {
         match error {
             Error::Refused(Refusal::NotMirroring { .. } | Refusal::LogUnderRepair) => Remedy::Wait,
-            Error::Refused(Refusal::OtherRecords(EpochEnd { epoch, end_offset })) => {
-                let (epoch, end_offset) = (*epoch, *end_offset);
-                Remedy::End(FetchEvent::Diverged { epoch, end_offset }.into())
-            }
             Error::Refused(_)
             | Error::Answer { .. }
             | Error::NoAnswer { .. }

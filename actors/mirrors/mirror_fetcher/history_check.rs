@@ -1,5 +1,8 @@
-//! Asks the source whether it has replaced records that its compaction had read, before they were
-//! copied. Owns the question; the partition's state machine decides what follows.
+//! Checks that the source's log still continues ours whenever fetching resumes: after a pause, a
+//! restart, a lost connection or a new leader. The partition's state machine decides what follows.
+//!
+//! A source that was restored from a backup can reuse leader epochs and offsets for other records,
+//! so the last records are compared. It may also have replaced records that compaction had read.
 //!
 //! Compaction removes the older record of a key because of a newer one. A copy that has not come
 //! as far as the newer one has neither, and needs the older one if another leader of the source
@@ -7,15 +10,17 @@
 //! it may not have written any: so the batches do not show it, but the leader knows where the
 //! earlier epoch ended. Each new leader is asked once, before anything is fetched from it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use net::Client;
+use mirror::SourceError;
 use protocol::ids::{Offset, TopicIdPartition};
 use storage::{CompactionReach, ReadView};
+use tokio::time::Instant;
 
-use super::{MirrorFetcherMsg, MirrorFetcherState};
+use super::{MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
+use crate::mirrors::source::common_epoch::SourceLog;
 use crate::mirrors::source::{self, Failure};
-use crate::partition::mirror::services::SourcePartition;
 
 /// Deadline for each question.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -27,31 +32,43 @@ pub(super) enum HistoryCheck {
     Due,
     /// The question with this number is to be answered.
     Running(u64),
-    /// The source still has everything that was read, or nothing is missing here.
+    /// The source's log continues ours.
     Done,
 }
 
 impl MirrorFetcherState {
     /// Whether a partition may be fetched from its log end on. If not, the source is asked first,
     /// and the partition is positioned again afterwards.
-    pub(super) fn may_continue(&mut self, id: TopicIdPartition, view: &ReadView) -> bool {
+    pub(super) fn may_continue(&mut self, id: TopicIdPartition, view: &Arc<ReadView>) -> bool {
         let mut reaches = view.compaction_above(view.log_end());
         reaches.retain(CompactionReach::is_comparable);
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return false;
         };
-        if reaches.is_empty() || assigned.history == HistoryCheck::Done {
+        if reaches.is_empty() && view.log_start() == view.log_end() {
+            assigned.history = HistoryCheck::Done;
+        }
+        if assigned.history == HistoryCheck::Done {
             return true;
         }
         self.questions += 1;
         let question = self.questions;
         assigned.history = HistoryCheck::Running(question);
-        let partition = assigned.partition.clone();
-        let log_start = view.log_start();
-        let (client, broker, myself) = (self.client.clone(), self.id.broker, self.myself.clone());
+        let source = SourceLog {
+            client: self.client.clone(),
+            partition: assigned.partition.clone(),
+            leader: self.id.broker,
+            deadline: DEADLINE,
+            samples: Arc::clone(&self.host.mirror_permits.source_samples),
+        };
+        let (view, myself) = (Arc::clone(view), self.myself.clone());
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(async move {
-            let outdated = is_outdated(client, partition, broker, &reaches, log_start).await;
+            let outdated = match source.contradicts(&view).await {
+                Ok(false) => is_outdated(&source, &reaches, view.log_start()).await,
+                Ok(true) => Err(Failure::Source(SourceError::Diverged)),
+                Err(failure) => Err(failure),
+            };
             let message = MirrorFetcherMsg::HistoryCompared { partition: id, question, outdated };
             if myself.cast(message).is_err() {
                 tracing::trace!("the fetcher is gone");
@@ -76,6 +93,8 @@ impl MirrorFetcherState {
             Ok(false) => {
                 assigned.history = HistoryCheck::Done;
                 self.restart_partition(id);
+                self.short_until = Instant::now() + SHORT_WAITS_FOR;
+                self.check_contacts_soon();
                 self.wake();
             }
             Ok(true) => self.end(id, mirror::FetchEvent::Outdated),
@@ -87,15 +106,13 @@ impl MirrorFetcherState {
 /// Whether a newer epoch has replaced records that compaction had read. Not if the source has lost
 /// everything: the copy must not begin anew then, and the next fetch finds out.
 async fn is_outdated(
-    client: Client,
-    partition: SourcePartition,
-    leader: i32,
+    log: &SourceLog,
     reaches: &[CompactionReach],
     log_start: Offset,
 ) -> Result<bool, Failure> {
     for reach in reaches {
-        let (client, partition) = (client.clone(), partition.clone());
-        let end = source::epoch_end(client, partition, leader, reach.epoch, DEADLINE).await?;
+        let (client, partition) = (log.client.clone(), log.partition.clone());
+        let end = source::epoch_end(client, partition, log.leader, reach.epoch, DEADLINE).await?;
         // A leader that knows no epoch this new has replaced nothing.
         if end.is_some_and(|end| end.end_offset > log_start && end.end_offset < reach.end) {
             return Ok(true);

@@ -1,18 +1,24 @@
 //! Says that a broker of the source cannot be reached, and why: in the log once when that begins
 //! and ends, and in the descriptions of the partitions that it leads. Decides no retry.
 
+use protocol::ids::TopicIdPartition;
+
 use super::{FetcherReport, MirrorFetcherState};
 use crate::mirrors::source;
 
 impl MirrorFetcherState {
     /// Reports a request without a response.
-    pub(super) fn report_unreachable(&self, why: &str) {
+    pub(super) fn report_unreachable(
+        &self,
+        why: &str,
+        partitions: impl Iterator<Item = TopicIdPartition>,
+    ) {
         if !self.failing {
             let (mirror, broker) = (&self.shared.name, self.id.broker);
             tracing::warn!(%mirror, broker, why, "a broker of the source does not answer");
         }
         let reason = source::unreachable_leader(why);
-        self.shared.offsets.obstruct(self.partitions.keys().copied(), &reason);
+        self.shared.offsets.obstruct(partitions, &reason);
     }
 
     /// Reports the first response after failures.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use protocol::ids::{Offset, TopicIdPartition};
 
+use super::history_check::HistoryCheck;
 use super::{MirrorFetcherMsg, MirrorFetcherState};
 use crate::fetch_session::FetchPosition;
-use crate::partition::same_epochs;
 
 /// Pause before retrying a partition whose log is not open yet.
 const PARTITION_BACKOFF: Duration = Duration::from_millis(100);
@@ -29,15 +29,14 @@ impl MirrorFetcherState {
                 let Some(assigned) = self.partitions.get(&id) else {
                     return;
                 };
-                let newest = same_epochs::newest_epoch(&view).filter(|_| !assigned.is_compared);
                 let position = FetchPosition {
                     topic: assigned.partition.topic.clone(),
                     leader_epoch: assigned.source_epoch,
                     offset: view.log_end(),
                     last_fetched_epoch: view.last_epoch(),
-                    // Only leaders of our own cluster need it.
+                    // Only leaders of our own cluster need these.
                     log_start: Offset::NONE,
-                    compare_from: newest.map_or(Offset::NONE, |offsets| offsets.start),
+                    compare_from: Offset::NONE,
                 };
                 self.session.set(id, position);
                 self.unchecked.insert(id, self.number + 1);
@@ -82,13 +81,15 @@ impl MirrorFetcherState {
         self.position(id);
     }
 
-    /// Has every log compared again: by the time the source responds, its own may have been
-    /// replaced by a copy of another cluster's.
+    /// Has every log compared again: the source's may have been replaced while it was away.
     pub(super) fn compare_again(&mut self) {
-        let compared =
-            self.partitions.iter_mut().filter(|(_, one)| one.is_compared && !one.parked);
+        self.renew = true;
+        let compared = self
+            .partitions
+            .iter_mut()
+            .filter(|(_, one)| one.history == HistoryCheck::Done && !one.parked);
         let compared = compared.map(|(id, assigned)| {
-            assigned.is_compared = false;
+            assigned.history = HistoryCheck::Due;
             *id
         });
         for id in compared.collect::<Vec<_>>() {

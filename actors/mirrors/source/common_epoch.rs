@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use mirror::overlap::Overlap;
 use net::Client;
@@ -107,5 +108,28 @@ impl SourceLog {
 
     async fn sample(&self, from: Offset) -> Result<Option<bytes::Bytes>, Failure> {
         source::sample(&self.client, &self.partition, self.leader, from, self.deadline).await
+    }
+
+    /// Whether the source has other records than `log` where their leader epochs say that they
+    /// agree. Only the last records that both still have there are compared.
+    ///
+    /// # Errors
+    /// As [`SourceLog::common_epoch_end`].
+    pub async fn contradicts(&self, log: &Arc<ReadView>) -> Result<bool, Failure> {
+        let offsets = match self.epoch_end(log.last_epoch()).await {
+            Ok(Some(theirs)) => own_log::epoch_end(log, theirs.epoch)
+                .filter(|ours| ours.epoch == theirs.epoch)
+                .and_then(|ours| same_epochs::offsets_of(log, ours))
+                .map(|ours| ours.start..ours.end.min(theirs.end_offset)),
+            // A source that lacks our epoch, or is too old to say, explains no difference.
+            Ok(None) | Err(Failure::Source(SourceError::Other { .. })) => {
+                Some(log.log_start()..log.log_end())
+            }
+            Err(failure) => return Err(failure),
+        };
+        match offsets.filter(|offsets| !offsets.is_empty()) {
+            Some(offsets) => self.differs(log, offsets).await,
+            None => Ok(false),
+        }
     }
 }

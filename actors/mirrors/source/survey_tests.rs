@@ -53,6 +53,7 @@ fn described(mirror: &str, rows: &[(&str, i32, MirroringState, i32)]) -> Describ
                     last_mirror_epoch: *epoch,
                     ..DescribedMirrorPartition::default()
                 }],
+                ..DescribedMirrorTopic::default()
             })
             .collect(),
         ..DescribedMirror::default()

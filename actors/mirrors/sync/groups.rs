@@ -11,6 +11,7 @@ use net::Client;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
@@ -19,8 +20,8 @@ use protocol::messages::{
     ListGroupsRequest, ListGroupsResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 
-use super::offsets::{self, GroupOffsets, SourceOffset};
-use super::{SOURCE_DEADLINE, StepResult, SyncContext, expect, join_errors};
+use super::offsets::{GroupOffsets, SourceOffset};
+use super::{SOURCE_DEADLINE, expect};
 
 /// Groups per OffsetFetch request.
 const GROUPS_MAX: usize = 100;
@@ -28,60 +29,67 @@ const GROUPS_MAX: usize = 100;
 /// First version with several groups in a request.
 const MANY_GROUPS_VERSION: i16 = 8;
 
-/// The protocol type of consumers; groups that never had members have none.
-const CONSUMER: &str = "consumer";
+/// The protocol types of groups that commit offsets; groups that never had members have none.
+const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 
-pub(super) async fn sync(context: &SyncContext, config: &MirrorConfig) -> StepResult {
+/// The source's groups that match a mirror's patterns.
+#[derive(Default)]
+pub(super) struct SourceGroups {
+    pub(super) offsets: GroupOffsets,
+    /// Groups of other types, such as share groups, each with its type.
+    pub(super) skipped: Vec<String>,
+    /// Why groups may be missing.
+    pub(super) errors: Vec<String>,
+}
+
+/// Reads what the groups have committed in these topics.
+pub(super) async fn read(
+    client: &Client,
+    config: &MirrorConfig,
+    topics: &BTreeMap<&str, TopicId>,
+) -> Result<SourceGroups, String> {
     let patterns = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
         .map_err(|error| error.to_string())?;
-    let image = context.host.image();
-    let topics: BTreeMap<&str, TopicId> =
-        image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
-    if patterns.include.is_empty() || topics.is_empty() {
-        return Ok(None);
+    let (mut groups, mut sees_groups) = (SourceGroups::default(), false);
+    if patterns.include.is_empty() {
+        return Ok(groups);
     }
-    let (mut groups, mut errors) = (GroupOffsets::new(), Vec::new());
-    let mut sees_groups = false;
-    for broker in context.client.view().brokers.into_keys() {
-        let found = match list(&context.client, broker).await {
-            Ok(mut names) => {
-                sees_groups |= !names.is_empty();
-                names.retain(|name| patterns.matches(name));
-                fetch(&context.client, broker, &names).await
+    for broker in client.view().brokers.into_keys() {
+        let listed = groups.or_note(list(client, broker).await);
+        sees_groups |= !listed.is_empty();
+        let mut names = Vec::new();
+        for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
+            if COMMITTING.contains(&group.protocol_type.as_str()) {
+                names.push(group.group_id);
+            } else {
+                groups.skipped.push(format!("{} ({})", group.group_id, group.protocol_type));
             }
-            Err(error) => Err(error),
-        };
-        match found {
-            Ok(found) => {
-                for group in found {
-                    match ErrorCode::from_code(group.error_code) {
-                        ErrorCode::None => {
-                            let offsets = mirrored(group.topics, &topics);
-                            groups.insert(group.group_id, offsets);
-                        }
-                        code => {
-                            errors.push(group_error("DESCRIBE on group", &group.group_id, code));
-                        }
-                    }
+        }
+        for group in groups.or_note(fetch(client, broker, &names).await) {
+            match ErrorCode::from_code(group.error_code) {
+                ErrorCode::None => {
+                    groups.offsets.insert(group.group_id, mirrored(group.topics, topics));
+                }
+                code => {
+                    groups.errors.push(group_error("DESCRIBE on group", &group.group_id, code));
                 }
             }
-            Err(error) => errors.push(error),
         }
     }
-    if !sees_groups && errors.is_empty() && are_groups_hidden(&context.client).await? {
-        errors.push(
-            "the mirror's user sees no group at the source: it needs DESCRIBE on groups"
-                .to_owned(),
-        );
+    if !sees_groups && groups.errors.is_empty() && are_groups_hidden(client).await? {
+        let error = "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
+        return Err(error.to_owned());
     }
-    groups.retain(|_, offsets| !offsets.is_empty());
-    let committed = offsets::commit(context, groups).await;
-    errors.extend(committed.errors);
-    join_errors(errors)?;
-    let count = committed.in_use.len();
-    let names = join_errors(committed.in_use).err();
-    Ok(names
-        .map(|names| format!("{count} group(s) with members here keep their offsets: {names}")))
+    groups.offsets.retain(|_, offsets| !offsets.is_empty());
+    groups.skipped.sort_unstable();
+    Ok(groups)
+}
+
+impl SourceGroups {
+    /// Notes a broker's failure, which does not keep the other brokers' groups from being copied.
+    fn or_note<T>(&mut self, result: Result<Vec<T>, String>) -> Vec<T> {
+        result.map_err(|error| self.errors.push(error)).unwrap_or_default()
+    }
 }
 
 /// Whether the mirror's user may not read groups. Kafka's list silently leaves those out, but
@@ -93,19 +101,15 @@ async fn are_groups_hidden(client: &Client) -> Result<bool, String> {
     Ok(groups.iter().any(|group| group.error_code == refused))
 }
 
-/// The groups of consumers that a broker coordinates.
-async fn list(client: &Client, broker: i32) -> Result<Vec<String>, String> {
+/// The groups that a broker coordinates.
+async fn list(client: &Client, broker: i32) -> Result<Vec<ListedGroup>, String> {
     let answer = client.call(broker, ListGroupsRequest::default(), SOURCE_DEADLINE).await;
     let answer: ListGroupsResponse = expect(answer)?;
     match ErrorCode::from_code(answer.error_code) {
         ErrorCode::None => {}
         code => return Err(format!("ListGroups at the source: {}", code.message())),
     }
-    let consumers = answer
-        .groups
-        .into_iter()
-        .filter(|group| group.protocol_type.is_empty() || group.protocol_type == CONSUMER);
-    Ok(consumers.map(|group| group.group_id).collect())
+    Ok(answer.groups)
 }
 
 /// Everything that groups committed, from their coordinator.

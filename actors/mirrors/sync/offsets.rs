@@ -1,8 +1,8 @@
 //! Commits the offsets of the source's groups here. Owns what they become: an offset moves into
-//! the log as far as it is copied, gets the epoch of the record before it, and never goes back. A
-//! group with members here is left alone.
+//! the log as far as it is copied, and gets the epoch of the record before it. It goes back only
+//! when `offset_changes.rs` allows that. A group with members here is left alone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -41,66 +41,114 @@ pub(super) struct SourceOffset {
 /// Offsets by group.
 pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
 
-/// What was not committed.
+/// The offsets that groups have committed here.
+type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
+
+/// The result of the commits.
 #[derive(Default)]
 pub(super) struct Committed {
     /// An error for each group or node that refused.
     pub(super) errors: Vec<String>,
     /// Groups with members here: only they may commit.
     pub(super) in_use: Vec<String>,
+    /// Topics in which a group's offset is up to date now.
+    pub(super) topics: BTreeSet<TopicId>,
+    /// Partitions in which an offset is still to be copied.
+    pub(super) incomplete: BTreeSet<TopicIdPartition>,
 }
 
-/// Commits what is new.
-pub(super) async fn commit(context: &SyncContext, mut groups: GroupOffsets) -> Committed {
+/// Commits what has changed.
+pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Committed {
     let mut committed = Committed::default();
     if groups.is_empty() {
         return committed;
     }
-    let host = &context.host;
-    if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_DEADLINE).await {
-        committed.errors.push(refusal.to_string());
-        return committed;
-    }
-    let errors = &mut committed.errors;
-    let until = Instant::now() + LOADING_PATIENCE;
-    let known = loop {
-        let mut refused = Refused::default();
-        let known = known_offsets(context, &groups, &mut refused).await;
-        if !refused.is_loading || Instant::now() >= until {
-            errors.append(&mut refused.errors);
-            break known;
-        }
-        tokio::time::sleep(LOADING_PAUSE).await;
-    };
-    groups.retain(|group, offsets| {
-        let Some(known) = known.get(group) else { return false };
-        offsets.retain(|id, found| known.get(id).is_none_or(|known| found.offset > *known));
-        !offsets.is_empty()
-    });
+    let known = load_offsets(context, groups, &mut committed.errors).await;
+    let due = due_offsets(context, groups, &known);
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
-    for (id, found) in groups.values().flatten() {
+    for (id, found) in due.values().flatten() {
         wanted.entry(*id).or_default().push(found.offset);
     }
     let located = locate_offsets(context, wanted).await;
-    let commits: Vec<(&String, OffsetCommitRequest)> = groups
+    committed.errors.extend(located.errors);
+    let commits: Vec<(&String, OffsetCommitRequest)> = due
         .iter()
         .filter_map(|(group, offsets)| {
             let request = commit_request(group, offsets, &known[group], &located.offsets);
             (!request.topics.is_empty()).then_some((group, request))
         })
         .collect();
-    errors.extend(located.errors);
+    let mut failed = BTreeSet::new();
     for part in commits.chunks(COMMITS_MAX) {
         let sent = part.iter().map(|(group, request)| send(context, group, request.clone()));
         for ((group, _), sent) in part.iter().zip(join_all(sent).await) {
             match sent {
                 Ok(true) => {}
                 Ok(false) => committed.in_use.push((*group).clone()),
-                Err(error) => committed.errors.push(error),
+                Err(error) => {
+                    committed.errors.push(error);
+                    failed.insert(*group);
+                }
+            }
+        }
+    }
+    let (mut changes, now) =
+        (context.shared.syncs.offset_changes.lock(), context.host.clock.now());
+    for (group, offsets) in groups {
+        let is_in_use = committed.in_use.binary_search(group).is_ok();
+        for (id, found) in offsets {
+            let is_sent =
+                !failed.contains(group) && located.offsets.contains_key(&(*id, found.offset));
+            if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
+                changes.note(*id, group, found.offset, now);
+                committed.topics.extend((!is_in_use).then_some(id.topic_id));
+            } else {
+                committed.incomplete.insert(*id);
             }
         }
     }
     committed
+}
+
+/// The source's offsets that replace those here, for each group whose offsets here are known.
+fn due_offsets(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    known: &LocalOffsets,
+) -> GroupOffsets {
+    let changes = context.shared.syncs.offset_changes.lock();
+    let due = groups.iter().filter_map(|(group, offsets)| {
+        let (known, mut offsets) = (known.get(group)?, offsets.clone());
+        offsets.retain(|id, found| match known.get(id) {
+            Some(here) if found.offset < *here => changes.may_rewind(*id, group, found.offset),
+            here => here != Some(&found.offset),
+        });
+        Some((group.clone(), offsets))
+    });
+    due.collect()
+}
+
+/// Like [`known_offsets`], but waits for coordinators that are loading.
+async fn load_offsets(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    errors: &mut Vec<String>,
+) -> LocalOffsets {
+    let host = &context.host;
+    if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_DEADLINE).await {
+        errors.push(refusal.to_string());
+        return LocalOffsets::new();
+    }
+    let until = Instant::now() + LOADING_PATIENCE;
+    loop {
+        let mut refused = Refused::default();
+        let known = known_offsets(context, groups, &mut refused).await;
+        if !refused.is_loading || Instant::now() >= until {
+            errors.append(&mut refused.errors);
+            return known;
+        }
+        tokio::time::sleep(LOADING_PAUSE).await;
+    }
 }
 
 fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
@@ -121,7 +169,7 @@ async fn known_offsets(
     context: &SyncContext,
     groups: &GroupOffsets,
     refused: &mut Refused,
-) -> BTreeMap<String, BTreeMap<TopicIdPartition, i64>> {
+) -> LocalOffsets {
     let errors = &mut refused.errors;
     let mut coordinators: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for group in groups.keys() {
@@ -174,7 +222,8 @@ fn commit_request(
     let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (id, found) in offsets {
         let Some(here) = located.get(&(*id, found.offset)) else { continue };
-        if known.get(id).is_some_and(|known| here.offset <= *known) {
+        // A copy that lags is no reason to go back.
+        if known.get(id).is_some_and(|known| (here.offset..=found.offset).contains(known)) {
             continue;
         }
         topics.entry(id.topic_id).or_default().push(OffsetCommitRequestPartition {
@@ -202,7 +251,9 @@ async fn send(
     group: &str,
     request: OffsetCommitRequest,
 ) -> Result<bool, String> {
-    let Some(node) = coordinator(&context.host.image(), group) else { return Ok(true) };
+    let Some(node) = coordinator(&context.host.image(), group) else {
+        return Err(format!("group {group} has no coordinator here"));
+    };
     let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
     let answer =
         leader_client::call(&context.host, node, request.into(), CALL_DEADLINE, leads).await;
@@ -223,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_move_into_the_log_and_never_back() {
+    fn offsets_are_limited_to_what_is_copied() {
         let id = |index| TopicIdPartition {
             topic_id: TopicId(Uuid::from_u128(1)),
             partition: PartitionIndex(index),

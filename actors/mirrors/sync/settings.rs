@@ -1,6 +1,5 @@
-//! Copies the settings that are explicitly set on topics of the source, and removes those that are
-//! not set there any more. Owns the difference, and what remains different after a copy; settings
-//! that the mirror excludes are left alone.
+//! Copies the settings of the source's topics: the explicit ones, and defaults that decide what a
+//! topic keeps. Settings that the mirror excludes are left alone, and named where they differ.
 
 use std::collections::BTreeSet;
 
@@ -24,6 +23,18 @@ const DELETE: i8 = 1;
 /// Topics per request to the controller.
 const TOPICS_MAX: usize = 500;
 
+/// Settings that decide what a topic keeps and accepts. The source's defaults for them are copied
+/// too: ours could delete its history after a failover.
+const DECISIVE: [&str; 7] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+
 pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
@@ -33,23 +44,29 @@ pub(super) async fn sync(
         PatternSet::new(&config.topic_properties_exclude).map_err(|error| error.to_string())?;
     let image = context.host.image();
     let topics = image.active_topics(context.mirror());
-    let topics = topics.filter(|topic| copied.contains(&topic.id));
     let names: Vec<TopicName> = topics.map(|topic| topic.name.clone()).collect();
     if names.is_empty() {
         return Ok(());
     }
     let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await;
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
-    for (name, settings) in found.map_err(explain)? {
-        let settings = match settings {
-            Ok(settings) => settings,
+    let found = found.map_err(explain).inspect_err(|error| note_unread(context, error))?;
+    let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
+    for (name, theirs) in found {
+        let Some(id) = image.topics.id_of(&name) else { continue };
+        let theirs = theirs.map_err(|error| error.to_string());
+        let left_out =
+            theirs.as_ref().map(|theirs| not_copied(theirs, &excluded)).map_err(String::clone);
+        context.shared.syncs.edit_topic(id, |topic| topic.uncopied_settings = Some(left_out));
+        let wanted = match theirs {
+            Ok(theirs) => to_copy(&theirs, &defaults),
             Err(error) => {
-                errors.push(error.to_string());
+                errors.push(error);
                 continue;
             }
         };
-        let configs = changes(image.configs.topic_settings(&name), &settings.explicit, &excluded);
-        if !configs.is_empty() {
+        let configs = changes(image.configs.topic_settings(&name), &wanted, &excluded);
+        if !configs.is_empty() && copied.contains(&id) {
             resources.push(AlterConfigsResource {
                 resource_type: ResourceKind::Topic.code(),
                 resource_name: name.to_string(),
@@ -87,33 +104,54 @@ fn changes(
         .collect()
 }
 
-/// The settings that decide what a topic keeps and accepts, but will differ from the source's
-/// although the explicit ones are copied: the defaults differ, or the mirror excludes them.
-pub fn remaining_differences(
-    ours: &ExplicitSettings,
-    theirs: &SourceSettings,
-    excluded: &PatternSet,
-    broker: &DynamicConfig,
-) -> Vec<String> {
-    let mut copied = ours.clone();
-    for change in changes(ours, &theirs.explicit, excluded) {
-        match change.value {
-            Some(value) => copied.insert(change.name, value),
-            None => copied.remove(&change.name),
-        };
+/// Notes why the settings are unknown, for the topics whose settings this broker has never read.
+pub(super) fn note_unread(context: &SyncContext, error: &str) {
+    for topic in context.host.image().active_topics(context.mirror()) {
+        context.shared.syncs.edit_topic(topic.id, |topic| {
+            topic.uncopied_settings.get_or_insert_with(|| Err(error.to_owned()));
+        });
     }
-    let here = config::describe_topic(&copied, broker).into_iter();
-    let here = here.filter_map(|one| Some((one.name.to_owned(), one.value?))).collect();
-    differences(&here, &theirs.decisive)
 }
 
-fn differences(ours: &ExplicitSettings, theirs: &ExplicitSettings) -> Vec<String> {
-    let entries = |value: &str| -> BTreeSet<String> {
-        value.split(',').map(|entry| entry.trim().to_owned()).collect()
-    };
+/// The values in force here for a topic with these explicit settings.
+pub fn effective(explicit: &ExplicitSettings, broker: &DynamicConfig) -> ExplicitSettings {
+    let described = config::describe_topic(explicit, broker).into_iter();
+    described.filter_map(|one| Some((one.name.to_owned(), one.value?))).collect()
+}
+
+/// The explicit settings that a copy of a topic needs, given our defaults. Includes excluded ones.
+pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> ExplicitSettings {
+    let decisive = theirs.effective.iter().filter(|(key, value)| {
+        DECISIVE.contains(&key.as_str())
+            && defaults.get(*key).is_none_or(|ours| differs(ours, value))
+    });
+    decisive.chain(&theirs.explicit).map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// The source's values that are not copied: excluded ones, and decisive ones that are invalid
+/// here. Lists of throttled replicas mean nothing in another cluster.
+pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSettings {
+    let left_out = theirs.effective.iter().filter(|(key, value)| {
+        let is_local = config::is_about_mirroring(key) || key.ends_with(".throttled.replicas");
+        let is_invalid = DECISIVE.contains(&key.as_str())
+            && config::check_copied_topic_setting(key, value).is_err();
+        !is_local && (excluded.matches(key) || is_invalid)
+    });
+    left_out.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+/// A phrase for each of the source's values that differs from ours.
+pub fn differences(ours: &ExplicitSettings, theirs: &ExplicitSettings) -> Vec<String> {
     let pairs = theirs.iter().filter_map(|(name, there)| Some((name, there, ours.get(name)?)));
-    let differing = pairs.filter(|(_, there, here)| entries(there) != entries(here));
+    let differing = pairs.filter(|(_, there, here)| differs(there, here));
     differing.map(|(name, there, here)| format!("{name} is {here} here, {there} there")).collect()
+}
+
+/// Compares values, ignoring the order of a list.
+fn differs(one: &str, other: &str) -> bool {
+    let [one, other] =
+        [one, other].map(|value| value.split(',').map(str::trim).collect::<BTreeSet<_>>());
+    one != other
 }
 
 /// Returns an error for each topic that was refused.

@@ -2,14 +2,13 @@
 //! decides who answers, and how long that may take.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mirror::{
     LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
 };
 use protocol::ids::{LeaderEpoch, Offset};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::own_log::LocalRecords;
 use super::services::{StopRecord, StoreError};
@@ -19,9 +18,6 @@ use crate::error::Error;
 use crate::partition::PartitionMsg;
 use crate::partition::leader::tell;
 use crate::runtimes::AbortOnDrop;
-
-/// How long a stop waits for the coordinators of groups.
-const STOP_OFFSETS_DEADLINE: Duration = Duration::from_secs(2);
 
 impl MirrorRunner {
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
@@ -153,16 +149,13 @@ impl MirrorRunner {
         });
     }
 
-    /// Has the controller record the stop, which allows clients to write. Before that, no group
-    /// may be left above the log end: it would miss what is written next. The log may have lost
-    /// its last records, or its copy may have begun anew.
+    /// Has the controller record the stop, which allows clients to write.
     pub(super) fn record_stop(
         &mut self,
         leader_epoch: LeaderEpoch,
         last_mirror_epoch: LeaderEpoch,
         last_mirrored_offset: Offset,
     ) {
-        // Offsets may be lowered only until clients write.
         let is_recording = |(epoch, task): &(LeaderEpoch, AbortOnDrop)| {
             *epoch == leader_epoch && !task.is_finished()
         };
@@ -173,17 +166,8 @@ impl MirrorRunner {
         let answer = self.answer();
         let log_end = self.lease.view.log_end();
         let stop = StopRecord { leader_epoch, last_mirror_epoch, last_mirrored_offset, log_end };
-        let lowered = self.lower_offsets_to(log_end);
         let recorded = self.services.record_stop(&self.mirror, self.shared.id(), stop);
-        let partition = self.shared.id();
         let recording = self.host.runtimes.spawn_data(async move {
-            // A failover does not wait for coordinators that are gone.
-            if !matches!(timeout(STOP_OFFSETS_DEADLINE, lowered).await, Ok(Ok(()))) {
-                tracing::warn!(
-                    %partition,
-                    "not every group coordinator answered: offsets above the log end may remain"
-                );
-            }
             if let Err(error) = recorded.await {
                 answer(MirrorEvent::StepFailed { reason: error.to_string() });
             }

@@ -111,8 +111,11 @@ fn described(state: &str) -> DescribeMirrorsResponse {
         reason: Some("it would have to cut".to_owned()),
         ..DescribedMirrorPartition::default()
     };
-    let topic =
-        DescribedMirrorTopic { topic_name: "orders".to_owned(), partitions: vec![partition] };
+    let topic = DescribedMirrorTopic {
+        topic_name: "orders".to_owned(),
+        partitions: vec![partition],
+        ..Default::default()
+    };
     let mirror = DescribedMirror {
         mirror_name: "m".to_owned(),
         topics: if state == NEVER_MIRRORED { Vec::new() } else { vec![topic] },

@@ -75,6 +75,8 @@ pub(super) struct CommittedOffset {
     pub metadata: String,
     pub commit_timestamp: i64,
     pub topic_id: Uuid,
+    /// The number of the partition's last truncation before the commit; 0 without one.
+    pub truncation: i32,
 }
 
 impl CommittedOffset {

@@ -155,7 +155,8 @@ impl GroupMachine {
                     });
                 }
                 if let Some(last) = topics.last_mut() {
-                    last.partitions.push(partition_response(*partition, Some(committed)));
+                    let committed = committed.lowered(*partition, &*self.mirrored);
+                    last.partitions.push(partition_response(*partition, Some(&committed)));
                 }
             }
             return OffsetFetchResponseGroup {
@@ -174,10 +175,10 @@ impl GroupMachine {
                     .iter()
                     .map(|index| {
                         let committed = group.offsets.get(&(topic.name.clone(), *index));
-                        partition_response(
-                            *index,
-                            committed.filter(|offset| offset.belongs_to(topic.topic_id)),
-                        )
+                        let committed = committed
+                            .filter(|offset| offset.belongs_to(topic.topic_id))
+                            .map(|offset| offset.lowered(*index, &*self.mirrored));
+                        partition_response(*index, committed.as_ref())
                     })
                     .collect(),
             })

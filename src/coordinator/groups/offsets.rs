@@ -11,6 +11,7 @@ use protocol::messages::offset_commit_response::{
 use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
 use super::group::{CommittedOffset, Group, GroupState};
+use super::mirrored::partition_id;
 use super::{Context, GroupMachine, GroupResponse, OffsetName, Pending, records};
 use crate::machine::{Effects, RequestId, client_code};
 use crate::record_form::KEY_STRING_BYTES_MAX;
@@ -128,11 +129,13 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest) -> Commit {
             } else if topic.name.len() > KEY_STRING_BYTES_MAX {
                 answered.error_code = ErrorCode::UnknownTopicOrPartition.code();
             } else {
+                let id = partition_id(topic.topic_id, partition.partition_index);
                 let committed = CommittedOffset {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
                     metadata,
                     commit_timestamp: cx.now.0,
+                    truncation: cx.mirrored.last_truncation(id),
                     topic_id: topic.topic_id,
                 };
                 offsets.push(((topic.name.clone(), partition.partition_index), committed));

@@ -57,10 +57,6 @@ enum Step {
     TopicDeleted {
         topic_id: u128,
     },
-    LogCut {
-        offset: i64,
-        topic_id: u128,
-    },
     DeleteGroup {
         group: usize,
     },
@@ -99,8 +95,6 @@ fn step() -> impl Strategy<Value = Step> {
             }
         ),
         1 => (1..3_u128).prop_map(|topic_id| Step::TopicDeleted { topic_id }),
-        1 => (0..99_i64, 1..3_u128)
-            .prop_map(|(offset, topic_id)| Step::LogCut { offset, topic_id }),
         6 => proptest::bool::weighted(0.8).prop_map(|succeeds| Step::Append { succeeds }),
         3 => (0..8_usize).prop_map(Step::Timer),
         1 => (0..20_000_i64).prop_map(Step::Wait),
@@ -129,7 +123,7 @@ struct World {
 impl World {
     fn new() -> World {
         World {
-            machine: GroupMachine::new(limits()),
+            machine: GroupMachine::new(limits(), Box::new(mirrored::FakeMirror::default())),
             now: TimestampMs(1),
             next_request: 0,
             unanswered: BTreeSet::new(),
@@ -224,7 +218,6 @@ impl World {
                 self.ask(commit(GROUPS[group], member_id, generation, at, topic_id));
             }
             Step::TopicDeleted { topic_id } => self.delete_topic(topic_id),
-            Step::LogCut { offset, topic_id } => self.cut_log(offset, topic_id),
             Step::DeleteGroup { group } => {
                 self.ask(GroupCommand::DeleteGroup { group_id: GROUPS[group].into() });
             }
@@ -255,13 +248,6 @@ impl World {
         self.ask(GroupCommand::TopicsDeleted { topics, until });
     }
 
-    fn cut_log(&mut self, offset: i64, topic_id: u128) {
-        let topic_id = Uuid::from_u128(topic_id);
-        let (topic, partition, leader_epoch) = ("t".to_owned(), 0, 3);
-        let cut = LogCut { topic, topic_id, partition, offset, leader_epoch };
-        self.ask(GroupCommand::LogsCut(vec![cut]));
-    }
-
     fn end_join_phase(&mut self) {
         self.now = TimestampMs(self.now.0 + 60_000);
         let join = self.timers.iter().position(|timer| matches!(timer, GroupTimer::Join { .. }));
@@ -282,7 +268,7 @@ impl World {
     }
 
     fn reloaded(&self) -> GroupMachine {
-        let mut machine = GroupMachine::new(limits());
+        let mut machine = GroupMachine::new(limits(), Box::new(mirrored::FakeMirror::default()));
         for record in &self.committed {
             machine.replay(&record.key, record.value.as_ref()).expect("own records are readable");
         }

@@ -83,6 +83,7 @@ pub(super) fn offset(
         metadata: committed.metadata.clone(),
         commit_timestamp: committed.commit_timestamp,
         topic_id: committed.topic_id,
+        truncation: committed.truncation,
         ..OffsetCommitValue::default()
     };
     let version = *OffsetCommitValue::VERSIONS.end();
@@ -174,6 +175,7 @@ fn replay_offset(
                 metadata: value.metadata,
                 commit_timestamp: value.commit_timestamp,
                 topic_id: value.topic_id,
+                truncation: value.truncation,
             };
             group.offsets.insert(place, committed);
         }

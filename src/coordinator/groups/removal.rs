@@ -15,6 +15,7 @@ use protocol::messages::{
 use protocol::reader::Reader;
 
 use super::group::{CommittedOffset, Group, GroupState, Member};
+use super::mirrored::partition_id;
 use super::{Context, GroupMachine, GroupResponse, GroupTimer, OffsetName, Pending, records};
 use crate::machine::{CoordinatorRecord, Effects, RequestId, client_code};
 use crate::record_form;
@@ -119,9 +120,6 @@ impl Context<'_> {
     pub(super) fn pending_offsets(&self) -> Vec<(OffsetName, &CommittedOffset)> {
         let offsets = self.pending.values().flat_map(|pending| match pending {
             Pending::Offsets { group_id, commit, .. } => commit.offsets(group_id).collect(),
-            Pending::Lowered { offsets, .. } => {
-                offsets.iter().map(|(name, committed)| (name.clone(), committed)).collect()
-            }
             Pending::Assignment { .. }
             | Pending::EmptyGeneration { .. }
             | Pending::StaticMember { .. }
@@ -210,7 +208,7 @@ impl GroupMachine {
         let pending = cx.pending_names();
         let mut removal = Removal::default();
         for group in groups.values() {
-            let expired = group.expired_offsets(now, cx.config.offsets_retention_ms, &pending);
+            let expired = group.expired_offsets(&cx, &pending);
             let keeps_none = expired.len() == group.offsets.len()
                 && !pending.iter().any(|(group_id, ..)| *group_id == group.id);
             let is_stored = group.generation > 0 || !group.offsets.is_empty();
@@ -257,12 +255,12 @@ impl Group {
         Subscriptions::Topics(topics)
     }
 
-    /// The offsets that nobody has needed for `retention_ms`. Those of a group that has lost its
-    /// members count from that moment, all others from their commit.
+    /// The offsets that nobody has needed for the retention time. Those of a group that has lost
+    /// its members count from that moment, all others from their commit, but none from before the
+    /// stop of a mirror partition.
     fn expired_offsets(
         &self,
-        now: TimestampMs,
-        retention_ms: i64,
+        cx: &Context<'_>,
         pending: &BTreeSet<OffsetName>,
     ) -> Vec<OffsetName> {
         let (emptied, subscriptions) = match (&self.protocol_type, &self.state) {
@@ -275,7 +273,9 @@ impl Group {
         };
         let is_expired = |place: &(String, i32), committed: &CommittedOffset| {
             let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
-            now.0.saturating_sub(unused_since) >= retention_ms
+            let id = partition_id(committed.topic_id, place.1);
+            let unused_since = unused_since.max(cx.mirrored.last_mirrored(id, cx.now).0);
+            cx.now.0.saturating_sub(unused_since) >= cx.config.offsets_retention_ms
                 && !subscriptions.contain(&place.0)
                 && !pending.contains(&name_of(self, place))
         };

@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::offset_commit_request::{
@@ -22,6 +22,7 @@ use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use protocol::messages::{ConsumerProtocolSubscription, Message};
 use uuid::Uuid;
 
+use super::mirrored::FakeMirror;
 use super::*;
 use crate::GOLDEN;
 
@@ -81,6 +82,7 @@ impl<'a> Words<'a> {
 /// The machine, its log and its clock.
 struct Script {
     machine: GroupMachine,
+    mirror: FakeMirror,
     now: TimestampMs,
     request: u64,
     fresh: u128,
@@ -92,7 +94,8 @@ impl Script {
     fn new(delay: i32) -> Script {
         let config = GroupLimits { initial_rebalance_delay_ms: delay, ..GroupLimits::default() };
         Script {
-            machine: GroupMachine::new(config),
+            machine: GroupMachine::new(config, Box::new(FakeMirror::default())),
+            mirror: FakeMirror::default(),
             now: TimestampMs(0),
             request: 0,
             fresh: 0,
@@ -103,6 +106,7 @@ impl Script {
 
     fn command(&mut self, text: &str) -> String {
         let words = Words::new(text);
+        self.machine.mirrored = Box::new(self.mirror.clone());
         match words.name {
             "at" => {
                 self.now = TimestampMs(words.plain[0].parse().expect("a time"));
@@ -110,6 +114,15 @@ impl Script {
             }
             "delay" => {
                 *self = Script::new(words.plain[0].parse().expect("a delay"));
+                String::new()
+            }
+            "truncate" => {
+                let offset = Offset(words.number("at", 0).into());
+                self.mirror.truncations.push((offset, LeaderEpoch(words.number("epoch", -1))));
+                String::new()
+            }
+            "mirror-until" => {
+                self.mirror.stop = Some(TimestampMs(words.plain[0].parse().expect("a time")));
                 String::new()
             }
             "appended" => self.appended(&words.at(0)),
@@ -147,7 +160,8 @@ impl Script {
     }
 
     fn reload(&mut self) -> String {
-        self.machine = GroupMachine::new(self.machine.config.clone());
+        self.machine =
+            GroupMachine::new(self.machine.config.clone(), Box::new(self.mirror.clone()));
         self.appends.clear();
         for record in &self.committed {
             self.machine.replay(&record.key, record.value.as_ref()).expect("own records");
@@ -245,7 +259,6 @@ impl Script {
                 topics: BTreeSet::from([(words.at(0), words.topic_id())]),
                 until: TimestampMs(words.number("until", i32::MAX).into()),
             },
-            "log-cut" => log_cut(words),
             name => panic!("unknown command {name}"),
         }
     }
@@ -280,16 +293,6 @@ impl Script {
             fresh_id: Uuid::from_u128(self.fresh),
         }
     }
-}
-
-fn log_cut(words: &Words<'_>) -> GroupCommand {
-    GroupCommand::LogsCut(vec![LogCut {
-        topic: words.at(0),
-        topic_id: words.topic_id(),
-        partition: words.number("partition", 0),
-        offset: words.number("at", 0).into(),
-        leader_epoch: words.number("epoch", -1),
-    }])
 }
 
 fn delete_offsets(words: &Words<'_>) -> GroupCommand {
@@ -415,7 +418,6 @@ fn show(response: GroupResponse) -> String {
             let codes: Vec<String> = partitions.map(|p| code(p.error_code)).collect();
             format!("delete offsets {} [{}]", code(deleted.error_code), codes.join(", "))
         }
-        GroupResponse::LogsCut(code) => format!("log cut: {code:?}"),
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
     }

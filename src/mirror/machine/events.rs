@@ -210,6 +210,13 @@ pub enum SourceError {
         /// The id found.
         found: String,
     },
+    /// The source has other records at offsets that were copied, and no new leader epoch says so.
+    #[error(
+        "the source has other records than those copied from it, as after a restore from a \
+         backup; to keep the records here, use --stop; to follow the source, use --stop and then \
+         --start, which asks before it discards any, or delete the topic here and start it again"
+    )]
+    Diverged,
     /// The source holds batches of format v0 or v1.
     #[error("the source holds record batches of format v0 or v1; convert them there")]
     OldFormat,

@@ -90,7 +90,7 @@ pub(super) fn judge(
             failure: Failure::TopicMissing { probes: 0 },
             row: row(context, TOPIC_MISSING, error.to_string()),
         },
-        SourceError::ClusterChanged { .. } | SourceError::OldFormat => {
+        SourceError::ClusterChanged { .. } | SourceError::Diverged | SourceError::OldFormat => {
             permanent(context, error.to_string())
         }
         SourceError::Other { reason } => counted(context, attempt, reason),

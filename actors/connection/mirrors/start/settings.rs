@@ -10,11 +10,11 @@ use protocol::ids::TopicName;
 use protocol::messages::StartMirrorTopicsRequest;
 use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
+use raft::ExplicitSettings;
 
 use super::{SOURCE_DEADLINE, StartError, handle, refusal_of};
 use crate::connection::context::RequestContext;
-use crate::mirrors::source::SourceSettings;
-use crate::mirrors::sync::settings::remaining_differences;
+use crate::mirrors::sync::settings::{differences, effective, not_copied, to_copy};
 
 /// The same for topics that exist here: they can start without their settings.
 const WARNING_DEADLINE: Duration = Duration::from_secs(2);
@@ -65,15 +65,16 @@ impl StartSettings {
         let excluded = PatternSet::new(&config.topic_properties_exclude)
             .map_err(|error| invalid(error.to_string()))?;
         let settings = context.broker.host.settings();
+        let defaults = effective(&ExplicitSettings::new(), settings.broker());
         let mut read = StartSettings::default();
         for (name, theirs) in found {
             let ours = image.configs.topic_settings(&name);
             let is_new = image.topics.by_name(&name).is_none();
             match theirs {
                 Ok(theirs) => {
-                    let differences =
-                        remaining_differences(ours, &theirs, &excluded, settings.broker());
-                    read.add(&name, is_new, theirs, &differences);
+                    let ours = effective(ours, settings.broker());
+                    let differences = differences(&ours, &not_copied(&theirs, &excluded));
+                    read.add(&name, is_new, to_copy(&theirs, &defaults), &differences);
                 }
                 Err(error) if is_new => {
                     read.refused.push(refusal_of(&error).result(name.to_string()));
@@ -88,19 +89,19 @@ impl StartSettings {
         &mut self,
         topic: &TopicName,
         is_new: bool,
-        theirs: SourceSettings,
+        settings: ExplicitSettings,
         differences: &[String],
     ) {
         if !differences.is_empty() {
             let warning = format!(
-                "Some settings will differ from the source's: {}. To have them copied, set them \
-                 on the topic at the source.",
+                "Some settings will differ from the source's: {}. The mirror does not copy them; \
+                 see its mirror.topic.properties.exclude.",
                 differences.join("; ")
             );
             self.warnings.insert(topic.to_string(), warning);
         }
         if is_new {
-            let configs = theirs.explicit.into_iter();
+            let configs = settings.into_iter();
             let configs = configs.map(|(name, value)| TopicConfig { name, value }).collect();
             self.configs.push(TopicConfigs { topic: topic.to_string(), configs });
         }

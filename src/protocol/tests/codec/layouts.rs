@@ -30,8 +30,6 @@ pub const ONLY_OURS: &[&str] = &[
     "ListMirrorsResponse",
     "LocateOffsetsRequest",
     "LocateOffsetsResponse",
-    "LowerOffsetsRequest",
-    "LowerOffsetsResponse",
     "MirrorPartitionStateKey",
     "MirrorPartitionStateValue",
     "MirrorPidReset",
@@ -47,6 +45,8 @@ pub const ONLY_OURS: &[&str] = &[
     "RaftRpcResponse",
     "ReadMirrorStatesRequest",
     "ReadMirrorStatesResponse",
+    "RecordMirrorEventsRequest",
+    "RecordMirrorEventsResponse",
     "RecordMirrorStopsRequest",
     "RecordMirrorStopsResponse",
     "RecordSourceClusterIdRequest",
@@ -73,14 +73,15 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
     ("FindCoordinatorResponse", 7),
 ];
 
-/// Fields that only we have, all in those versions.
-const OUR_FIELDS: [(&str, &str); 6] = [
+/// Fields that only we have: in those versions, or under a tag that Kafka skips.
+const OUR_FIELDS: [(&str, &str); 7] = [
     ("CreateTopicsRequest", "MirrorInfo"),
     ("FetchRequest", "CompareFrom"),
     ("FetchRequest", "MirrorLeaderEpoch"),
     ("FetchResponse", "MirrorLeaderEpoch"),
     ("FetchResponse", "CompactionReaches"),
     ("FetchResponse", "NewerEpochs"),
+    ("OffsetCommitValue", "truncation"),
 ];
 
 /// The key that cluster mirroring shares with Kafka's UnregisterController.
@@ -183,7 +184,8 @@ fn our_lines(
 ) {
     for field in fields {
         if OUR_FIELDS.contains(&(message, &field.name)) {
-            assert!(field.versions.intersect(within).is_empty(), "{}", field.name);
+            let is_skipped = field.tag.is_some_and(|tag| tag >= 10_000);
+            assert!(is_skipped || field.versions.intersect(within).is_empty(), "{}", field.name);
             continue;
         }
         lines.push(format!("{}{}", "  ".repeat(depth), our_line(field, within)));

@@ -1,0 +1,80 @@
+//! What DescribeMirrors says about whole topics: when their offsets were copied, and problems that
+//! last beyond a stop.
+
+use std::collections::BTreeMap;
+
+use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
+use raft::{ExplicitSettings, MetadataImage};
+
+use crate::host::Host;
+use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::sync::settings::{differences, effective};
+
+const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source for longer than \
+    its delete.retention.ms, so it may keep deleted keys and serve aborted records as committed; \
+    to copy it again, delete it here and start it again";
+
+/// Topics without their partitions, by name. Those with nothing to report are left out.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct TopicNotes(BTreeMap<String, DescribedMirrorTopic>);
+
+impl TopicNotes {
+    /// What this node knows. Only a mirror's coordinator knows about settings and offsets.
+    pub(super) fn here(host: &Host, image: &MetadataImage, mirror: &MirrorShared) -> TopicNotes {
+        let settings = host.settings();
+        // Most topics have the same settings.
+        let mut values: BTreeMap<&ExplicitSettings, ExplicitSettings> = BTreeMap::new();
+        let mut notes = TopicNotes::default();
+        for topic in image.mirror_topics(&mirror.name) {
+            let (status, mut problems) = (mirror.syncs.topic(topic.id), Vec::new());
+            match status.uncopied_settings {
+                Some(Ok(theirs)) => {
+                    let explicit = image.configs.topic_settings(&topic.name);
+                    let ours = values
+                        .entry(explicit)
+                        .or_insert_with(|| effective(explicit, settings.broker()));
+                    let found = differences(ours, &theirs).join("; ");
+                    if !found.is_empty() {
+                        problems.push(format!("some settings are not copied: {found}"));
+                    }
+                }
+                Some(Err(error)) => {
+                    problems.push(format!("its settings at the source cannot be read: {error}"));
+                }
+                None => {}
+            }
+            if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
+                problems.push(OUT_OF_TOUCH.to_owned());
+            }
+            notes.add(&topic.name, status.offsets_copied_at.map_or(-1, |at| at.0), problems);
+        }
+        notes
+    }
+
+    /// The notes in another broker's response.
+    pub(super) fn of(topics: &[DescribedMirrorTopic]) -> TopicNotes {
+        let mut notes = TopicNotes::default();
+        for topic in topics {
+            notes.add(&topic.topic_name, topic.offsets_copied_ms, topic.problems.clone());
+        }
+        notes
+    }
+
+    fn add(&mut self, topic: &str, offsets_copied_ms: i64, problems: Vec<String>) {
+        if offsets_copied_ms >= 0 || !problems.is_empty() {
+            let (topic_name, partitions) = (topic.to_owned(), Vec::new());
+            let note =
+                DescribedMirrorTopic { topic_name, partitions, offsets_copied_ms, problems };
+            self.0.insert(topic.to_owned(), note);
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The topics in order of their names.
+    pub(super) fn into_topics(self) -> Vec<DescribedMirrorTopic> {
+        self.0.into_values().collect()
+    }
+}

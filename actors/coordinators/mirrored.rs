@@ -1,0 +1,35 @@
+//! Gives group coordinators the history of mirror partitions from the node's current image.
+
+use std::sync::Arc;
+
+use coordinator::MirroredPartitions;
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
+
+use crate::host::Host;
+
+#[derive(Debug)]
+pub(super) struct CurrentImage(pub(super) Arc<Host>);
+
+impl MirroredPartitions for CurrentImage {
+    fn last_truncation(&self, id: TopicIdPartition) -> i32 {
+        self.0.image().topics.partition(id).map_or(0, |found| found.history.last_truncation())
+    }
+
+    fn truncation_after(
+        &self,
+        id: TopicIdPartition,
+        number: i32,
+    ) -> Option<(Offset, LeaderEpoch)> {
+        let image = self.0.image();
+        let lowest = image.topics.partition(id)?.history.lowest_truncation_after(number)?;
+        Some((lowest.offset, lowest.leader_epoch))
+    }
+
+    fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
+        let image = self.0.image();
+        if image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only()) {
+            return now;
+        }
+        image.topics.partition(id).map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+    }
+}

@@ -1,0 +1,27 @@
+//! Reports events to the controller, which keeps the history of each mirror partition.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::messages::RecordMirrorEventsRequest;
+use protocol::messages::record_mirror_events_request::PartitionEvent;
+
+use crate::controller_client;
+use crate::host::Host;
+
+/// Deadline for finding and calling the controller.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Events per request.
+const EVENTS_MAX: usize = 1_000;
+
+/// Best effort: callers report again until the image shows their events.
+pub(super) async fn report(host: Arc<Host>, events: Vec<PartitionEvent>) {
+    for events in events.chunks(EVENTS_MAX) {
+        let request =
+            RecordMirrorEventsRequest { broker_id: host.node_id().0, events: events.to_vec() };
+        if let Err(error) = controller_client::call(&host, request.into(), DEADLINE).await {
+            return tracing::debug!(%error, "could not record events of mirror partitions");
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Decides when a copied offset may move backwards: at the first copy after a start, which undoes
+//! what a drill has left behind, and when the source's offset changes. An idle source never
+//! rewinds consumers that have moved here.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
+
+/// How long an offset is remembered that the source no longer shows. Groups are missing while
+/// their coordinator is down, and their return is not a change.
+const MEMORY_MS: i64 = 60 * 60 * 1_000;
+
+/// The source's offsets as of their last copy by this broker.
+#[derive(Debug, Default)]
+pub(super) struct OffsetChanges {
+    partitions: BTreeMap<TopicIdPartition, PartitionOffsets>,
+}
+
+#[derive(Debug)]
+struct PartitionOffsets {
+    /// The stop before the current start.
+    stopped_at: TimestampMs,
+    /// Whether a group that is not listed may move backwards. Not if this broker has only taken
+    /// over from another one, which may have copied the same offset long ago.
+    rewinds_new_groups: bool,
+    /// Each group's offset, and when it was last seen.
+    groups: BTreeMap<String, (i64, TimestampMs)>,
+}
+
+impl OffsetChanges {
+    /// Includes a partition in a copy, which may be the first one since its start.
+    pub(super) fn begin(&mut self, id: TopicIdPartition, stopped_at: TimestampMs, is_first: bool) {
+        if self.partitions.get(&id).is_none_or(|known| known.stopped_at != stopped_at) {
+            let new = PartitionOffsets {
+                stopped_at,
+                rewinds_new_groups: is_first,
+                groups: BTreeMap::new(),
+            };
+            self.partitions.insert(id, new);
+        }
+    }
+
+    /// Whether this offset of the source replaces a higher one here.
+    pub(super) fn may_rewind(&self, id: TopicIdPartition, group: &str, offset: i64) -> bool {
+        self.partitions.get(&id).is_some_and(|known| {
+            known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| *last != offset)
+        })
+    }
+
+    /// An offset was copied, or left alone on purpose.
+    pub(super) fn note(
+        &mut self,
+        id: TopicIdPartition,
+        group: &str,
+        offset: i64,
+        now: TimestampMs,
+    ) {
+        if let Some(known) = self.partitions.get_mut(&id) {
+            known.groups.insert(group.to_owned(), (offset, now));
+        }
+    }
+
+    /// All offsets of these partitions were noted, so any other one is new at the source.
+    pub(super) fn complete(&mut self, ids: &BTreeSet<TopicIdPartition>, now: TimestampMs) {
+        for (_, known) in self.partitions.iter_mut().filter(|(id, _)| ids.contains(id)) {
+            known.rewinds_new_groups = true;
+            known.groups.retain(|_, (_, seen_at)| now.0 - seen_at.0 < MEMORY_MS);
+        }
+    }
+
+    pub(super) fn retain_topics(&mut self, is_member: impl Fn(TopicId) -> bool) {
+        self.partitions.retain(|id, _| is_member(id.topic_id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::ids::PartitionIndex;
+
+    use super::*;
+
+    const ID: TopicIdPartition =
+        TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
+
+    #[test]
+    fn offsets_rewind_after_a_start_or_a_change_but_not_after_a_takeover() {
+        let (mut changes, now) = (OffsetChanges::default(), TimestampMs(1));
+        changes.begin(ID, TimestampMs::NONE, false);
+        assert!(!changes.may_rewind(ID, "g", 5));
+        changes.note(ID, "g", 5, now);
+        changes.complete(&BTreeSet::from([ID]), now);
+        assert!(!changes.may_rewind(ID, "g", 5));
+        assert!(changes.may_rewind(ID, "g", 6) && changes.may_rewind(ID, "new", 5));
+
+        changes.begin(ID, now, true);
+        assert!(changes.may_rewind(ID, "g", 5));
+        changes.note(ID, "g", 5, now);
+        // The first copy is repeated because another group failed.
+        changes.begin(ID, now, true);
+        assert!(!changes.may_rewind(ID, "g", 5) && changes.may_rewind(ID, "failed", 5));
+    }
+}

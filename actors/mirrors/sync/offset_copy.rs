@@ -1,0 +1,150 @@
+//! One copy of the groups' offsets: reads them at the source, commits them here, and records for
+//! which topics that was complete. Runs more often than the other steps, and on demand.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
+use raft::{MetadataImage, MirrorEventKind};
+
+use super::groups::{self, SourceGroups};
+use super::offsets::{self, Committed};
+use super::{SOURCE_DEADLINE, SyncContext, explain, join_errors};
+use crate::mirrors::history;
+use crate::mirrors::source::check_cluster;
+use crate::mirrors::sync_status::{Step, StepResult};
+
+/// Partitions that were writable and have had no complete copy since, with the time of their stop.
+type FirstCopies = BTreeMap<TopicIdPartition, TimestampMs>;
+
+/// What a successful copy left out.
+#[derive(Default)]
+struct Omissions {
+    /// Names the groups that were skipped on purpose.
+    groups: Option<String>,
+    /// Names the partitions that cannot take the source's offsets now.
+    partitions: Option<String>,
+}
+
+/// Copies the offsets. The result is in the mirror's status.
+pub async fn copy_offsets(context: &SyncContext) {
+    drop(copy_and_record(context).await);
+}
+
+/// Copies the offsets, and returns a sentence on the groups that were skipped, if any.
+///
+/// # Errors
+/// Why an offset of another group was not copied.
+pub async fn copy_offsets_completely(context: &SyncContext) -> Result<Option<String>, String> {
+    let Omissions { groups, partitions } = copy_and_record(context).await?;
+    partitions.map_or(Ok(groups), Err)
+}
+
+async fn copy_and_record(context: &SyncContext) -> Result<Omissions, String> {
+    let _permit = context.shared.offset_copies.acquire().await;
+    let (image, syncs) = (context.host.image(), &context.shared.syncs);
+    if image.active_topics(context.mirror()).next().is_none() {
+        // A success would be reported as the age of offsets that were never copied.
+        syncs.skip(Step::Groups);
+        return Ok(Omissions::default());
+    }
+    let began_at = context.host.clock.wall_time();
+    let copied = copy(context, &image, began_at).await;
+    let result: StepResult = match &copied {
+        Ok(left_out) => Ok(join([left_out.groups.clone(), left_out.partitions.clone()])),
+        Err(error) => Err(error.clone()),
+    };
+    syncs.record(context.mirror(), Step::Groups, began_at, result);
+    copied
+}
+
+async fn copy(
+    context: &SyncContext,
+    image: &MetadataImage,
+    began_at: TimestampMs,
+) -> Result<Omissions, String> {
+    let (mut partitions, first_copies) = begin(context, image);
+    let source = read(context, image).await?;
+    let committed = offsets::commit(context, &source.offsets).await;
+    if source.errors.is_empty() {
+        partitions.retain(|id| !committed.incomplete.contains(id));
+        let now = context.host.clock.now();
+        context.shared.syncs.offset_changes.lock().complete(&partitions, now);
+        note_times(context, image, &committed, began_at);
+        let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
+        let events = done.map(|(id, stop)| MirrorEventKind::OffsetCopy.event(id, stop)).collect();
+        history::report(Arc::clone(&context.host), events).await;
+    }
+    join_errors([source.errors, committed.errors].concat())?;
+    let name = |id: &TopicIdPartition| {
+        Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
+    };
+    let waiting = committed.incomplete.iter().filter_map(name).collect();
+    Ok(Omissions {
+        groups: join([
+            sentence("group(s) with members here keep their offsets", committed.in_use),
+            sentence("group(s) of other types are skipped", source.skipped),
+        ]),
+        partitions: sentence("partition(s) get no offsets until they are MIRRORING", waiting),
+    })
+}
+
+/// The partitions that take part, and those of them for which this is the first copy.
+fn begin(
+    context: &SyncContext,
+    image: &MetadataImage,
+) -> (BTreeSet<TopicIdPartition>, FirstCopies) {
+    let (mut partitions, mut first_copies) = (BTreeSet::new(), FirstCopies::new());
+    let syncs = &context.shared.syncs;
+    for topic in image.active_topics(context.mirror()) {
+        for (index, partition) in &topic.partitions {
+            let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+            let was_writable = topic.adopted_after_start() || partition.stop.last().is_some();
+            let is_first = was_writable && !partition.history.has_copied_offsets;
+            let stopped_at = partition.history.stopped_at;
+            syncs.offset_changes.lock().begin(id, stopped_at, is_first);
+            partitions.insert(id);
+            if is_first {
+                first_copies.insert(id, stopped_at);
+                syncs.edit_topic(topic.id, |topic| topic.offsets_copied_at = None);
+            }
+        }
+    }
+    (partitions, first_copies)
+}
+
+async fn read(context: &SyncContext, image: &MetadataImage) -> Result<SourceGroups, String> {
+    let config = image.mirror_config(context.mirror()).map_err(|error| error.to_string())?;
+    let cluster = context.client.refresh(SOURCE_DEADLINE).await;
+    let cluster = cluster.map_err(|error| explain(error.into()))?;
+    check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())
+        .map_err(|error| error.to_string())?;
+    let topics: BTreeMap<&str, TopicId> =
+        image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
+    groups::read(&context.client, &config, &topics).await
+}
+
+/// Topics whose copy was incomplete keep their earlier time.
+fn note_times(
+    context: &SyncContext,
+    image: &MetadataImage,
+    committed: &Committed,
+    began_at: TimestampMs,
+) {
+    let incomplete: BTreeSet<TopicId> =
+        committed.incomplete.iter().map(|id| id.topic_id).collect();
+    let topics = image.active_topics(context.mirror()).map(|topic| topic.id);
+    for id in topics.filter(|id| !incomplete.contains(id)) {
+        let time = committed.topics.contains(&id).then_some(began_at);
+        context.shared.syncs.edit_topic(id, |topic| topic.offsets_copied_at = time);
+    }
+}
+
+fn sentence(text: &str, names: Vec<String>) -> Option<String> {
+    let count = names.len();
+    join_errors(names).err().map(|names| format!("{count} {text}: {names}"))
+}
+
+fn join(sentences: [Option<String>; 2]) -> Option<String> {
+    sentences.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"))
+}

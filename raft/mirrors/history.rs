@@ -1,0 +1,187 @@
+//! Keeps the history of mirror partitions from the events that brokers report.
+
+use std::collections::BTreeMap;
+
+use protocol::ids::{
+    LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
+};
+use protocol::messages::record_mirror_events_request::PartitionEvent;
+use protocol::messages::record_mirror_events_response::EventResult;
+use protocol::messages::{RecordMirrorEventsRequest, RecordMirrorEventsResponse};
+
+use crate::decision::Decision;
+use crate::error::Error;
+use crate::image::MetadataImage;
+use crate::records::{MetadataRecord, MirrorHistory, MirrorPartitionHistory, Truncation};
+
+/// Truncations kept per partition.
+const TRUNCATIONS_MAX: usize = 32;
+
+/// The kinds of events in a RecordMirrorEvents request, with their numbers on the wire.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(i8)]
+pub enum MirrorEventKind {
+    /// The leader is about to truncate the log.
+    Truncation = 0,
+    /// The groups' offsets were copied after the stop at the event's time.
+    OffsetCopy = 1,
+    /// The leader fetched from the source.
+    Fetch = 2,
+    /// It did so after an interruption longer than `delete.retention.ms`.
+    LateFetch = 3,
+    /// It did so into an empty log.
+    FirstFetch = 4,
+}
+
+impl MirrorEventKind {
+    const ALL: [Self; 5] =
+        [Self::Truncation, Self::OffsetCopy, Self::Fetch, Self::LateFetch, Self::FirstFetch];
+
+    /// An event of this kind at a wall time.
+    pub fn event(self, at: TopicIdPartition, time: TimestampMs) -> PartitionEvent {
+        PartitionEvent {
+            topic_id: at.topic_id.0,
+            partition: at.partition.0,
+            kind: self as i8,
+            time_ms: time.0,
+            ..PartitionEvent::default()
+        }
+    }
+}
+
+impl MirrorHistory {
+    /// The number of the last truncation; 0 without one.
+    pub fn last_truncation(&self) -> i32 {
+        self.truncations.last().map_or(0, |truncation| truncation.number)
+    }
+
+    /// The truncation with the lowest offset among those after the one with this number.
+    pub fn lowest_truncation_after(&self, number: i32) -> Option<&Truncation> {
+        let later = self.truncations.iter().filter(|truncation| truncation.number > number);
+        later.min_by_key(|truncation| truncation.offset)
+    }
+
+    /// The history after a stop that left the log with this end.
+    pub(super) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
+        let mut history = Self { stopped_at: now, has_copied_offsets: false, ..self.clone() };
+        if log_end >= Offset::ZERO {
+            history.add_truncation(&PartitionEvent { offset: log_end.0, ..Default::default() });
+        }
+        history
+    }
+
+    pub(crate) fn into_record(
+        self,
+        topic_id: TopicId,
+        partition: PartitionIndex,
+    ) -> MetadataRecord {
+        let record = MirrorPartitionHistory { topic_id, partition, history: self };
+        MetadataRecord::MirrorPartitionHistory(record)
+    }
+
+    fn add(&mut self, kind: MirrorEventKind, event: &PartitionEvent) {
+        let time = TimestampMs(event.time_ms);
+        match kind {
+            MirrorEventKind::Truncation => self.add_truncation(event),
+            MirrorEventKind::OffsetCopy => self.has_copied_offsets |= time == self.stopped_at,
+            MirrorEventKind::Fetch => self.fetched_at = time,
+            MirrorEventKind::LateFetch | MirrorEventKind::FirstFetch => {
+                self.fetched_at = time;
+                self.may_lack_tombstones = kind == MirrorEventKind::LateFetch;
+            }
+        }
+    }
+
+    fn add_truncation(&mut self, event: &PartitionEvent) {
+        self.truncations.push(Truncation {
+            number: self.last_truncation().saturating_add(1),
+            offset: Offset(event.offset),
+            leader_epoch: LeaderEpoch(event.leader_epoch),
+            first_discarded_epoch: LeaderEpoch(event.first_discarded_epoch),
+            last_discarded_epoch: LeaderEpoch(event.last_discarded_epoch),
+        });
+        if self.truncations.len() > TRUNCATIONS_MAX {
+            // A group that has been idle for so long may read records again, but skips none.
+            let oldest = self.truncations.remove(0);
+            let next = &mut self.truncations[0];
+            if oldest.offset < next.offset {
+                *next = Truncation { number: next.number, ..oldest };
+            }
+        }
+    }
+}
+
+impl MetadataImage {
+    /// Adds events to the histories of their partitions, with one error code per event.
+    pub fn decide_record_mirror_events(
+        &self,
+        request: &RecordMirrorEventsRequest,
+    ) -> Decision<RecordMirrorEventsResponse> {
+        let mut histories: BTreeMap<(TopicId, PartitionIndex), MirrorHistory> = BTreeMap::new();
+        let mut response = RecordMirrorEventsResponse::default();
+        for event in &request.events {
+            let error_code = match self.check_event(NodeId(request.broker_id), event) {
+                Ok((kind, history)) => {
+                    let at = (TopicId(event.topic_id), PartitionIndex(event.partition));
+                    histories.entry(at).or_insert_with(|| history.clone()).add(kind, event);
+                    0
+                }
+                Err(error) => error.code(),
+            };
+            response.results.push(EventResult { error_code });
+        }
+        let records =
+            histories.into_iter().map(|((topic, index), new)| new.into_record(topic, index));
+        Decision::new(records.collect(), response)
+    }
+
+    fn check_event(
+        &self,
+        sender: NodeId,
+        event: &PartitionEvent,
+    ) -> Result<(MirrorEventKind, &MirrorHistory), Error> {
+        let (topic_id, partition) = (TopicId(event.topic_id), PartitionIndex(event.partition));
+        let topic = self.topics.by_id(topic_id).ok_or(Error::UnknownTopicId { topic_id })?;
+        let image = topic
+            .partitions
+            .get(&partition)
+            .ok_or_else(|| Error::UnknownPartition { topic: topic.name.clone(), partition })?;
+        let kind = MirrorEventKind::ALL.into_iter().find(|kind| *kind as i8 == event.kind);
+        let may_truncate = image.leader == Some(sender)
+            && topic.mirror_role(image).is_read_only()
+            && event.offset >= 0;
+        let reason = match kind {
+            None => format!("{} is not a kind of event", event.kind),
+            Some(MirrorEventKind::Truncation) if !may_truncate => {
+                format!("broker {sender} may not truncate {}-{partition}", topic.name)
+            }
+            Some(kind) => return Ok((kind, &image.history)),
+        };
+        Err(Error::InvalidRequest { reason })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn truncated_at(offsets: impl IntoIterator<Item = i64>) -> MirrorHistory {
+        let stop = |history: MirrorHistory, end| history.after_stop(Offset(end), TimestampMs(1));
+        offsets.into_iter().fold(MirrorHistory::default(), stop)
+    }
+
+    #[test]
+    fn only_later_truncations_limit_a_commit() {
+        let history = truncated_at([10, 50, 30, 70]);
+        let limit = |number| history.lowest_truncation_after(number).map(|found| found.offset.0);
+        assert_eq!([0, 1, 2, 3, 4].map(limit), [Some(10), Some(30), Some(30), Some(70), None]);
+    }
+
+    #[test]
+    fn bounded_history_keeps_its_lowest_truncation() {
+        let history = truncated_at(1..=100);
+        assert_eq!((history.truncations.len(), history.last_truncation()), (TRUNCATIONS_MAX, 100));
+        assert_eq!(history.lowest_truncation_after(0).unwrap().offset, Offset(1));
+        assert_eq!(history.lowest_truncation_after(90).unwrap().offset, Offset(91));
+    }
+}

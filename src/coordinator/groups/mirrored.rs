@@ -1,0 +1,77 @@
+//! What mirroring means for committed offsets. After a truncation other records take the place of
+//! the discarded ones, and a group that resumed above it would skip them. So each commit stores
+//! the number of its partition's last truncation, and later ones lower it when it is read.
+
+use std::fmt::Debug;
+
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
+use uuid::Uuid;
+
+use super::group::CommittedOffset;
+
+/// What the cluster's metadata says about the mirroring of partitions.
+pub trait MirroredPartitions: Debug + Send {
+    /// The number of the last truncation; 0 without one.
+    fn last_truncation(&self, partition: TopicIdPartition) -> i32;
+
+    /// The lowest offset of any later truncation, and the epoch of the record before it.
+    fn truncation_after(
+        &self,
+        partition: TopicIdPartition,
+        number: i32,
+    ) -> Option<(Offset, LeaderEpoch)>;
+
+    /// The last wall time at which it was mirrored: `now` until its stop, `NONE` if it never was.
+    fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs;
+}
+
+pub(super) fn partition_id(topic_id: Uuid, partition: i32) -> TopicIdPartition {
+    TopicIdPartition { topic_id: TopicId(topic_id), partition: PartitionIndex(partition) }
+}
+
+impl CommittedOffset {
+    /// The commit as the truncations since then have left it.
+    pub(super) fn lowered(&self, partition: i32, mirrored: &dyn MirroredPartitions) -> Self {
+        let id = partition_id(self.topic_id, partition);
+        match mirrored.truncation_after(id, self.truncation) {
+            Some((Offset(offset), LeaderEpoch(leader_epoch))) if offset < self.offset => {
+                CommittedOffset { offset, leader_epoch, ..self.clone() }
+            }
+            Some(_) | None => self.clone(),
+        }
+    }
+}
+
+/// A cluster that mirrors only partition 0 of the topic with id 1.
+#[cfg(test)]
+#[derive(Clone, Debug, Default)]
+pub(super) struct FakeMirror {
+    pub truncations: Vec<(Offset, LeaderEpoch)>,
+    pub stop: Option<TimestampMs>,
+}
+
+#[cfg(test)]
+impl FakeMirror {
+    fn of(&self, partition: TopicIdPartition) -> Option<&Self> {
+        (partition == partition_id(Uuid::from_u128(1), 0)).then_some(self)
+    }
+}
+
+#[cfg(test)]
+impl MirroredPartitions for FakeMirror {
+    fn last_truncation(&self, partition: TopicIdPartition) -> i32 {
+        self.of(partition).map_or(0, |mirror| mirror.truncations.len().try_into().unwrap())
+    }
+
+    fn truncation_after(
+        &self,
+        partition: TopicIdPartition,
+        number: i32,
+    ) -> Option<(Offset, LeaderEpoch)> {
+        self.of(partition)?.truncations.iter().skip(number.try_into().unwrap()).min().copied()
+    }
+
+    fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs {
+        self.of(partition).and_then(|mirror| mirror.stop).unwrap_or(TimestampMs::NONE).min(now)
+    }
+}

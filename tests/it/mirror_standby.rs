@@ -1,0 +1,217 @@
+//! What a standby needs besides the records, so that a failover loses nothing: the source's
+//! retention, producer ids of its own, and the offsets of the real groups.
+
+use actors::peers::LinkMode;
+use protocol::ids::NodeId;
+use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
+use protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use protocol::messages::{
+    DescribeMirrorsRequest, DescribeMirrorsResponse, InitProducerIdRequest,
+    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse,
+};
+
+use crate::fixture::{Fixture, PATIENCE, eventually, over_local_links};
+use crate::mirror_commands::{MIRROR, MIRROR_CONFIG, TOPIC_CONFIG};
+
+over_local_links! {
+    retention_defaults_of_the_source_outlast_a_failover,
+    clusters_hand_out_different_producer_ids,
+    start_after_a_drill_rewinds_groups_once,
+    truncation_lowers_only_earlier_commits,
+    streams_groups_are_copied_and_other_types_named,
+}
+
+const SETTINGS: [(&str, &str); 3] = [
+    ("mirror.topic.num.partitions", "1"),
+    ("offsets.topic.num.partitions", "1"),
+    ("group.initial.rebalance.delay.ms", "0"),
+];
+
+impl Fixture {
+    /// What DescribeMirrors says about a topic.
+    pub async fn described_topic(&self, topic: &str) -> DescribedMirrorTopic {
+        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
+        let answer: DescribeMirrorsResponse = self.ask(1, request).await;
+        let mut topics = answer.mirrors.into_iter().flat_map(|mirror| mirror.topics);
+        topics.find(|found| found.topic_name == topic).unwrap()
+    }
+}
+
+/// A source with ten records in the topic `t`, and its standby.
+struct Pair {
+    source: Fixture,
+    standby: Fixture,
+}
+
+impl Pair {
+    async fn start(links: LinkMode, source_settings: &[(&str, &str)]) -> Pair {
+        let settings = [&SETTINGS[..], source_settings].concat();
+        let source = Fixture::start("source", 1, links, &settings).await;
+        let standby = Fixture::start("standby", 1, links, &SETTINGS).await;
+        source.create("t", 1, 1).await;
+        write_ten(&source).await;
+        standby.create_mirror(&source.cluster.bootstrap()).await;
+        let pair = Pair { source, standby };
+        pair.mirror(10).await;
+        pair
+    }
+
+    /// Starts the topic, and waits until the copy has this end.
+    async fn mirror(&self, end: i64) {
+        self.standby.start_mirroring("t").await;
+        eventually("the copy is complete", async || {
+            self.standby.wait_for_mirror_state("t", 0, "MIRRORING").await.destination_offset == end
+        })
+        .await;
+    }
+
+    async fn fail_over(&self) {
+        self.standby.stop_mirroring("t").await;
+        self.standby.wait_for_mirror_state("t", 0, "STOPPED").await;
+    }
+
+    async fn restart_standby(&mut self) {
+        self.standby.cluster.crash_node(NodeId(1)).await;
+        self.standby.cluster.start_node(NodeId(1)).await.unwrap();
+        self.standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
+        self.standby.reconnect().await;
+        self.standby.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    }
+
+    /// A group's offset on the standby after another copy.
+    async fn copied(&self, group: &str) -> i64 {
+        let mirror = self.standby.any().mirrors.get(MIRROR).unwrap();
+        let mut offset = -1;
+        eventually("the offsets are copied", async || {
+            let is_copied = mirror.copy_offsets(PATIENCE).await.is_ok();
+            offset = self.standby.committed(group, "t").await.0;
+            is_copied && offset >= 0
+        })
+        .await;
+        offset
+    }
+
+    async fn stop(mut self) {
+        self.standby.cluster.stop().await;
+        self.source.cluster.stop().await;
+    }
+}
+
+async fn write_ten(cluster: &Fixture) {
+    for index in 0..10 {
+        cluster.produce(cluster.id("t", 0), &format!("record-{index}")).await;
+    }
+}
+
+async fn retention_defaults_of_the_source_outlast_a_failover(links: LinkMode) {
+    let defaults = [("log.retention.ms", "-1"), ("log.message.timestamp.type", "LogAppendTime")];
+    let pair = Pair::start(links, &defaults).await;
+    let Pair { source, standby } = &pair;
+    assert_eq!(standby.setting("t", "retention.ms").as_deref(), Some("-1"));
+    assert_eq!(standby.setting("t", "retention.bytes"), None, "the defaults are equal");
+    source.create("discovered", 1, 1).await;
+    standby.set(MIRROR_CONFIG, MIRROR, "mirror.topics.include", Some("disc.*")).await;
+    standby.wait_for_mirror_state("discovered", 0, "MIRRORING").await;
+    standby.wait_for_syncs(1).await;
+    assert_eq!(standby.setting("discovered", "retention.ms").as_deref(), Some("-1"));
+
+    pair.fail_over().await;
+    assert_eq!(standby.setting("t", "retention.ms").as_deref(), Some("-1"));
+    let problems = standby.described_topic("t").await.problems.concat();
+    let expected = "message.timestamp.type is CreateTime here, LogAppendTime there";
+    assert!(problems.ends_with(expected), "{problems}");
+    standby.set(TOPIC_CONFIG, "t", "message.timestamp.type", Some("LogAppendTime")).await;
+    assert_eq!(standby.described_topic("t").await.problems.concat(), "");
+    pair.stop().await;
+}
+
+async fn clusters_hand_out_different_producer_ids(links: LinkMode) {
+    let pair = Pair::start(links, &[]).await;
+    let mut ids = [-1, -1];
+    for (cluster, id) in [&pair.source, &pair.standby].into_iter().zip(&mut ids) {
+        eventually("a producer gets an id", async || {
+            let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+            let answer: InitProducerIdResponse = cluster.ask(1, request).await;
+            *id = answer.producer_id;
+            answer.error_code == 0
+        })
+        .await;
+    }
+    assert_ne!(ids[0], ids[1]);
+    assert!(ids.iter().all(|id| (1 << 40..1 << 52).contains(id)), "{ids:?}");
+    pair.stop().await;
+}
+
+async fn start_after_a_drill_rewinds_groups_once(links: LinkMode) {
+    let mut pair = Pair::start(links, &[]).await;
+    pair.source.commit("billing", "t", 3).await;
+    assert_eq!(pair.copied("billing").await, 3);
+    pair.fail_over().await;
+    pair.standby.commit("billing", "t", 10).await;
+    pair.mirror(10).await;
+    assert_eq!(pair.copied("billing").await, 3);
+
+    // Consumers that have moved here keep their progress until the source's offset changes.
+    pair.standby.commit("billing", "t", 8).await;
+    assert_eq!(pair.copied("billing").await, 8);
+    pair.restart_standby().await;
+    assert_eq!(pair.copied("billing").await, 8);
+    pair.source.commit("billing", "t", 4).await;
+    assert_eq!(pair.copied("billing").await, 4);
+    pair.stop().await;
+}
+
+async fn truncation_lowers_only_earlier_commits(links: LinkMode) {
+    let mut pair = Pair::start(links, &[]).await;
+    pair.fail_over().await;
+    write_ten(&pair.standby).await;
+    pair.standby.commit("earlier", "t", 15).await;
+    assert_eq!(pair.standby.committed("earlier", "t").await.0, 15);
+    write_ten(&pair.source).await;
+    pair.mirror(20).await;
+    pair.standby.commit("later", "t", 15).await;
+    pair.restart_standby().await;
+    assert_eq!((pair.copied("earlier").await, pair.copied("later").await), (10, 15));
+    pair.stop().await;
+}
+
+async fn streams_groups_are_copied_and_other_types_named(links: LinkMode) {
+    let pair = Pair::start(links, &[]).await;
+    let Pair { source, standby } = &pair;
+    standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.include", Some("none")).await;
+    for (group, protocol_type) in [("counter", "streams"), ("queue", "share")] {
+        source.commit(group, "t", 7).await;
+        let protocol = JoinGroupRequestProtocol { name: "any".to_owned(), ..Default::default() };
+        let request = JoinGroupRequest {
+            group_id: group.to_owned(),
+            group_instance_id: Some("one".to_owned()),
+            session_timeout_ms: 60_000,
+            rebalance_timeout_ms: 60_000,
+            protocol_type: protocol_type.to_owned(),
+            protocols: vec![protocol],
+            ..JoinGroupRequest::default()
+        };
+        let joined: JoinGroupResponse = source.ask(1, request).await;
+        assert_eq!(joined.error_code, 0, "{joined:?}");
+    }
+    let mirror = standby.any().mirrors.get(MIRROR).unwrap();
+    assert_eq!(mirror.copy_offsets(PATIENCE).await, Ok(None));
+    let copied_at = async || standby.described_topic("t").await.offsets_copied_ms;
+    assert_eq!(copied_at().await, -1, "no group is included");
+
+    standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.include", None).await;
+    standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.sync.interval.ms", Some("100")).await;
+    // More copies than the general sync makes after a start.
+    let mut times = std::collections::BTreeSet::new();
+    eventually("offsets are copied at their own interval", async || {
+        times.insert(copied_at().await);
+        times.len() > 12
+    })
+    .await;
+    assert_eq!(standby.committed("counter", "t").await.0, 7);
+    let skipped = standby.syncs().await["group offsets"].clone().unwrap();
+    assert!(skipped.ends_with("skipped: queue (share)"), "{skipped}");
+    pair.fail_over().await;
+    assert!(copied_at().await > 0);
+    pair.stop().await;
+}
