@@ -13,6 +13,7 @@ pub mod started_request;
 mod acls;
 pub mod admin;
 pub mod api_versions;
+pub mod await_topics;
 mod delete_records;
 mod describe_client_quotas;
 pub mod describe_cluster;

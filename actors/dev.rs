@@ -170,7 +170,11 @@ impl DevCluster {
         let mut cluster = DevCluster::describe(process, spec).await?;
         let ids: Vec<NodeId> = node_ids(spec).collect();
         cluster.brokers = cluster.cluster.start_nodes(&ids).await?;
-        cluster._http = HttpPorts::open(&cluster.chaos).await?;
+        let http = HttpPorts::open(&cluster.chaos).await;
+        if http.is_err() {
+            cluster.stop().await;
+        }
+        cluster._http = http?;
         Ok(cluster)
     }
 

@@ -32,6 +32,8 @@ pub mod edge;
 
 pub mod metrics;
 
+pub mod readiness;
+
 pub mod connection;
 
 pub mod mirrors;

@@ -97,13 +97,16 @@ impl Server {
         while !self.becomes_ready().await {
             tokio::time::sleep(READY_POLL).await;
         }
+        crate::readiness::wait_for_partitions(&self.brokers()).await;
+    }
+
+    fn brokers(&self) -> Vec<Arc<Broker>> {
+        self.nodes().into_values().filter(|node| node.host.config.roles.broker).collect()
     }
 
     async fn becomes_ready(&self) -> bool {
-        let brokers = self.nodes().into_values().filter(|node| node.host.config.roles.broker);
-        let brokers: Vec<_> = brokers.collect();
         let is_ready = |node: Arc<Broker>| node.host.why_not_ready().is_none();
-        cluster::wait_until_ready(&brokers, REPORT_POLL).await
+        cluster::wait_until_ready(&self.brokers(), REPORT_POLL).await
             && self.cluster.members().values().all(|node| node.broker().is_some_and(is_ready))
     }
 

@@ -21,7 +21,9 @@ use protocol::messages::{
     UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use raft::{ExplicitSettings, MetadataImage, ResourceKind};
+use tokio::time::Instant;
 
+use super::await_topics::{SERVED_WAIT, wait_until_served};
 use super::context::RequestContext;
 use super::mirrors;
 use super::refusals;
@@ -78,24 +80,35 @@ pub(super) async fn wait_until_seen(host: &Host, seen: impl Fn(&MetadataImage) -
     }
 }
 
+/// The time that is left to wait for new partitions. The wait ends halfway through the request's
+/// timeout, if it has one, so that it never makes the client give up.
+fn served_wait(arrived: Instant, timeout_ms: i32) -> Duration {
+    match u64::try_from(timeout_ms) {
+        Ok(0) | Err(_) => SERVED_WAIT,
+        Ok(ms) => Duration::from_millis(ms / 2).saturating_sub(arrived.elapsed()).min(SERVED_WAIT),
+    }
+}
+
 /// Handles a CreateTopics request.
 pub async fn create_topics(
     context: RequestContext,
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
+    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
     let mut response: CreateTopicsResponse = forward(&context, request).await;
     // A topic that was only validated has no id.
-    let created: Vec<TopicId> = response
+    let (created, names): (Vec<TopicId>, Vec<&str>) = response
         .topics
         .iter()
         .filter(|topic| topic.error_code == 0)
-        .map(|topic| TopicId(topic.topic_id))
-        .filter(|id| !id.is_zero())
+        .map(|topic| (TopicId(topic.topic_id), topic.name.as_str()))
+        .filter(|(id, _)| !id.is_zero())
         .collect();
     wait_until_seen(&context.broker.host, |image| {
         created.iter().all(|id| image.topics.by_id(*id).is_some())
     })
     .await;
+    wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
         show_settings(&context, topic);
     }
@@ -162,6 +175,7 @@ pub async fn create_partitions(
     let requested: Vec<(String, i32)> =
         request.topics.iter().map(|topic| (topic.name.clone(), topic.count)).collect();
     let validate_only = request.validate_only;
+    let (arrived, timeout_ms) = (Instant::now(), request.timeout_ms);
     let response: CreatePartitionsResponse = forward(&context, request).await;
     if !validate_only {
         let done = response.results.iter().filter(|result| result.error_code == 0);
@@ -175,6 +189,8 @@ pub async fn create_partitions(
             grown.iter().all(|(name, wanted)| count(image, name) >= *wanted)
         })
         .await;
+        let names = Vec::from_iter(done);
+        wait_until_served(&context.broker.host, &names, served_wait(arrived, timeout_ms)).await;
     }
     response
 }

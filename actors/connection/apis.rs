@@ -3,6 +3,7 @@
 
 use protocol::api::{ApiKey, Request, Response};
 
+use super::await_topics::await_topics;
 use super::context::RequestContext;
 use super::groups::{deletion, offsets};
 use super::link;
@@ -160,6 +161,7 @@ apis! {
         LocateOffsets, Brokers: locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewMirrorStart, Brokers: mirrors::start::cuts::here(&context, &request).await;
         RetryMirrorTopics, Brokers: mirrors::retry::here(&context, &request);
+        AwaitTopics, Brokers: await_topics(&context.broker, &request).await;
         ReadMirrorStates, Brokers: served_states::read(&context.broker.shards, request).await;
         WriteMirrorStates, Brokers: served_states::write(&context.broker.shards, request).await;
 

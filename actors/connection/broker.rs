@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use net::ByteBudget;
+use tokio::sync::OnceCell;
 
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
@@ -46,6 +47,8 @@ pub struct Broker {
     pub response_budget: ResponseBudget,
     /// Counts requests by API.
     pub request_totals: RequestTotals,
+    /// Set once a lookup on this node has waited for the first group coordinators to load.
+    pub(super) coordinators_awaited: OnceCell<()>,
     client_request_budget: ByteBudget,
     broker_request_budget: ByteBudget,
 }
@@ -73,6 +76,7 @@ impl Broker {
             long_lookups: LongWork::default(),
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
             request_totals: RequestTotals::default(),
+            coordinators_awaited: OnceCell::new(),
             client_request_budget: ByteBudget::new(request_bytes),
             broker_request_budget: ByteBudget::new(BROKER_REQUEST_BYTES_MAX),
             host,

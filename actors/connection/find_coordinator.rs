@@ -9,11 +9,13 @@ use std::time::Duration;
 
 use mirror::keys::{coordinator_of_mirror, parse_partition_key};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, PartitionIndex, TopicIdPartition};
 use protocol::messages::find_coordinator_response::Coordinator;
 use protocol::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use raft::{MetadataImage, MirrorName};
 
+use super::await_topics::{SERVED_WAIT, wait_until_served};
+use super::broker::Broker;
 use super::context::RequestContext;
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::error::Error;
@@ -48,6 +50,10 @@ pub async fn find_coordinator(
         Ok(kind) => locate::ensure_topic(&context.broker.host, *kind, TOPIC_DEADLINE).await,
         Err(_) => Ok(()),
     };
+    if matches!((&kind, &available), (Ok(ShardKind::Group), Ok(()))) {
+        let broker = &context.broker;
+        broker.coordinators_awaited.get_or_init(|| await_new_coordinators(broker)).await;
+    }
     let image = context.broker.host.image();
     let answer = |key: &String| {
         let found = match (&kind, &available) {
@@ -69,6 +75,18 @@ pub async fn find_coordinator(
         host: one.host,
         port: one.port,
         ..FindCoordinatorResponse::default()
+    }
+}
+
+/// Waits until the coordinators of a new offsets topic have loaded, so that a cluster's first
+/// group request succeeds. Every node does so once: another may have created the topic just now.
+async fn await_new_coordinators(broker: &Broker) {
+    let name = ShardKind::Group.topic();
+    let is_new = broker.host.image().topics.by_name(name).is_some_and(|topic| {
+        topic.partitions.values().all(|partition| partition.leader_epoch == LeaderEpoch(0))
+    });
+    if is_new {
+        wait_until_served(&broker.host, &[name], SERVED_WAIT).await;
     }
 }
 

@@ -17,6 +17,7 @@ use protocol::messages::{
 use raft::{MetadataImage, TopicImage};
 
 use super::admin;
+use super::await_topics::wait_until_served;
 use super::context::RequestContext;
 use super::listener_view::{CLUSTER_OPERATIONS, ListenerView, TOPIC_OPERATIONS, VisiblePartition};
 use crate::coordinators::locate::automatic_topic;
@@ -247,6 +248,8 @@ async fn create(context: &RequestContext, names: &[&TopicName]) {
     let seen =
         |image: &MetadataImage| expected.iter().all(|name| image.topics.by_name(name).is_some());
     context.broker.host.wait_for_image(CREATION_WAIT, seen).await;
+    let names: Vec<&str> = expected.iter().map(String::as_str).collect();
+    wait_until_served(&context.broker.host, &names, CREATION_WAIT).await;
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{GroupMachine, MirrorStateMachine};
+use coordinator::{GroupCommand, GroupMachine, MirrorStateCommand, MirrorStateMachine};
 use protocol::ids::LeaderEpoch;
 use ractor::{ActorCell, ActorRef};
 use tokio::sync::Semaphore;
@@ -119,6 +119,24 @@ impl ShardHandle {
             }
             ShardKind::MirrorState => {
                 ShardHandle::MirrorState(CoordinatorShardHandle::new(cell.into(), in_flight))
+            }
+        }
+    }
+
+    /// Whether it has loaded its log: it answers an empty query within `deadline`.
+    pub async fn is_loaded(&self, deadline: Duration) -> bool {
+        match self {
+            ShardHandle::Group(handle) => {
+                let query =
+                    GroupCommand::DescribeGroup { group_id: String::new(), api_version: 0 };
+                handle.call(query, deadline).await.is_ok()
+            }
+            ShardHandle::MirrorState(handle) => {
+                let (request, topic_ids) = Default::default();
+                handle
+                    .call(MirrorStateCommand::Read { request, topic_ids }, deadline)
+                    .await
+                    .is_ok()
             }
         }
     }
