@@ -86,7 +86,8 @@ tidy() {
 
 unit() {
   cargo test --workspace --exclude heliograph --features failpoints --locked -q &&
-    cargo test -p heliograph --features failpoints --bins --locked -q
+    cargo test -p heliograph --features failpoints --lib --locked -q &&
+    cargo test -p heliograph --features failpoints --doc --locked -q
 }
 
 ring() {

@@ -7,18 +7,18 @@ mod dev;
 mod dump_log;
 mod features;
 mod guide;
-mod mirrors;
+pub(crate) mod mirrors;
 mod server;
 mod storage_tool;
 
 mod cluster;
 mod columns;
-mod folder;
 mod interrupt;
 mod logging;
 mod node_settings;
 mod progress;
 mod ready_file;
+mod running;
 mod topic;
 
 use std::ffi::OsString;
@@ -27,8 +27,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Instant;
 
-use anyhow::{Context, Result};
 use clap::{Parser, Subcommand};
+
+use crate::folder;
+use crate::library::cluster::main_runtime;
 
 /// Called by one of these names, or with `.sh` after it, the binary is that tool alone.
 const TOOLS: [&str; 5] =
@@ -86,16 +88,6 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
             if failed || printed.is_err() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
         }
     }
-}
-
-/// The runtime of the process itself. Each node works on runtimes of its own.
-fn main_runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .thread_name("heliograph")
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")
 }
 
 /// Data threads per node: the nodes of a process share its processors.

@@ -4,13 +4,11 @@
 //! Exit codes: 0 success; 1 failure, with the reason on standard error; 2 a difference found by
 //! `kafka-mirrors --verify`; 130 after a second Ctrl-C.
 
-mod cli;
-
 use std::process::ExitCode;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    cli::run(std::env::args_os().collect())
+    heliograph::cli::run(std::env::args_os().collect())
 }

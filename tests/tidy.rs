@@ -655,8 +655,9 @@ fn check_codes(path: &str, text: &str) -> Vec<Fault> {
 }
 
 /// Public items here need no caller outside of tests: disks and stores in memory that tests break,
-/// golden files, and a replacement for an external crate.
-const SEAMS: [&str; 4] = [
+/// golden files, a replacement for an external crate, and the library for the tests of users.
+const SEAMS: [&str; 5] = [
+    "src/library/",
     "src/golden/",
     "src/storage/disk/memory.rs",
     "raft/consensus/store/memory.rs",

@@ -1,11 +1,9 @@
 //! `heliograph dev`: runs a cluster in this process until Ctrl-C. Owns the command's arguments,
-//! the order of startup and shutdown, and the exit code. `actors` runs the cluster, [`banner`]
+//! the order of startup and shutdown, and the exit code. [`Cluster`] runs the nodes, [`banner`]
 //! prints.
 
 mod banner;
 mod mirror;
-#[cfg(feature = "failpoints")]
-mod orders;
 mod overrides;
 
 use std::net::Ipv6Addr;
@@ -16,21 +14,24 @@ use std::time::{Duration, Instant};
 use actors::crash_point::crash_point;
 use actors::dev::{ClientAccess, DevCluster, DevSpec, World};
 use actors::peers::LinkMode;
-use actors::process::ProcessHandle;
 use anyhow::{Context, Result, anyhow, bail};
 use config::HostPort;
 use protocol::ids::NodeId;
 
 use self::mirror::MirrorSpec;
-use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
 use super::ready_file::{self, Ready};
-use super::{logging, say};
+use super::{logging, running, say};
+use crate::Cluster;
+use crate::folder::{self, Folder};
+use crate::library::builder::NODES_DEFAULT;
+use crate::library::topics::NewTopic;
 
 const EXAMPLES: &str = "\
 Examples:
   heliograph dev
-  heliograph dev --nodes 1 --port 0 --ready-file ready.json
+  heliograph dev --nodes 1 --port 0 --ready-file ready.json \\
+      --topic orders:6 --until-stdin-closes
   heliograph dev --dir ./cluster --override num.partitions=6 \\
       --override log.segment.bytes=1048576
   heliograph dev --listen 0.0.0.0 --advertise my-laptop
@@ -40,18 +41,12 @@ Examples:
 Warnings are logged to standard error. Set RUST_LOG=info to see more.
 
 Exit codes:
-  0    clean shutdown by Ctrl-C, SIGTERM or a closed terminal; also --help
+  0    clean shutdown by Ctrl-C, SIGTERM, a closed terminal or input; --help
   1    invalid usage, or the cluster failed (the reason is on standard error)
   130  stopped immediately by a second Ctrl-C";
 
-const NODES_DEFAULT: usize = 3;
-
-/// Time limit for the cluster to become ready to create topics.
-const READY_DEADLINE: Duration = Duration::from_secs(60);
 /// A start that takes longer than this prints a notice.
 const QUIET_START: Duration = Duration::from_secs(1);
-/// Time limit for a clean shutdown.
-const STOP_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Run a cluster in this process until Ctrl-C.
 #[derive(clap::Args, Debug)]
@@ -77,8 +72,8 @@ pub struct Arguments {
     /// on every interface unless --listen is given
     #[arg(long, value_name = "NAME:PORT", value_parser = parse_container_listener)]
     container_listener: Option<HostPort>,
-    /// Port of the first node for /metrics, /healthz and /readyz; the others count up from it. By
-    /// default, each node takes a free port
+    /// Port of the first node for the chaos API, /metrics, /healthz and /readyz; the others count
+    /// up from it. By default, each node takes a free port
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     http_port: u16,
     /// Id of the first node; the others count up from it
@@ -93,8 +88,15 @@ pub struct Arguments {
     /// Refuse settings that have no effect here, instead of ignoring them with a warning
     #[arg(long)]
     strict: bool,
-    /// Write bootstrap, cluster_id, nodes and ready_ms to this JSON file once topics can be
-    /// created
+    /// Create this topic before the cluster is ready, unless it exists; can be repeated
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS]")]
+    new_topics: Vec<NewTopic>,
+    /// Stop at the end of standard input. Give it a pipe, and the cluster ends with its parent
+    /// process, even if that is killed
+    #[arg(long)]
+    until_stdin_closes: bool,
+    /// Write bootstrap, cluster_id, http, nodes and ready_ms to this JSON file once the cluster
+    /// serves every kind of request
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
@@ -138,13 +140,7 @@ fn parse_container_listener(text: &str) -> Result<HostPort, String> {
 /// Runs the cluster until it is stopped or fails, and returns the exit code.
 pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
     logging::start("warn");
-    let outcome = super::main_runtime().and_then(|runtime| {
-        let outcome = runtime.block_on(run_until_interrupted(arguments, started));
-        // The remaining tasks have been asked to stop: do not wait for them.
-        runtime.shutdown_background();
-        outcome
-    });
-    match outcome {
+    match run_until_interrupted(arguments, started) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("heliograph dev: {error:#}");
@@ -153,7 +149,7 @@ pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
     }
 }
 
-async fn run_until_interrupted(arguments: &Arguments, started: Instant) -> Result<()> {
+fn run_until_interrupted(arguments: &Arguments, started: Instant) -> Result<()> {
     ready_file::remove(arguments.ready_file.as_deref())?;
     let folder = Folder::open(arguments.dir.as_deref(), "dev")?;
     let mirror = requested_mirror(arguments)?;
@@ -164,51 +160,66 @@ async fn run_until_interrupted(arguments: &Arguments, started: Instant) -> Resul
     check_ports(arguments, nodes)?;
     let spec = spec(arguments, &folder, nodes)?;
     let temporary = folder.temporary();
-    let interrupt = Interrupt::listen(move || {
+    let remove_data = move || {
         temporary.as_deref().map(folder::remove_at_once);
-    })
-    .context("cannot install the signal handlers")?;
-    let process = ProcessHandle::start().await.context("cannot start the root actor")?;
-    let mut cluster = DevCluster::start(&process, &spec).await?;
-    #[cfg(feature = "failpoints")]
-    tokio::spawn(orders::run(cluster.handle().clone()));
-    let outcome = tokio::select! {
-        outcome = serve(&cluster, arguments, mirror.as_ref(), &folder, started) => outcome,
-        why = cluster.handle().last_ended() => Err(anyhow!("all nodes have stopped: {why}")),
-        () = process.ended() => Err(anyhow!("the cluster stopped; the log lines above say why")),
-        () = interrupt.received() => Ok(()),
     };
+    let runtime = super::main_runtime()?;
+    let interrupt = runtime
+        .block_on(async { Interrupt::listen(remove_data) })
+        .context("cannot install the signal handlers")?;
+    let cluster = Cluster::launch(runtime, folder, &spec)?;
+    let (nodes, root) = (cluster.nodes.handle(), &cluster.process);
+    let outcome = cluster.block_on(async || {
+        tokio::select! {
+            outcome = serve(&cluster, arguments, mirror.as_ref(), started) => outcome,
+            why = nodes.last_ended() => Err(anyhow!("all nodes have stopped: {why}")),
+            () = root.ended() => Err(anyhow!("the cluster stopped; the log lines above say why")),
+            () = interrupt.received() => Ok(()),
+            outcome = stdin_closed(), if arguments.until_stdin_closes => outcome,
+        }
+    });
     if let Err(error) = ready_file::remove(arguments.ready_file.as_deref()) {
         tracing::warn!(%error, "the next start removes the file");
     }
     crash_point("dev-end-in-order");
-    if tokio::time::timeout(STOP_DEADLINE, cluster.stop()).await.is_err() {
-        tracing::warn!("the nodes did not shut down cleanly within {STOP_DEADLINE:?}");
-    }
+    drop(cluster);
     outcome
+}
+
+/// Discards standard input until its end.
+async fn stdin_closed() -> Result<()> {
+    let (sender, closed) = tokio::sync::oneshot::channel();
+    // On a thread of its own: a read cannot be cancelled, and must not delay the shutdown.
+    std::thread::spawn(|| sender.send(std::io::copy(&mut std::io::stdin(), &mut std::io::sink())));
+    closed.await?.context("cannot read standard input")?;
+    tracing::info!("standard input has ended: shutting down");
+    Ok(())
 }
 
 /// Waits until the cluster is ready, announces it and starts the mirror. Stays pending until
 /// dropped.
 async fn serve(
-    cluster: &DevCluster,
+    cluster: &Cluster,
     arguments: &Arguments,
     mirror: Option<&MirrorSpec>,
-    folder: &Folder,
     started: Instant,
 ) -> Result<()> {
-    wait_until_ready(cluster).await?;
-    let facts = banner::Facts::of(cluster, folder, started.elapsed());
+    wait_until_ready(cluster, &arguments.new_topics).await?;
+    let facts = banner::Facts::of(cluster, started.elapsed());
     // An advertised name is meant for other machines, and may not lead here from this one.
     let is_moved = arguments.advertise.is_some() || arguments.listen.is_some();
-    let internal = inter_broker_address(cluster).filter(|_| is_moved);
+    let internal = inter_broker_address(&cluster.nodes).filter(|_| is_moved);
     let bootstrap = internal.unwrap_or_else(|| facts.bootstrap.clone());
     if let Some(mirror) = mirror {
         // Before the ready file: if the mirror is refused, the cluster must never have looked
         // ready.
         mirror::create(&bootstrap, mirror).await?;
     }
-    let (file, ready) = (arguments.ready_file.as_ref(), Ready::of(cluster.brokers(), facts.ready));
+    let _registration = running::register_dev(cluster.http_url()).inspect_err(|error| {
+        tracing::warn!(%error, "TMPDIR is not writable, so 'heliograph chaos' needs --http");
+    });
+    let ready = Ready::of(cluster.nodes.brokers(), facts.ready);
+    let file = arguments.ready_file.as_ref();
     let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
     if arguments.advertise.is_some() && arguments.listen.is_none() {
         tracing::warn!("only this machine can connect: add --listen 0.0.0.0 to serve others");
@@ -238,15 +249,15 @@ fn requested_mirror(arguments: &Arguments) -> Result<Option<MirrorSpec>> {
     MirrorSpec::new(source, topics).map(Some)
 }
 
-async fn wait_until_ready(cluster: &DevCluster) -> Result<()> {
-    let ready = cluster.wait_until_ready(READY_DEADLINE);
+async fn wait_until_ready(cluster: &Cluster, topics: &[NewTopic]) -> Result<()> {
+    let ready = cluster.wait_until_ready(topics);
     tokio::pin!(ready);
     if let Ok(outcome) = tokio::time::timeout(QUIET_START, &mut ready).await {
         return Ok(outcome?);
     }
     eprintln!(
         "heliograph dev: starting {} node(s) is taking longer than usual; RUST_LOG=info shows why",
-        cluster.brokers().len()
+        cluster.nodes.brokers().len()
     );
     Ok(ready.await?)
 }

@@ -1,4 +1,4 @@
-//! `--ready-file`: tells another program that topics can be created, and where. Owns the JSON
+//! `--ready-file`: tells another program that the nodes serve, and where. Owns the JSON
 //! format, and makes sure that the file appears complete or not at all.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct Ready {
     pub http: Option<String>,
     /// The nodes of this process.
     pub nodes: Vec<ReadyNode>,
-    /// From the start of the process until topics could be created, in milliseconds.
+    /// From the start of the process until the nodes were ready, in milliseconds.
     pub ready_ms: u128,
 }
 

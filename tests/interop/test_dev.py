@@ -292,6 +292,41 @@ def running(tmp_path, *arguments, binary=None, environment=None):
         process.kill()
 
 
+def test_topics_exist_when_it_is_ready_and_survive_a_restart(tmp_path):
+    for orders in ("orders:6", "orders:2"):
+        with running(tmp_path, "--port", 0, "--dir", tmp_path / "kept", "--topic", orders,
+                     "--topic", "audit") as (ready, process):
+            topics = harness.admin(ready["bootstrap"]).list_topics(timeout=10).topics
+            assert {name: len(topics[name].partitions) for name in topics} == \
+                {"orders": 6, "audit": 1}
+    assert "keeps 6 partition(s) instead of 2" in process.log.read_text()
+    assert_one_sentence(dev("--nodes", 1, "--port", 0, "--topic", "a/b"), "topic 'a/b'")
+
+
+def test_it_outlives_its_nodes_and_ends_cleanly_with_its_input(tmp_path):
+    kept = tmp_path / "kept"
+    with running(tmp_path, "--nodes", 1, "--port", 0, "--dir", kept,
+                 "--until-stdin-closes") as (ready, process):
+        for command in ("crash", "start"):
+            harness.chaos_request(ready["http"], "", {"command": command, "node": "all"})
+        process.child.stdin.close()
+        assert process.child.wait(30) == 0
+    assert (kept / "node-1" / "data" / ".kafka_cleanshutdown").exists()
+    assert set(os.listdir(tmp_path)) == {"kept", "log"}
+
+
+def test_the_next_start_removes_the_directories_of_killed_runs_only(tmp_path):
+    arguments = [tmp_path, "--nodes", 1, "--port", 0]
+    with running(*arguments):
+        alive = set(tmp_path.glob("heliograph-*"))
+        with running(*arguments):
+            killed = set(tmp_path.glob("heliograph-*")) - alive
+        assert alive and killed and all(path.exists() for path in killed)
+        with running(*arguments):
+            harness.eventually(lambda: not any(path.exists() for path in killed))
+        assert all(path.exists() for path in alive)
+
+
 def test_the_default_ports_are_kafkas(tmp_path):
     ports = (9092, 9093, 9094)
     for port in ports:
@@ -320,7 +355,10 @@ def test_the_table_and_the_commands_it_says_to_try(tmp_path):
         assert abs(shown - ready["ready_ms"]) <= 1, (shown, ready)
         commands = printed.split("Try:\n")[1].split("Ctrl-C")[0].splitlines()
         tried = [shlex.split(command) for command in commands]
-        assert len(tried) == 2, printed
+        assert len(tried) == 3 and f"{ready['http']}/api/chaos" in printed, printed
+        done = subprocess.run(tried[2], text=True, capture_output=True, timeout=30,
+                              env={**os.environ, "TMPDIR": str(tmp_path)})
+        assert done.returncode == 0 and "controller" in done.stdout, done
         done = subprocess.run(tried[0], text=True, capture_output=True, timeout=30)
         assert (done.returncode, done.stdout) == (0, "No mirrors found\n"), done
         assert tried[1][:2] == ["kcat", "-b"] and tried[1][3:] == ["-L"]

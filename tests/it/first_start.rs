@@ -72,13 +72,9 @@ async fn a_cluster_keeps_its_id_and_its_data_under_other_ports(links: LinkMode) 
         // Keeps the old ports busy, so that no node gets its own again.
         let held: Vec<_> =
             ports.iter().map(|port| std::net::TcpListener::bind(("127.0.0.1", *port))).collect();
-        let process = ProcessHandle::start().await.unwrap();
-        let spec = spec("again", 3, links, fixture.dir.path());
-        fixture.cluster = DevCluster::start(&process, &spec).await.unwrap();
-        fixture.cluster.wait_until_ready(PATIENCE).await.unwrap();
+        fixture = Fixture::open("again", 3, links, fixture.dir, &[]).await;
         drop(held);
         assert!(ports.is_disjoint(&self::ports(&fixture.cluster)));
-        fixture.reconnect().await;
         assert_eq!(cluster_ids(&fixture.cluster), before);
         for partition in 0..4 {
             let id = fixture.id("t", partition);

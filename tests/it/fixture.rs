@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,8 +15,8 @@ use actors::controller_client;
 use actors::dev::{DevCluster, DevSpec, World};
 use actors::partition::{Acks, AppendRequest};
 use actors::peers::LinkMode;
-use actors::process::ProcessHandle;
 use bytes::Bytes;
+use heliograph::{Cluster, ClusterBuilder};
 use net::{Client, ClientOptions};
 use protocol::api::{ApiKey, Request, Response, ResponseHeader};
 use protocol::batch::BatchBuilder;
@@ -85,9 +86,17 @@ macro_rules! over_local_links {
 }
 pub(crate) use over_local_links;
 
-/// The description of a cluster on free ports. Election timeouts are longer than in a development
-/// cluster: with many clusters on the machine, votes could otherwise outlast a term and elect no
-/// leader.
+/// Longer than in a development cluster: with many clusters on the machine, votes could otherwise
+/// outlast a term and elect no leader.
+const ELECTION_TIMEOUT: (&str, &str) = ("controller.quorum.election.timeout.ms", "1000");
+
+/// The options that all clusters of these tests start from.
+pub fn builder(name: &str, nodes: usize) -> ClusterBuilder {
+    log_to_the_test();
+    Cluster::builder().name(name).nodes(nodes).setting(ELECTION_TIMEOUT.0, ELECTION_TIMEOUT.1)
+}
+
+/// The same for tests that start nodes one by one, or expect a node to fail.
 pub fn spec(name: &str, nodes: usize, links: LinkMode, dir: &Path) -> DevSpec {
     DevSpec {
         name: name.to_string(),
@@ -97,8 +106,7 @@ pub fn spec(name: &str, nodes: usize, links: LinkMode, dir: &Path) -> DevSpec {
         http_port: 0,
         clients: Default::default(),
         dir: dir.to_path_buf(),
-        overrides: [("controller.quorum.election.timeout.ms".to_owned(), "1000".to_owned())]
-            .into(),
+        overrides: [(ELECTION_TIMEOUT.0.to_owned(), ELECTION_TIMEOUT.1.to_owned())].into(),
         links,
         world: World::Machine { data_threads: 1 },
     }
@@ -119,10 +127,27 @@ fn one_record(value: &str) -> BatchBuilder {
     batch
 }
 
+/// The library's cluster, with direct access to its nodes.
+pub struct Nodes(pub Cluster);
+
+impl Deref for Nodes {
+    type Target = DevCluster;
+
+    fn deref(&self) -> &DevCluster {
+        self.0.internals()
+    }
+}
+
+impl DerefMut for Nodes {
+    fn deref_mut(&mut self) -> &mut DevCluster {
+        self.0.internals_mut()
+    }
+}
+
 /// A running cluster and a client to it.
 pub struct Fixture {
     /// The cluster.
-    pub cluster: DevCluster,
+    pub cluster: Nodes,
     /// A client that knows every node that was running when it was created.
     pub client: Client,
     /// The folders, removed with the fixture.
@@ -148,12 +173,11 @@ impl Fixture {
         dir: tempfile::TempDir,
         settings: &[(&str, &str)],
     ) -> Fixture {
-        log_to_the_test();
-        let process = ProcessHandle::start().await.unwrap();
-        let mut spec = spec(name, nodes, links, dir.path());
-        spec.overrides.extend(settings.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())));
-        let cluster = DevCluster::start(&process, &spec).await.unwrap();
-        cluster.wait_until_ready(PATIENCE).await.unwrap();
+        let mut options = builder(name, nodes).tcp_links(links == LinkMode::Tcp).dir(dir.path());
+        for (key, value) in settings {
+            options = options.setting(*key, value);
+        }
+        let cluster = Nodes(options.start().unwrap());
         let client = client_of(&cluster).await;
         Fixture { cluster, client, dir }
     }

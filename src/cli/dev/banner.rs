@@ -1,12 +1,12 @@
-//! What `dev` prints once the cluster is ready: a table and two commands to try. Takes its facts
+//! What `dev` prints once the cluster is ready: a table and commands to try. Takes its facts
 //! from the cluster in this process, never over the network.
 
 use std::time::Duration;
 
-use actors::dev::DevCluster;
 use comfy_table::{Attribute, Cell, ContentArrangement, Table, presets};
 
-use crate::cli::folder::Folder;
+use crate::Cluster;
+use crate::folder::Folder;
 
 /// What the banner and the ready file say about a cluster.
 #[derive(Clone, Debug)]
@@ -15,13 +15,15 @@ pub struct Facts {
     pub bootstrap: String,
     /// The cluster's id.
     pub cluster_id: String,
+    /// The base URL of the HTTP API.
+    pub http: String,
     /// The running nodes.
     pub nodes: Vec<NodeFacts>,
     /// The default replication factor.
     pub replication: usize,
     /// The data folder, and whether it is temporary.
     pub folder: (String, bool),
-    /// From the start of the process until topics could be created.
+    /// From the start of the process until the cluster was ready.
     pub ready: Duration,
 }
 
@@ -38,7 +40,8 @@ pub struct NodeFacts {
 
 impl Facts {
     /// The facts of a cluster that took `ready` to start.
-    pub fn of(cluster: &DevCluster, folder: &Folder, ready: Duration) -> Facts {
+    pub fn of(cluster: &Cluster, ready: Duration) -> Facts {
+        let (http, folder, cluster) = (cluster.http_url(), &cluster.folder, &cluster.nodes);
         let nodes: Vec<NodeFacts> = cluster
             .brokers()
             .iter()
@@ -64,6 +67,7 @@ impl Facts {
         Facts {
             bootstrap: cluster.bootstrap(),
             cluster_id: cluster_id.unwrap_or_default(),
+            http: http.to_owned(),
             replication,
             nodes,
             folder: (folder.path().display().to_string(), temporary),
@@ -80,7 +84,7 @@ pub fn text(facts: &Facts) -> String {
         facts.nodes.first().map_or(facts.bootstrap.as_str(), |node| node.address.as_str());
     format!(
         "{}\n\nTry:\n  {program} kafka-mirrors --bootstrap-server {broker} --list\n  \
-         kcat -b {broker} -L\nCtrl-C stops it.\n",
+         kcat -b {broker} -L\n  {program} chaos tree\nCtrl-C stops it.\n",
         table(facts)
     )
 }
@@ -98,6 +102,7 @@ fn table(facts: &Facts) -> Table {
     let rows = [
         ("cluster", facts.cluster_id.clone()),
         ("nodes", nodes.join("\n")),
+        ("chaos API", format!("{}/api/chaos", facts.http)),
         ("replication", facts.replication.to_string()),
         ("data", data),
         ("ready in", format!("{} ms", facts.ready.as_millis())),
@@ -131,6 +136,7 @@ pub mod tests {
             bootstrap: "127.0.0.1:9092,127.0.0.1:9093".to_owned(),
             cluster_id: "id".to_owned(),
             nodes: vec![node(1, 9092), node(2, 9093)],
+            http: "http://127.0.0.1:59092".to_owned(),
             replication: 2,
             folder: ("/tmp/x".to_owned(), true),
             ready: Duration::from_micros(87_654),
@@ -146,6 +152,8 @@ pub mod tests {
             "87 ms",
             "(temporary)",
             "--list",
+            "http://127.0.0.1:59092/api/chaos",
+            " chaos tree",
         ] {
             assert!(text.contains(needed), "{needed} is missing in\n{text}");
         }

@@ -5,21 +5,7 @@ use std::collections::BTreeMap;
 
 use config::Properties;
 
-/// Settings that must differ between the nodes of a process: one value for all of them would break
-/// the cluster.
-const PER_NODE: [&str; 11] = [
-    "node.id",
-    "broker.id",
-    "process.roles",
-    "listeners",
-    "advertised.listeners",
-    "controller.listener.names",
-    "controller.quorum.voters",
-    "log.dir",
-    "log.dirs",
-    "metadata.log.dir",
-    "http.listener",
-];
+use crate::library::builder::PER_NODE;
 
 /// The parsed settings, and a sentence for each invalid argument.
 #[derive(Debug, Default, PartialEq)]

@@ -1,16 +1,15 @@
-//! The data folder of a command: the user's own, which is kept, or a temporary one, which is
+//! The data folder of a cluster: the user's own, which is kept, or a temporary one, which is
 //! always removed. Refuses a folder that does not fit the requested nodes; never changes their
 //! files.
 
 use std::collections::BTreeSet;
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use storage::disk::Disk;
-use tempfile::TempDir;
+
+use crate::temporary::{self, TemporaryDir};
 
 /// Where the data is. Dropping a temporary folder removes it.
 #[derive(Debug)]
@@ -18,33 +17,34 @@ pub enum Folder {
     /// Named by the user.
     Kept(PathBuf),
     /// Created for this run.
-    Temporary(TempDir),
+    Temporary(TemporaryDir),
 }
 
 impl Folder {
-    /// Opens the folder `named`, creating it if needed, or a temporary one for `command`.
+    /// Opens the folder `named`, creating it if needed, or a temporary one for `command`. In the
+    /// background, removes the temporary folders of killed runs.
     ///
     /// # Errors
     /// One sentence, when the folder cannot be created.
     pub fn open(named: Option<&Path>, command: &str) -> Result<Folder> {
-        match named {
+        let parent = std::env::temp_dir();
+        let folder = match named {
             Some(path) => {
-                Disk::os().create_dir(path).with_context(|| {
-                    let path = path.display();
-                    format!("cannot create folder {path}: choose another with --dir")
-                })?;
-                Ok(Folder::Kept(path.to_owned()))
+                let context = || {
+                    format!("cannot create folder {}: choose another with --dir", path.display())
+                };
+                Disk::os().create_dir(path).with_context(context)?;
+                temporary::adopt(path).with_context(context)?;
+                Folder::Kept(path.to_owned())
             }
             None => {
-                let prefix = format!("heliograph-{command}-");
-                let mut builder = tempfile::Builder::new();
-                builder.prefix(&prefix).permissions(Permissions::from_mode(0o700));
-                let made = builder.tempdir().context(
+                Folder::Temporary(TemporaryDir::create(&parent, command).context(
                     "cannot create a temporary folder: set TMPDIR to a writable folder",
-                )?;
-                Ok(Folder::Temporary(made))
+                )?)
             }
-        }
+        };
+        std::thread::spawn(move || temporary::remove_abandoned(&parent));
+        Ok(folder)
     }
 
     /// Its path.

@@ -1,0 +1,76 @@
+//! A Kafka-compatible cluster inside your test, which you can break on purpose.
+//!
+//! ```
+//! use heliograph::{Cluster, Effect, Rule};
+//!
+//! let cluster = Cluster::builder().nodes(3).topic("orders", 6).start()?;
+//! println!("bootstrap.servers={}", cluster.bootstrap()); // for any Kafka client
+//!
+//! cluster.kill("node/*/partition/orders-0")?;
+//! cluster.inject(Rule::new("Produce", Effect::LoseResponse))?;
+//! let crashed = cluster.crash("leader:orders-1")?;
+//! assert_eq!(crashed.hit.len(), 1);
+//! // Check here that your application survives.
+//!
+//! cluster.undo_all()?; // every partition has its full ISR again
+//! # Ok::<(), heliograph::Error>(())
+//! ```
+//!
+//! A [`Cluster`] takes free ports and a temporary directory, so tests can run in parallel.
+//! Dropping it ends its nodes and deletes the data. It logs through `tracing`.
+//!
+//! # In async tests
+//!
+//! A cluster runs on threads of its own. Its methods block the calling thread, and work the same
+//! in `#[test]` and `#[tokio::test]`. On a single-threaded runtime your other tasks stand still
+//! during a call: where they must go on, use [`Cluster::execute_async`] and
+//! [`Cluster::await_rule_async`].
+//!
+//! ```
+//! use heliograph::{Cluster, Command};
+//!
+//! # #[tokio::main(flavor = "current_thread")]
+//! # async fn main() -> heliograph::Result<()> {
+//! let cluster = Cluster::builder().nodes(1).start()?;
+//! cluster.crash(1)?;
+//! assert!(tokio::net::TcpStream::connect(cluster.bootstrap()).await.is_err());
+//! cluster.execute_async(Command::UndoAll { timeout_ms: None }).await?;
+//! assert!(tokio::net::TcpStream::connect(cluster.bootstrap()).await.is_ok());
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Mirroring and failover
+//!
+//! ```
+//! use heliograph::{Cluster, MirroringState};
+//!
+//! let primary = Cluster::builder().nodes(1).topic("orders", 2).start()?;
+//! let standby = Cluster::builder().nodes(1).start()?;
+//! standby.create_mirror("from-primary", primary.bootstrap())?;
+//! standby.start_mirror_topics("from-primary", &["orders"])?;
+//! standby.await_mirror("from-primary", |partition| partition.lag == Some(0))?;
+//!
+//! primary.crash("all")?;
+//! standby.stop_mirror_topics("from-primary", &["orders"])?;
+//! standby.await_mirror("from-primary", |partition| partition.state == MirroringState::Stopped)?;
+//! # Ok::<(), heliograph::Error>(())
+//! ```
+
+// Public only for the binary.
+#[doc(hidden)]
+pub mod cli;
+
+mod folder;
+mod library;
+mod temporary;
+
+pub use control::{
+    ActorInfo, Command, DiskFault, Effect, Endpoint, Error as ChaosError,
+    ErrorKind as ChaosErrorKind, NodeInfo, NodeRef, NodeState, Report, Rule, RuleInfo, Status,
+};
+pub use library::builder::ClusterBuilder;
+pub use library::cluster::Cluster;
+pub use library::error::{Error, Result};
+pub use library::mirrors::{MirrorListing, MirrorPartition, StartOptions};
+pub use mirror::MirroringState;

@@ -1,0 +1,150 @@
+//! A cluster in this process with its own runtime: its start, its addresses and its end.
+
+use std::path::Path;
+use std::time::Duration;
+
+use actors::dev::{DevCluster, DevSpec};
+use actors::process::ProcessHandle;
+use anyhow::Context;
+use control::NodeState;
+use protocol::ids::NodeId;
+use tokio::runtime::{Handle, Runtime};
+
+use super::builder::ClusterBuilder;
+use super::error::{Error, Result};
+use super::topics::{self, NewTopic};
+use crate::folder::Folder;
+
+/// Time limit for all nodes to join the cluster.
+const READY_DEADLINE: Duration = Duration::from_secs(60);
+/// Time limit for a clean shutdown.
+const STOP_DEADLINE: Duration = Duration::from_secs(20);
+/// Time limit for the runtime's threads to end after that.
+const THREADS_DEADLINE: Duration = Duration::from_secs(1);
+
+/// A running cluster; the [crate's documentation](crate) has examples. Threads may share it.
+///
+/// Dropping it stops the nodes, frees their ports and deletes a temporary directory. That is safe
+/// in async code, too.
+#[derive(Debug)]
+#[must_use = "the cluster stops when it is dropped"]
+pub struct Cluster {
+    pub(crate) nodes: DevCluster,
+    pub(crate) process: ProcessHandle,
+    pub(super) handle: Handle,
+    /// Taken by `drop`.
+    runtime: Option<Runtime>,
+    bootstrap: String,
+    http_url: String,
+    pub(crate) folder: Folder,
+}
+
+impl Cluster {
+    /// The options for a new cluster: by default three nodes on free ports, with temporary data.
+    pub fn builder() -> ClusterBuilder {
+        ClusterBuilder::default()
+    }
+
+    /// The addresses of all nodes, for `bootstrap.servers`. A restarted node keeps its address.
+    pub fn bootstrap(&self) -> &str {
+        &self.bootstrap
+    }
+
+    /// The base URL of the HTTP API, for `heliograph chaos --http`. It also serves the first
+    /// node's `/metrics`.
+    pub fn http_url(&self) -> &str {
+        &self.http_url
+    }
+
+    /// The data directory, with a `node-ID` for each node.
+    pub fn dir(&self) -> &Path {
+        self.folder.path()
+    }
+
+    /// Creates a topic with the default replication factor, and waits for its partitions.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if it exists or is invalid; [`Error::Unavailable`] if no node responds.
+    pub fn create_topic(&self, name: &str, partitions: u32) -> Result<()> {
+        let (nodes, brokers) = (self.status().nodes, self.nodes.handle().brokers());
+        let mut running = nodes.iter().filter(|node| node.state == NodeState::Running);
+        let broker = running.find_map(|node| brokers.get(&NodeId(node.id)));
+        let broker = broker.ok_or_else(|| Error::Unavailable("no node is running".to_owned()))?;
+        let topic = NewTopic { name: name.to_owned(), partitions: Some(partitions) };
+        self.block_on(async || topics::create(&broker.host, &[topic]).await)
+    }
+
+    /// For Heliograph's own tests, which inspect the nodes.
+    #[doc(hidden)]
+    pub fn internals(&self) -> &DevCluster {
+        &self.nodes
+    }
+
+    #[doc(hidden)]
+    pub fn internals_mut(&mut self) -> &mut DevCluster {
+        &mut self.nodes
+    }
+
+    /// Starts the nodes without waiting for them to join. Not for async code.
+    pub(crate) fn launch(runtime: Runtime, folder: Folder, spec: &DevSpec) -> Result<Cluster> {
+        let process = runtime.block_on(ProcessHandle::start()).map_err(Error::start)?;
+        let nodes = runtime.block_on(DevCluster::start(&process, spec)).map_err(Error::start)?;
+        Ok(Cluster {
+            bootstrap: nodes.bootstrap(),
+            http_url: nodes.http_url().expect("only simulated nodes have no HTTP port"),
+            nodes,
+            process,
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+            folder,
+        })
+    }
+
+    /// Waits until the nodes have joined, `topics` exist, and all partitions serve.
+    pub(crate) async fn wait_until_ready(&self, topics: &[NewTopic]) -> Result<()> {
+        self.nodes.wait_until_ready(READY_DEADLINE).await.map_err(Error::start)?;
+        let brokers: Vec<_> = self.nodes.brokers().values().cloned().collect();
+        if let Some(broker) = brokers.first() {
+            topics::create_missing(&broker.host, topics).await?;
+        }
+        actors::readiness::wait_for_partitions(&brokers).await;
+        Ok(())
+    }
+
+    /// Runs `work` on the cluster's runtime, whether or not the caller is in another.
+    pub(crate) fn block_on<T: Send>(&self, work: impl AsyncFnOnce() -> T + Send) -> T {
+        outside_runtime(|| self.handle.block_on(work()))
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        let Some(runtime) = self.runtime.take() else { return };
+        outside_runtime(|| {
+            let stop = async { tokio::time::timeout(STOP_DEADLINE, self.nodes.stop()).await };
+            if runtime.block_on(stop).is_err() {
+                tracing::warn!("the nodes did not shut down cleanly within {STOP_DEADLINE:?}");
+            }
+            runtime.shutdown_timeout(THREADS_DEADLINE);
+        });
+    }
+}
+
+/// The runtime for what is outside the nodes. Each node works on runtimes of its own.
+pub fn main_runtime() -> anyhow::Result<Runtime> {
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .thread_name("heliograph")
+        .enable_all()
+        .build()
+        .context("cannot start the runtime")
+}
+
+/// Runs `work` on another thread if this one is in a runtime, where tokio refuses to block.
+pub(super) fn outside_runtime<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    if Handle::try_current().is_err() {
+        return work();
+    }
+    let outcome = std::thread::scope(|scope| scope.spawn(work).join());
+    outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

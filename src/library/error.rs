@@ -1,0 +1,40 @@
+//! Why a call of the library failed.
+
+/// The result of the library's calls.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// The cluster did not start: invalid settings, a port in use, or an unusable directory.
+    #[error("{0}")]
+    Start(String),
+    /// A chaos command was invalid, matched nothing, failed or timed out.
+    #[error(transparent)]
+    Chaos(#[from] control::Error),
+    /// The cluster refused an admin request, or some of its topics.
+    #[error("{message}")]
+    Refused {
+        /// The error code of Kafka or KIP-1279; with several topics, that of the first.
+        code: i16,
+        /// The reason for each of them.
+        message: String,
+    },
+    /// No mirror topic was started, because these topics would lose records that only this cluster
+    /// has.
+    #[error("a start would discard local records of {}: set discard_local_records", .0.join(", "))]
+    LocalRecords(Vec<String>),
+    /// An admin request got no response. It may still have taken effect.
+    #[error("{0}")]
+    Unavailable(String),
+    /// What the call waits for did not happen in time.
+    #[error("{0}")]
+    TimedOut(String),
+}
+
+impl Error {
+    pub(crate) fn start(cause: impl std::fmt::Display) -> Error {
+        Error::Start(format!("{cause:#}"))
+    }
+}

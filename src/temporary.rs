@@ -1,0 +1,154 @@
+//! Temporary directories that do not pile up when their processes are killed.
+//!
+//! The owner holds an exclusive lock on a file in its directory, which the kernel releases however
+//! the process ends. The file is named after the directory, so a copy under another name does not
+//! count as temporary. Others probe with shared locks, and so never look like an owner.
+
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+const PREFIX: &str = "heliograph-";
+
+/// A private directory that is removed on drop, or else by a later [`remove_abandoned`].
+#[derive(Debug)]
+pub struct TemporaryDir {
+    directory: TempDir,
+    _lock: File,
+}
+
+/// Whether the process that created a directory still runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Owner {
+    Running,
+    Gone,
+}
+
+impl TemporaryDir {
+    /// Creates `heliograph-PURPOSE-RANDOM` in `parent`.
+    pub fn create(parent: &Path, purpose: &str) -> io::Result<TemporaryDir> {
+        let directory = tempfile::Builder::new()
+            .prefix(&format!("{PREFIX}{purpose}-"))
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
+        // Locked before it gets its name, or another process could find it free in between.
+        let lock = tempfile::NamedTempFile::new_in(directory.path())?;
+        lock.as_file().lock()?;
+        let lock = lock.persist(lock_path(directory.path()))?;
+        Ok(TemporaryDir { directory, _lock: lock })
+    }
+
+    pub fn path(&self) -> &Path {
+        self.directory.path()
+    }
+}
+
+/// This user's temporary directories in `parent` whose owner is in the given state.
+pub fn list(parent: &Path, state: Owner) -> io::Result<Vec<PathBuf>> {
+    let user = rustix::process::geteuid().as_raw();
+    let entries = fs::read_dir(parent)?.flatten();
+    let ours = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
+    Ok(ours.map(|entry| entry.path()).filter(|path| owner(path, user) == Some(state)).collect())
+}
+
+/// Removes the directories that killed processes of this user have left in `parent`.
+pub fn remove_abandoned(parent: &Path) {
+    for path in list(parent, Owner::Gone).unwrap_or_default() {
+        if let Err(error) = remove(&path) {
+            // Most likely another process is removing it, too.
+            tracing::debug!(%error, path = %path.display(), "an abandoned directory stays");
+        }
+    }
+}
+
+/// Exempts an abandoned directory from removal, because the user has named it as one to keep.
+pub fn adopt(path: &Path) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    match owner(&path, rustix::process::geteuid().as_raw()) {
+        Some(Owner::Gone) => fs::remove_file(lock_path(&path)),
+        Some(Owner::Running) | None => Ok(()),
+    }
+}
+
+/// The lock file goes last, so that the next start continues an interrupted removal.
+fn remove(path: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        }
+    }
+    fs::remove_dir_all(path)
+}
+
+/// `None` unless `path` is a temporary directory that nobody but `user` can have written to.
+/// Symbolic links are not followed.
+fn owner(path: &Path, user: u32) -> Option<Owner> {
+    let (found, lock) = (fs::symlink_metadata(path).ok()?, lock_path(path));
+    let is_private = found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0;
+    if !is_private || !fs::symlink_metadata(&lock).ok()?.is_file() {
+        return None;
+    }
+    match File::open(lock).ok()?.try_lock_shared() {
+        Ok(()) => Some(Owner::Gone),
+        Err(TryLockError::WouldBlock) => Some(Owner::Running),
+        Err(TryLockError::Error(_)) => None,
+    }
+}
+
+fn lock_path(directory: &Path) -> PathBuf {
+    directory.join(directory.file_name().unwrap_or_default()).with_added_extension("lock")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn abandoned(parent: &Path) -> PathBuf {
+        let TemporaryDir { directory, _lock: lock } = TemporaryDir::create(parent, "dev").unwrap();
+        fs::create_dir_all(directory.path().join("node-1/data")).unwrap();
+        lock.unlock().unwrap();
+        directory.keep()
+    }
+
+    #[test]
+    fn only_abandoned_directories_are_removed() {
+        let parent = tempfile::tempdir().unwrap();
+        let parent = parent.path();
+        let running = TemporaryDir::create(parent, "dev").unwrap();
+        let [killed, adopted, shared, original] = [parent; 4].map(abandoned);
+        adopt(&adopted).unwrap();
+        fs::set_permissions(&shared, Permissions::from_mode(0o777)).unwrap();
+        let renamed = parent.join("heliograph-backup");
+        fs::rename(original, &renamed).unwrap();
+        let linked = abandoned(running.path());
+        std::os::unix::fs::symlink(&linked, parent.join(linked.file_name().unwrap())).unwrap();
+
+        remove_abandoned(parent);
+        assert!(!killed.exists());
+        for kept in [adopted, shared, renamed, linked] {
+            assert!(kept.join("node-1/data").exists(), "{}", kept.display());
+        }
+        assert_eq!(list(parent, Owner::Running).unwrap(), [running.path()]);
+    }
+
+    #[test]
+    fn directories_of_other_users_are_ignored() {
+        let parent = tempfile::tempdir().unwrap();
+        let (path, user) = (abandoned(parent.path()), rustix::process::geteuid().as_raw());
+        assert_eq!(owner(&path, user), Some(Owner::Gone));
+        assert_eq!(owner(&path, user + 1), None);
+    }
+
+    #[test]
+    fn a_concurrent_probe_is_not_mistaken_for_the_owner() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = abandoned(parent.path());
+        let probe = File::open(lock_path(&path)).unwrap();
+        probe.lock_shared().unwrap();
+        assert_eq!(list(parent.path(), Owner::Gone).unwrap(), [path]);
+    }
+}

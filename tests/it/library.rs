@@ -1,0 +1,120 @@
+//! `heliograph::Cluster` as its users call it, from plain and from async tests.
+
+use actors::peers::LinkMode;
+use heliograph::{
+    ChaosErrorKind, Cluster, DiskFault, Effect, Error, MirroringState, NodeState, Rule,
+    StartOptions,
+};
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
+
+use crate::fixture::{Fixture, builder, eventually};
+
+fn chaos_error<T: std::fmt::Debug>(result: heliograph::Result<T>) -> ChaosErrorKind {
+    match result {
+        Err(Error::Chaos(error)) => error.kind,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn refusal<T: std::fmt::Debug>(result: heliograph::Result<T>) -> i16 {
+    match result {
+        Err(Error::Refused { code, .. }) => code,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn controls_work_without_a_runtime() {
+    let cluster = builder("plain", 1).topic("orders", 2).start().unwrap();
+    assert_eq!(cluster.node_id("leader:orders-1"), Ok(1));
+    assert_eq!(cluster.crash("leader:orders-1").unwrap().hit, ["node/1"]);
+    assert_eq!(cluster.status().nodes[0].state, NodeState::Down);
+    assert!(matches!(cluster.create_topic("later", 1), Err(Error::Unavailable(_))));
+    assert_eq!(chaos_error(cluster.crash(7)), ChaosErrorKind::NoMatch);
+    assert_eq!(chaos_error(cluster.crash("leader")), ChaosErrorKind::Invalid);
+    cluster.undo_all().unwrap();
+    cluster.create_topic("later", 1).unwrap();
+    assert_eq!(refusal(cluster.create_topic("later", 1)), ErrorCode::TopicAlreadyExists.code());
+
+    let rule = cluster.inject(Rule::new("ListMirrors", Effect::DelayMs(1))).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.list_mirrors().unwrap());
+        cluster.await_rule(&rule).unwrap();
+    });
+    assert_eq!(cluster.cut_one_way(1, "clients").unwrap().hit, ["1 -> clients"]);
+    cluster.heal(1, "clients").unwrap();
+    assert_eq!(cluster.status().faults, [""; 0]);
+}
+
+#[test]
+fn invalid_options_fail_the_start() {
+    let one = || Cluster::builder().nodes(1);
+    for (options, word) in [
+        (one().nodes(0), "not 0"),
+        (one().nodes(2).port(u16::MAX), "no room"),
+        (one().setting("no.such.setting", 1), "no.such.setting"),
+        (one().setting("node.id", 5), "node.id"),
+        (one().topic("empty", 0), "'empty'"),
+    ] {
+        let message = options.start().unwrap_err().to_string();
+        assert!(message.contains(word), "{message}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn dropping_a_broken_cluster_in_async_code_leaves_no_threads_or_files() {
+    let entries = |path| std::fs::read_dir(path).unwrap().flatten().map(|entry| entry.path());
+    let cluster = builder("dropped", 3).topic("orders", 3).start().unwrap();
+    let dir = cluster.dir().to_owned();
+    let has_threads = || {
+        let names = entries("/proc/self/task").map(|task| std::fs::read(task.join("comm")));
+        names.flatten().any(|name| name.starts_with(b"dropped-"))
+    };
+    let has_files =
+        || entries("/proc/self/fd").flat_map(std::fs::read_link).any(|to| to.starts_with(&dir));
+    cluster.restart(1).unwrap();
+    cluster.pause("node/3/replicas").unwrap();
+    cluster.disk(3, DiskFault::Failing).unwrap();
+    cluster.freeze(2).unwrap();
+    assert!(has_threads() && has_files());
+    drop(cluster);
+    eventually("its threads end", async || !has_threads()).await;
+    eventually("its files are closed", async || !has_files()).await;
+    assert!(!dir.exists());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn typed_calls_cover_the_life_of_a_mirror() {
+    let source = builder("origin", 1).topic("orders", 1).topic("other", 1).start().unwrap();
+    let settings = [("mirror.topic.num.partitions", "1")];
+    let fixture = Fixture::start("typed", 1, LinkMode::Local, &settings).await;
+    let standby = &fixture.cluster.0;
+    let reach = |state| standby.await_mirror("m", |partition| partition.state == state).unwrap();
+    assert_eq!(refusal(standby.describe_mirror("m")), MirrorErrorCode::UnknownMirror.code());
+    standby.create_mirror("m", source.bootstrap()).unwrap();
+    let absent = standby.start_mirror_topics("m", &["absent"]);
+    assert_eq!(refusal(absent), ErrorCode::UnknownTopicOrPartition.code());
+    assert_eq!(standby.start_mirror_topics("m", &["ord.+"]).unwrap(), ["orders"]);
+    reach(MirroringState::Mirroring);
+    let listed = standby.list_mirrors().unwrap();
+    assert_eq!((listed[0].name.as_str(), listed[0].topic_count), ("m", 1));
+    assert_eq!(listed[0].source_cluster_id, source.status().cluster_id);
+    standby.pause_mirror_topics("m", &["orders"]).unwrap();
+    reach(MirroringState::Paused);
+    standby.resume_mirror_topics("m", &["orders"]).unwrap();
+    reach(MirroringState::Mirroring);
+    standby.stop_mirror_topics("m", &["orders"]).unwrap();
+    reach(MirroringState::Stopped);
+
+    fixture.produce(fixture.id("orders", 0), "local").await;
+    let refused = standby.start_mirror_topics("m", &["orders"]);
+    assert_eq!(refused, Err(Error::LocalRecords(vec!["orders".to_owned()])));
+    let options = StartOptions { discard_local_records: true, ..StartOptions::default() };
+    standby.start_mirror_topics_with("m", &["orders"], &options).unwrap();
+    assert_eq!(reach(MirroringState::Mirroring)[0].destination_offset, Some(0));
+    standby.stop_mirror_topics("m", &["ord.*"]).unwrap();
+    reach(MirroringState::Stopped);
+    standby.delete_mirror("m").unwrap();
+    assert_eq!(standby.list_mirrors(), Ok(Vec::new()));
+}
