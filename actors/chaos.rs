@@ -2,9 +2,12 @@
 //! the HTTP API and `heliograph chaos` all end here.
 
 mod actors;
+mod disks;
+mod links;
 mod nodes;
 mod recovery;
 mod resolve;
+mod rules;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +16,14 @@ use control::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use protocol::ids::NodeId;
 
 use crate::cluster::ClusterHandle;
+use links::LinkAction;
 use nodes::{NodeAction, Nodes};
 
 /// How long an undo waits by default for the cluster to recover.
 const UNDO_TIMEOUT_MS: u32 = 60_000;
+
+/// The longest delay of a link, disk or request: one hour.
+const DELAY_MS_MAX: u32 = 3_600_000;
 
 /// A cheap handle that breaks one cluster.
 #[derive(Debug, Clone)]
@@ -43,6 +50,7 @@ impl Chaos {
     pub async fn execute(&self, command: Command) -> Result<Report, Error> {
         self.cluster.expect_failures(true);
         tracing::info!(?command, "chaos");
+        let rules = &self.cluster.neighbours().injected.rules;
         let hit = match command {
             Command::Kill { actors } => actors::kill(&self.cluster, &actors).await?,
             Command::Panic { actors } => actors::panic(&self.cluster, &actors).await?,
@@ -54,8 +62,25 @@ impl Chaos {
             Command::Restart { node } => self.nodes.apply(NodeAction::Restart, &node).await?,
             Command::Freeze { node } => self.nodes.apply(NodeAction::Freeze, &node).await?,
             Command::Thaw { node } => self.nodes.apply(NodeAction::Thaw, &node).await?,
+            Command::Cut { from, to, one_way, reset } => {
+                links::apply(&self.cluster, LinkAction::Cut { reset }, [from, to], one_way).await?
+            }
+            Command::Slow { from, to, one_way, delay_ms } => {
+                let action = LinkAction::Slow(checked_delay(delay_ms)?);
+                links::apply(&self.cluster, action, [from, to], one_way).await?
+            }
+            Command::Heal { from, to, one_way } => {
+                links::apply(&self.cluster, LinkAction::Heal, [from, to], one_way).await?
+            }
+            Command::Disk { node, fault, delay_ms } => {
+                disks::apply(&self.cluster, &node, fault, delay_ms).await?
+            }
+            Command::Inject(rule) => rules::add(&self.cluster, rule).await?,
+            Command::AwaitRule { rule, hits, timeout_ms } => {
+                rules::wait(rules, rule, hits, timeout_ms).await?
+            }
+            Command::RemoveRule { rule } => rules::remove(rules, &rule)?,
             Command::UndoAll { timeout_ms } => self.undo_all(timeout_ms).await?,
-            _ => return Err(ErrorKind::Invalid.because("this command is not built yet")),
         };
         Ok(Report { hit })
     }
@@ -68,12 +93,13 @@ impl Chaos {
     /// The nodes, and the faults in effect.
     pub async fn status(&self) -> Status {
         let image = resolve::newest_image(&self.cluster).unwrap_or_default();
+        let injected = &self.cluster.neighbours().injected;
         Status {
             cluster_id: image.cluster.id().map(str::to_owned),
             nodes: self.nodes.describe().await,
             mirrors: image.mirror_names().map(|name| name.to_string()).collect(),
-            faults: actors::faults(&self.cluster),
-            rules: Vec::new(),
+            faults: [actors::faults(&self.cluster), injected.describe()].concat(),
+            rules: injected.rules.list(),
         }
     }
 
@@ -87,6 +113,8 @@ impl Chaos {
 
     async fn undo_all(&self, timeout_ms: Option<u32>) -> Result<Vec<String>, Error> {
         let mut undone = actors::undo(&self.cluster);
+        undone.extend(self.cluster.neighbours().injected.clear());
+        self.cluster.brokers().values().for_each(|node| node.host.tree.end_backoffs());
         // Nodes come last: they could not start on a failing disk.
         undone.extend(self.nodes.revive().await?);
         let timeout = Duration::from_millis(timeout_ms.unwrap_or(UNDO_TIMEOUT_MS).into());
@@ -96,4 +124,12 @@ impl Chaos {
         }
         Ok(undone)
     }
+}
+
+fn checked_delay(millis: u32) -> Result<Duration, Error> {
+    if !(1..=DELAY_MS_MAX).contains(&millis) {
+        let why = format!("a delay is 1 to {DELAY_MS_MAX} ms, not {millis}");
+        return Err(ErrorKind::Invalid.because(why));
+    }
+    Ok(Duration::from_millis(millis.into()))
 }

@@ -309,8 +309,9 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
 
     fn pause(&self, key: K, start: u64, pause: Duration) {
         let supervisor = Arc::clone(&self.supervisor);
+        let backoff = self.branch.backoff(pause);
         tokio::spawn(async move {
-            tokio::time::sleep(pause).await;
+            backoff.await;
             supervisor.tell(ChildMsg { key, start, event: ChildEvent::PauseEnded });
         });
     }

@@ -27,6 +27,7 @@ pub mod fetch_session_cache;
 pub mod find_coordinator;
 pub mod groups;
 pub mod init_producer_id;
+pub mod injection;
 pub mod list_config_resources;
 pub mod list_offsets;
 pub mod locate_offsets;
@@ -52,6 +53,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use net::route::{RouteSlot, RoutedStream};
 use net::{BoxFuture, ByteBudget, Frame, FrameReader, Grant};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
@@ -178,6 +180,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     pub async fn run(self) {
         let Connection { broker, listener, listener_name, stream, peer, closed } = self;
         let traffic = Arc::<Traffic>::default();
+        let (stream, route) = RoutedStream::new(Box::new(stream));
         let stream = Counted { inner: stream, traffic: Arc::clone(&traffic) };
         let (reading, writing) = tokio::io::split(stream);
         let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
@@ -188,7 +191,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
         let idle_max = broker.host.config.network.connections_max_idle;
         let holding = Holding::default();
-        let reads = read_requests(frames, context, queue, holding.clone());
+        let reads = read_requests(frames, context, route, queue, holding.clone());
         let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
         let writes = write_responses(writer, waiting);
         let serve = async {
@@ -242,15 +245,16 @@ async fn until_idle(traffic: &Traffic, idle_max: Option<Duration>) -> Result<(),
 /// written.
 async fn read_requests<R: AsyncRead + Unpin>(
     mut frames: FrameReader<R>,
-    context: RequestContext,
+    mut context: RequestContext,
+    route: Arc<RouteSlot>,
     queue: mpsc::Sender<InFlight>,
     holding: Holding,
 ) -> Result<(), Error> {
     let mut superseded = CancellationToken::new();
-    let mut is_link = false;
+    let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
     while let Some(frame) = frames.next().await? {
-        // A keepalive.
-        if is_link && frame.bytes.is_empty() {
+        let is_keepalive = is_link && frame.bytes.is_empty();
+        if is_keepalive || is_closing {
             continue;
         }
         let key =
@@ -260,14 +264,19 @@ async fn read_requests<R: AsyncRead + Unpin>(
             std::mem::replace(&mut superseded, token.clone()).cancel();
         }
         is_link |= key == Some(ApiKey::OpenLink);
-        let context = context.with_superseded(token);
         // A frame that waits for a place in the queue holds memory, too.
         let _waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
+        if let Some(route) = unset_route.take() {
+            injection::identify(&mut context, frame.bytes.clone(), &route).await?;
+        }
+        let context = context.with_superseded(token);
         let place = match queue.reserve().await {
             Ok(place) => place,
             Err(_writer_gone) => return Ok(()),
         };
-        place.send(begin(frame, &context, &holding).await?);
+        let request = begin(frame, &context, &holding).await?;
+        is_closing = matches!(request.started, StartedRequest::Closing(_));
+        place.send(request);
     }
     drop(queue);
     tokio::time::sleep(ANSWERS_AFTER_CLOSE).await;
@@ -328,7 +337,11 @@ async fn begin(
         }
         Err(error) => return Err(Error::Malformed { key, version, error }),
     };
-    let started = apis::begin(context, request).await;
+    let started = if context.broker.host.peers.injected().rules.are_armed() {
+        Box::pin(injection::begin(context, request)).await
+    } else {
+        apis::begin(context, request).await
+    };
     // A Produce holds its records only until this node has stored them. Other requests wait for
     // their turn, and thus for their client to read.
     let is_frame_in_use =

@@ -62,6 +62,8 @@ pub mod peers;
 
 pub mod ports;
 
+pub mod faults;
+
 pub mod settings;
 
 pub mod children;

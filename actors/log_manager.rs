@@ -76,6 +76,7 @@ impl Actor for LogManager {
                     start_sync_timer: Some(sync_timer(Arc::downgrade(&host))),
                     ..LogDirOptions::default()
                 };
+                let disk = disk.with_faults(host.peers.injected().disk(host.node_id()));
                 match driver {
                     Driver::Inline => {
                         let queued = Arc::new(Notify::new());

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use config::HostPort;
+use net::route::Route;
 use net::{
     AddressBook, BoxFuture, Faults, FaultyLink, LinkError, PeerLink, TcpLink, TcpLinkOptions,
 };
@@ -18,9 +19,13 @@ use protocol::ids::NodeId;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::Error;
+use crate::faults::{InjectedFaults, Party};
 use crate::ports::Ports;
 use crate::runtimes::RuntimeHandles;
 use protocol::error_code::ErrorCode;
+
+/// The client id of a link is this, followed by the id of the calling node.
+const LINK_CLIENT_PREFIX: &str = "broker-";
 
 /// The purpose of a call. It decides which runtime serves it and, over TCP, which listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,6 +80,8 @@ pub trait PeerService: Send + Sync {
 pub struct Neighbours {
     /// The ports that the nodes keep while they are down.
     pub ports: Ports,
+    /// What chaos commands have done to links, disks and requests.
+    pub injected: InjectedFaults,
     /// The nodes that belong to this process, whether or not they run.
     hosted: Mutex<BTreeSet<NodeId>>,
     nodes: Mutex<BTreeMap<NodeId, Weak<dyn PeerService>>>,
@@ -115,7 +122,7 @@ impl Neighbours {
         self.addresses.lock().insert(node, addresses);
     }
 
-    /// The switch that injects faults into the link from one node to another.
+    /// The switch with which tests lose, duplicate and reorder the calls of one node to another.
     pub fn faults(&self, from: NodeId, to: NodeId) -> Faults {
         self.faults
             .lock()
@@ -198,6 +205,11 @@ impl Peers {
         &self.neighbours
     }
 
+    /// What chaos commands have done to links, disks and requests.
+    pub fn injected(&self) -> &InjectedFaults {
+        &self.neighbours.injected
+    }
+
     /// The address of a voter's controller listener. Port 0 in the settings stands for the port
     /// that a voter of this process has bound.
     pub fn controller_address(&self, voter: NodeId) -> Option<HostPort> {
@@ -228,11 +240,14 @@ impl Peers {
         let is_local = to == self.from || is_hosted && self.mode == LinkMode::Local;
         let link: Arc<dyn PeerLink> = if is_local {
             let last_fetch = Mutex::default();
-            Arc::new(LocalLink { from: self.from, to, plane, neighbours, last_fetch })
+            let route = self.injected().route(Party::Node(self.from), Party::Node(to));
+            Arc::new(LocalLink { from: self.from, to, plane, neighbours, route, last_fetch })
         } else {
-            let client_id = format!("broker-{}", self.from);
-            let options =
+            let client_id = format!("{LINK_CLIENT_PREFIX}{}", self.from);
+            let mut options =
                 TcpLinkOptions::new(client_id, self.connect_timeout, fault_seed(self.from, to));
+            let route = self.injected().socket_route(self.from, to);
+            options.connector = route.connector(options.connector);
             let addresses = Arc::clone(&self.addresses);
             let book: AddressBook = Arc::new(move || match is_hosted {
                 true => neighbours.address(to, plane).map(|address| address.to_string()),
@@ -242,6 +257,11 @@ impl Peers {
         };
         Arc::new(FaultyLink::new(link, self.neighbours.faults(self.from, to)))
     }
+}
+
+/// The node whose links use this client id.
+pub fn node_of_client_id(client_id: &str) -> Option<NodeId> {
+    client_id.strip_prefix(LINK_CLIENT_PREFIX)?.parse().ok().map(NodeId)
 }
 
 /// Different for every pair of nodes, the same in every run.
@@ -255,6 +275,7 @@ struct LocalLink {
     to: NodeId,
     plane: Plane,
     neighbours: Arc<Neighbours>,
+    route: Route,
     /// Cancelled when the next fetch arrives: as on a connection, that ends the wait of the last
     /// one.
     last_fetch: Mutex<CancellationToken>,
@@ -276,7 +297,8 @@ impl PeerLink for LocalLink {
         request: Request,
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
-        Box::pin(async move {
+        // The `FaultyLink` around this one keeps the deadline while the route holds a call.
+        Box::pin(self.route.call(async move {
             let gone =
                 || LinkError::Unreachable { reason: format!("node {} is not running", self.to) };
             let node = self.neighbours.node(self.to).ok_or_else(gone)?;
@@ -306,7 +328,7 @@ impl PeerLink for LocalLink {
                 }
                 Some(Err(_elapsed)) => Err(LinkError::TimedOut { after: deadline }),
             }
-        })
+        }))
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub use incarnation::Incarnation;
@@ -22,6 +23,7 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 pub struct ActorTree {
     started: Instant,
     actors: Mutex<BTreeMap<Arc<str>, Arc<Incarnation>>>,
+    backoffs_ended: Arc<Notify>,
 }
 
 /// The place in a tree where one supervisor lists its children.
@@ -33,7 +35,11 @@ pub struct Branch {
 
 impl Default for ActorTree {
     fn default() -> ActorTree {
-        ActorTree { started: Instant::now(), actors: Mutex::default() }
+        ActorTree {
+            started: Instant::now(),
+            actors: Mutex::default(),
+            backoffs_ended: Arc::default(),
+        }
     }
 }
 
@@ -75,6 +81,11 @@ impl ActorTree {
         self.actors().iter().for_each(|actor| actor.resume());
     }
 
+    /// Restarts at once the actors that wait for their restart: the cause of their end is gone.
+    pub fn end_backoffs(&self) {
+        self.backoffs_ended.notify_waiters();
+    }
+
     fn remove_orphans(&self) {
         let mut actors = self.actors.lock();
         actors.retain(|_, actor| actor.orphaned_for().is_none_or(|age| age < ORPHAN_GRACE));
@@ -82,6 +93,12 @@ impl ActorTree {
 }
 
 impl Branch {
+    /// Waits for `pause`, or until [`ActorTree::end_backoffs`].
+    pub fn backoff(&self, pause: Duration) -> impl Future<Output = ()> + use<> {
+        let ended = Arc::clone(&self.tree.backoffs_ended).notified_owned();
+        async move { tokio::time::timeout(pause, ended).await.unwrap_or_default() }
+    }
+
     /// Lists an actor that is about to start, in place of its predecessor.
     pub fn add(&self, name: &str) -> Arc<Incarnation> {
         let mut actors = self.tree.actors.lock();

@@ -26,6 +26,8 @@ pub struct RequestContext {
     pub client_host: Arc<str>,
     /// The sending node, if the request came over a local link.
     pub peer: Option<NodeId>,
+    /// The node that the caller on a socket claims to be. Decides only which faults hit it.
+    pub claimed_node: Option<NodeId>,
     /// The client's principal: everyone is anonymous until there is authentication.
     pub principal: Arc<str>,
     /// Cancelled when the connection's next request arrives, which has to wait for this response.
@@ -49,6 +51,7 @@ impl RequestContext {
             client_id: None,
             client_host: Arc::from(format!("/{client}")),
             peer: None,
+            claimed_node: None,
             principal: Arc::from("User:ANONYMOUS"),
             superseded: CancellationToken::new(),
         }
@@ -66,6 +69,7 @@ impl RequestContext {
             client_id: None,
             client_host: Arc::from("/127.0.0.1"),
             peer: Some(peer),
+            claimed_node: None,
             principal: Arc::from("User:ANONYMOUS"),
             superseded: CancellationToken::new(),
         }

@@ -3,7 +3,7 @@
 
 mod read;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName,
 };
-use protocol::messages::fetch_request::FetchPartition;
+use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use protocol::messages::{FetchRequest, FetchResponse};
 use raft::MetadataImage;
@@ -77,6 +77,15 @@ enum SessionKind {
 
 /// Handles a Fetch request; waits up to its `MaxWaitMs` for `MinBytes`.
 pub async fn fetch(context: RequestContext, request: FetchRequest) -> FetchResponse {
+    fetch_except(context, request, &BTreeMap::new()).await
+}
+
+/// Like [`fetch`], but the `refused` partitions get errors and are not read.
+pub(super) async fn fetch_except(
+    context: RequestContext,
+    request: FetchRequest,
+    refused: &BTreeMap<PartitionRef, ErrorCode>,
+) -> FetchResponse {
     let replica = match replica_of(&context, &request) {
         Ok(replica) => replica,
         Err(code) => return refuse_all(&context, request, code),
@@ -103,6 +112,12 @@ pub async fn fetch(context: RequestContext, request: FetchRequest) -> FetchRespo
     // Most fetches without a session find records at once and need no notifications.
     let mut subscribes = kind != SessionKind::Temporary;
     let mut reads = Reads::default();
+    due.retain(|due| !refused.contains_key(&due.partition.partition));
+    for (partition, code) in refused {
+        let Some(due) = session.lock().find(partition) else { continue };
+        let id = TopicIdPartition { topic_id: TopicId::ZERO, partition: partition.partition };
+        reads.insert(due, Read::refused(&context, id, *code));
+    }
     loop {
         read_all(&context, &options, &session, due, subscribes, &mut reads).await;
         if !may_wait || reads.are_enough(min_bytes) || Instant::now() >= deadline {
@@ -234,6 +249,36 @@ fn open_session(
     };
     session.lock().last_request().set(now);
     Ok((SessionKind::Incremental(id), session))
+}
+
+/// The partitions that a request names itself.
+pub(super) fn named_partitions(
+    context: &RequestContext,
+    request: FetchRequest,
+) -> impl Iterator<Item = PartitionRef> {
+    let by_id = context.version >= TOPIC_IDS_FROM;
+    partitions_of(request, by_id).into_iter().map(|named| named.partition)
+}
+
+/// Makes an incremental request name all partitions of its session, though not their positions.
+pub(super) fn add_session_partitions(context: &RequestContext, request: &mut FetchRequest) {
+    if request.session_epoch <= 0 {
+        return;
+    }
+    let forgotten = BTreeSet::from_iter(forgotten(request, context.version >= TOPIC_IDS_FROM));
+    let known = context.broker.fetch_sessions.partitions(request.session_id).into_iter();
+    request.topics.extend(known.filter(|known| !forgotten.contains(known)).map(|known| {
+        let (name, id) = name_and_id(&known.topic);
+        let partition = FetchPartition { partition: known.partition.0, ..Default::default() };
+        FetchTopic { topic: name.to_owned(), topic_id: id.0, partitions: vec![partition] }
+    }));
+}
+
+fn name_and_id(topic: &TopicRef) -> (&str, TopicId) {
+    match topic {
+        TopicRef::Id(id) => ("", *id),
+        TopicRef::Name(name) => (name.as_str(), TopicId::ZERO),
+    }
 }
 
 fn topic_ref(by_id: bool, name: &str, id: uuid::Uuid) -> TopicRef {
@@ -369,10 +414,7 @@ fn respond(
 }
 
 fn push(response: &mut FetchResponse, topic: &TopicRef, data: PartitionData) {
-    let (name, id) = match topic {
-        TopicRef::Id(id) => ("", *id),
-        TopicRef::Name(name) => (name.as_str(), TopicId::ZERO),
-    };
+    let (name, id) = name_and_id(topic);
     let same = |topic: &FetchableTopicResponse| topic.topic_id == id.0 && topic.topic == name;
     if !response.responses.last().is_some_and(same) {
         response.responses.push(FetchableTopicResponse {

@@ -188,6 +188,11 @@ impl Session {
         moved
     }
 
+    /// A partition of the session, whether or not it has changed.
+    pub fn find(&self, partition: &PartitionRef) -> Option<DuePartition> {
+        self.due_partition(*self.numbers.get(partition)?)
+    }
+
     fn due_partition(&self, number: u64) -> Option<DuePartition> {
         let entry = self.entries.get(&number)?;
         let session = FollowerSession::new(&self.last_request, &entry.membership);
@@ -357,6 +362,12 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(Some(session))
+    }
+
+    /// The partitions of a session; none if it does not exist.
+    pub fn partitions(&self, id: i32) -> Vec<PartitionRef> {
+        let session = self.cache.lock().sessions.get(&id).map(|it| Arc::clone(&it.session));
+        session.map(|session| session.lock().numbers.keys().cloned().collect()).unwrap_or_default()
     }
 
     /// Closes a session, if it exists.

@@ -21,7 +21,7 @@ use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::error::Error;
 
 /// First version with several keys.
-const MANY_KEYS_VERSION: i16 = 4;
+pub(super) const MANY_KEYS_VERSION: i16 = 4;
 
 /// First version with mirrors.
 const MIRROR_VERSION: i16 = 7;
@@ -29,7 +29,7 @@ const MIRROR_VERSION: i16 = 7;
 /// Deadline for creating a missing internal topic.
 const TOPIC_DEADLINE: Duration = Duration::from_secs(1);
 
-const GROUP_TYPE: i8 = 0;
+pub(super) const GROUP_TYPE: i8 = 0;
 const TRANSACTION_TYPE: i8 = 1;
 const SHARE_TYPE: i8 = 2;
 const MIRROR_TYPE: i8 = 3;

@@ -145,6 +145,10 @@ fn encode(
 ) -> Result<Vec<Bytes>, protocol::Error> {
     match response {
         Response::Fetch(fetch) => fetch_response_chunks(fetch, version, correlation_id),
+        // Clients read this error in version 0, whichever they have sent (KIP-511).
+        Response::ApiVersions(it) if it.error_code == ErrorCode::UnsupportedVersion.code() => {
+            response_frame(response, 0, correlation_id).map(|frame| vec![frame])
+        }
         other => response_frame(other, version, correlation_id).map(|frame| vec![frame]),
     }
 }

@@ -21,6 +21,9 @@ pub enum StartedRequest {
     Done(Response),
     /// The response comes from this future, which runs once all earlier requests are answered.
     Later(Pin<Box<dyn Future<Output = Answer> + Send>>),
+    /// Like `Later`, but the connection is closed in place of the response, and none of its later
+    /// requests is started.
+    Closing(Pin<Box<dyn Future<Output = Answer> + Send>>),
 }
 
 impl StartedRequest {
@@ -34,6 +37,10 @@ impl StartedRequest {
         match self {
             StartedRequest::Done(response) => Answer::Response(response),
             StartedRequest::Later(rest) => rest.await,
+            StartedRequest::Closing(rest) => {
+                rest.await;
+                Answer::Close
+            }
         }
     }
 }

@@ -30,6 +30,7 @@ use protocol::messages::{
 use raft::ExplicitSettings;
 
 use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
+use crate::faults::Party;
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
 
@@ -104,6 +105,8 @@ pub fn client(host: &Host, config: &config::MirrorConfig, mirror: &str) -> Clien
     let servers = config.bootstrap_servers.iter().map(ToString::to_string).collect();
     let mut options = ClientOptions::new(servers, client_id, host.entropy.next_u64());
     options.connection.connect_timeout = host.config.network.connection_setup_timeout;
+    let route = host.peers.injected().route(Party::Mirror(mirror.to_owned()), Party::Source);
+    options.connector = route.connector(options.connector);
     Client::new(options.secured(&config.security))
 }
 

@@ -9,6 +9,7 @@ pub mod budget;
 pub mod framing;
 pub mod keepalive;
 pub mod listener;
+pub mod route;
 pub mod stream;
 
 mod chunks;

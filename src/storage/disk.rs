@@ -8,12 +8,15 @@
 
 use std::io::{self, IoSlice};
 use std::path::Path;
+use std::sync::Arc;
 
 use protocol::ids::TimestampMs;
 
+pub use self::faults::{Fault, FaultSwitch};
 pub use self::memory::{MemoryDisk, MemoryFile, Remains};
 pub use self::os::{OsDisk, OsFile};
 
+mod faults;
 mod memory;
 mod os;
 
@@ -65,6 +68,24 @@ impl Disk {
     #[must_use]
     pub fn memory() -> Disk {
         Disk::Memory(MemoryDisk::new())
+    }
+
+    /// The same file system, with the fault that `switch` sets. A [`MemoryDisk`] stays as it is:
+    /// it has faults of its own.
+    #[must_use]
+    pub fn with_faults(self, switch: Arc<FaultSwitch>) -> Disk {
+        match self {
+            Disk::Os(disk) => Disk::Os(disk.with_faults(switch)),
+            Disk::Memory(_) => self,
+        }
+    }
+
+    /// Ends the delays of [`Fault::Slow`] for this value and its clones, so that their user can
+    /// stop promptly.
+    pub fn skip_delays(&self) {
+        if let Disk::Os(disk) = self {
+            disk.skip_delays();
+        }
     }
 
     /// Opens a file that exists, for reading and writing.
@@ -392,6 +413,23 @@ mod tests {
             disk.remove(&dir.join("a")).unwrap();
             assert_eq!(read_all(&file), b"still here");
         });
+    }
+
+    #[test]
+    fn injected_faults_hit_open_files_until_they_are_removed() {
+        let (folder, switch) = (tempfile::tempdir().unwrap(), Arc::<FaultSwitch>::default());
+        let disk = Disk::os().with_faults(Arc::clone(&switch));
+        let file = disk.create(&folder.path().join("a")).unwrap();
+        file.write_at(0, b"old").unwrap();
+        switch.set(Some(Fault::Full));
+        assert_eq!(file.write_at(0, b"new").unwrap_err().kind(), io::ErrorKind::StorageFull);
+        assert_eq!(disk.free_bytes(folder.path()).unwrap(), 0);
+        assert_eq!(read_all(&file), b"old");
+        switch.set(Some(Fault::Failing));
+        assert!(file.read_at(0, &mut [0], ReadMode::MayBlock).is_err());
+        assert!(file.write_at(0, b"new").is_err() && file.sync_data().is_err());
+        switch.set(None);
+        file.write_at(0, b"new").unwrap();
     }
 
     #[test]

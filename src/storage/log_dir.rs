@@ -263,6 +263,7 @@ impl LogDir {
     /// file, so that the next start has nothing to recover. Once the reply arrives, the directory
     /// may be reopened.
     pub fn close(&self, clean: bool, reply: Reply<()>) {
+        self.shared.disk.skip_delays();
         self.push(Command::Close { clean, reply });
     }
 
@@ -332,6 +333,7 @@ impl Shared {
     fn crash(&self) {
         // Dropped without a reply: callers see their reply port close.
         drop(self.queue.close());
+        self.disk.skip_delays();
         match &self.writer {
             // If it is locked, `run_pending` is running: it will see the closed queue and drop the
             // writer.

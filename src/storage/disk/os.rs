@@ -10,6 +10,7 @@ use std::time::UNIX_EPOCH;
 
 use protocol::ids::TimestampMs;
 
+use super::faults::{FaultSwitch, Injector};
 use super::{DirectoryEntry, ReadMode};
 
 /// Maximum number of buffers per system call on Linux.
@@ -20,6 +21,7 @@ const IO_VECTORS_MAX: usize = 1_024;
 pub struct OsDisk {
     /// Whether to try reads that fail instead of waiting for the disk. Shared by all files.
     try_cached: Arc<AtomicBool>,
+    faults: Arc<Injector>,
 }
 
 impl Default for OsDisk {
@@ -32,7 +34,15 @@ impl OsDisk {
     /// The machine's file system.
     #[must_use]
     pub fn new() -> OsDisk {
-        OsDisk { try_cached: Arc::new(AtomicBool::new(true)) }
+        OsDisk { try_cached: Arc::new(AtomicBool::new(true)), faults: Arc::default() }
+    }
+
+    pub(super) fn with_faults(self, switch: Arc<FaultSwitch>) -> OsDisk {
+        OsDisk { faults: Arc::new(Injector::new(switch)), ..self }
+    }
+
+    pub(super) fn skip_delays(&self) {
+        self.faults.skip_delays();
     }
 
     /// Linux creates a new id at each boot; other systems have no such file.
@@ -50,10 +60,12 @@ impl OsDisk {
 
     fn handle(&self, options: &OpenOptions, path: &Path) -> io::Result<OsFile> {
         let file = Arc::new(options.open(path)?);
-        Ok(OsFile { file, try_cached: Arc::clone(&self.try_cached) })
+        let OsDisk { try_cached, faults } = self.clone();
+        Ok(OsFile { file, try_cached, faults })
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.faults.before_read()?;
         fs::read(path)
     }
 
@@ -90,7 +102,7 @@ impl OsDisk {
 
     pub(super) fn free_bytes(&self, path: &Path) -> io::Result<u64> {
         let system = rustix::fs::statvfs(path)?;
-        Ok(system.f_bavail.saturating_mul(system.f_frsize))
+        Ok(if self.faults.is_full() { 0 } else { system.f_bavail.saturating_mul(system.f_frsize) })
     }
 
     pub(super) fn create_dir(&self, dir: &Path) -> io::Result<()> {
@@ -110,6 +122,7 @@ impl OsDisk {
     }
 
     pub(super) fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.faults.before_update()?;
         File::open(dir)?.sync_all()
     }
 
@@ -136,6 +149,7 @@ pub struct OsFile {
     /// Cleared when an in-memory file system does not support such reads: its files are always
     /// cached.
     try_cached: Arc<AtomicBool>,
+    faults: Arc<Injector>,
 }
 
 impl OsFile {
@@ -145,6 +159,7 @@ impl OsFile {
         buffer: &mut [u8],
         mode: ReadMode,
     ) -> io::Result<usize> {
+        self.faults.before_read()?;
         let cached_only = mode == ReadMode::CachedOnly && self.try_cached.load(Ordering::Relaxed);
         if !cached_only {
             return self.file.read_at(buffer, position);
@@ -193,6 +208,7 @@ impl OsFile {
         position: u64,
         parts: &mut [IoSlice<'_>],
     ) -> io::Result<()> {
+        self.faults.before_write()?;
         let mut parts = parts;
         let mut position = position;
         // Skip empty parts at the front, because a write of 0 bytes would count as a full disk.
@@ -212,10 +228,12 @@ impl OsFile {
     }
 
     pub(super) fn sync_data(&self) -> io::Result<()> {
+        self.faults.before_update()?;
         self.file.sync_data()
     }
 
     pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
+        self.faults.before_update()?;
         self.file.set_len(len)
     }
 

@@ -1,0 +1,275 @@
+//! Rules against every version of every API, and on connections in memory.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use control::{Effect, Rule};
+use net::ConnectionOptions;
+use net::route::Cut;
+use protocol::batch::BatchBuilder;
+use protocol::ids::{NodeId, TimestampMs, TopicId};
+use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use protocol::messages::{FetchResponse, ProduceRequest, ProduceResponse};
+
+use super::*;
+use crate::connection::Connection;
+use crate::connection::listener_purpose::ListenerPurpose;
+use crate::test_nodes::{PATIENCE, TestNodes, at};
+
+const CODE: i16 = ErrorCode::KafkaStorageError.code();
+
+/// The codec's test vectors of an API's requests, each in every version that can encode it.
+fn samples(api: ApiKey) -> Vec<(i16, Request)> {
+    let vectors = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/protocol/vectors");
+    let name = format!("{}request.hex", api.name().to_lowercase());
+    let mut files = std::fs::read_dir(vectors).unwrap().map(Result::unwrap);
+    let file = files.find(|file| file.file_name().to_string_lossy().replace('_', "") == name);
+    let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+    let samples = text.lines().filter_map(|line| {
+        let (label, hex) = line.split_once(' ').unwrap_or((line, ""));
+        let version = label[1..].split('_').next().unwrap().parse().unwrap();
+        let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+        let mut bytes = Reader::new((0..hex.len()).step_by(2).map(byte).collect::<Vec<_>>());
+        let mut request = Request::decode(api, version, &mut bytes).unwrap();
+        match &mut request {
+            Request::FindCoordinator(it) => it.key_type = 0,
+            Request::Produce(it) => it.acks = 1,
+            Request::ElectLeaders(it) => it.election_type = 0,
+            Request::DescribeConfigs(it) => it.resources.first_mut()?.resource_type = 2,
+            Request::AlterConfigs(it) => it.resources.first_mut()?.resource_type = 2,
+            Request::IncrementalAlterConfigs(it) => it.resources.first_mut()?.resource_type = 2,
+            Request::Metadata(it) => it
+                .topics
+                .as_mut()?
+                .iter_mut()
+                .zip(0..)
+                .for_each(|(topic, number)| topic.name = Some(format!("t{number}"))),
+            Request::CreateAcls(it) if it.creations.is_empty() => return None,
+            Request::DeleteAcls(it) if it.filters.is_empty() => return None,
+            _ => {}
+        }
+        Some(
+            api.versions().filter_map(move |version| Some((version, as_sent(&request, version)?))),
+        )
+    });
+    samples.flatten().collect()
+}
+
+fn as_sent(request: &Request, version: i16) -> Option<Request> {
+    let mut bytes = BytesMut::new();
+    request.encode(version, &mut bytes).ok()?;
+    Request::decode(request.api_key(), version, &mut Reader::new(bytes)).ok()
+}
+
+fn context(nodes: &TestNodes, version: i16) -> RequestContext {
+    let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
+    RequestContext::of_client(node, ListenerPurpose::Client, Arc::from("PLAINTEXT"), host)
+        .with_request(version, None)
+}
+
+fn add(nodes: &TestNodes, api: ApiKey, action: Action, filter: impl FnOnce(&mut Rule)) {
+    let mut rule = Rule::new(api.name(), Effect::Close);
+    filter(&mut rule);
+    nodes.node(1).host.peers.injected().rules.add(rule, api, action, vec![NodeId(1)]).unwrap();
+}
+
+/// How often a client finds the injected code in a response.
+fn errors_in(response: &Response, version: i16) -> usize {
+    let received = as_received(response, version).unwrap();
+    format!("{received:?}").matches(&format!(" error_code: {CODE}")).count()
+}
+
+#[tokio::test]
+async fn an_error_reaches_the_client_in_every_version_of_every_api() {
+    let mut nodes = TestNodes::start(1, "").await;
+    nodes.create("t", 1, &[1]);
+    for api in client_apis() {
+        let mut untested: BTreeSet<i16> = api.versions().collect();
+        for (version, mut request) in samples(api) {
+            if let Request::Fetch(it) = &mut request {
+                (it.replica_id, it.replica_state.replica_id, it.session_epoch) = (-1, -1, -1);
+            }
+            let named = items::spelled_out(&context(&nodes, version), request.clone());
+            if items::select(&named, version, &|_| true).is_none() {
+                continue;
+            }
+            add(&nodes, api, Action::Error(CODE), |_| ());
+            if let Answer::Response(response) =
+                begin(context(&nodes, version), request).await.finish().await
+            {
+                assert!(errors_in(&response, version) > 0, "v{version} {response:?}");
+                untested.remove(&version);
+            }
+            assert!(!nodes.node(1).host.peers.injected().rules.are_armed());
+        }
+        assert!(untested.is_empty(), "{api:?} {untested:?}");
+    }
+}
+
+#[tokio::test]
+async fn every_api_has_the_filters_it_claims_and_loses_no_item_when_it_is_split() {
+    let nodes = TestNodes::start(1, "").await;
+    for api in client_apis() {
+        let filters = RefCell::new(BTreeSet::new());
+        for (version, request) in samples(api) {
+            let request = items::spelled_out(&context(&nodes, version), request);
+            let count = Cell::new(0);
+            let halves = [0, 1].map(|half| {
+                count.set(0);
+                items::select(&request, version, &|item| {
+                    let mut filters = filters.borrow_mut();
+                    filters.extend(item.topic.map(|_| "topic"));
+                    filters.extend(item.partition.map(|_| "partition"));
+                    filters.extend(item.group.map(|_| "group"));
+                    count.replace(count.get() + 1) % 2 == half
+                })
+            });
+            let refuse = |request| RefusedPart { request, code: CODE, by_topic: true };
+            if let [Some(one), Some(other)] = halves.map(|half| half.map(refuse))
+                && api != ApiKey::Fetch
+            {
+                let merged = errors::merge(one.response(version), other.response(version));
+                assert_eq!(errors_in(&merged, version), count.get(), "v{version} {merged:?}");
+            }
+        }
+        assert_eq!(filters.take(), items::filters(api).iter().copied().collect(), "{api:?}");
+    }
+}
+
+async fn with_topic() -> (TestNodes, TopicId) {
+    let mut nodes = TestNodes::start(1, "").await;
+    let topic = nodes.create("t", 3, &[1]);
+    for partition in 0..3 {
+        nodes.wait_for(1, at(topic, partition)).await;
+    }
+    (nodes, topic)
+}
+
+/// Connects to a listener that nodes and clients share.
+async fn connect(nodes: &TestNodes, client_id: &str) -> Result<net::Connection, net::Error> {
+    let (near, stream) = tokio::io::duplex(64 * 1024);
+    let connection = Connection {
+        broker: Arc::clone(nodes.node(1)),
+        listener: ListenerPurpose::InterBroker,
+        listener_name: Arc::from("PLAINTEXT"),
+        stream,
+        peer: ([127, 0, 0, 1], 1).into(),
+        closed: Default::default(),
+    };
+    tokio::spawn(connection.run());
+    let options = ConnectionOptions { client_id: client_id.to_owned(), ..Default::default() };
+    net::Connection::open(near, "node:1", &options).await
+}
+
+fn records(topic: TopicId, partitions: i32) -> Request {
+    let mut batch = BatchBuilder::new();
+    batch.append(TimestampMs(1), None, Some(b"a record"), &[]);
+    let records = Some(batch.build());
+    let data =
+        (0..partitions).map(|index| PartitionProduceData { index, records: records.clone() });
+    let topic =
+        TopicProduceData { name: "t".into(), topic_id: topic.0, partition_data: data.collect() };
+    ProduceRequest { acks: 1, topic_data: vec![topic], ..Default::default() }.into()
+}
+
+/// The error code and offset of each partition of the only topic.
+fn results(response: Response) -> Vec<(i16, i64)> {
+    let [mut topic] = ProduceResponse::try_from(response).unwrap().responses.try_into().unwrap();
+    topic.partition_responses.sort_by_key(|it| it.index);
+    topic.partition_responses.iter().map(|it| (it.error_code, it.base_offset)).collect()
+}
+
+#[tokio::test]
+async fn filtered_errors_hit_their_partitions_and_the_rest_is_written() {
+    for version in [9, 13] {
+        let (nodes, topic) = with_topic().await;
+        add(&nodes, ApiKey::Produce, Action::Close, |rule| rule.topic = Some("other".into()));
+        add(&nodes, ApiKey::Produce, Action::Close, |rule| rule.client_id = Some("other".into()));
+        for (partition, code) in [(0, 6), (2, 7)] {
+            add(&nodes, ApiKey::Produce, Action::Error(code), |rule| {
+                (rule.topic, rule.partition) = (Some("t".into()), Some(partition));
+            });
+        }
+        let request = as_sent(&records(topic, 3), version).unwrap();
+        for expected in [[(6, -1), (0, 0), (7, -1)], [(0, 0), (0, 1), (0, 0)]] {
+            let answer = begin(context(&nodes, version), request.clone()).await.finish().await;
+            let Answer::Response(response) = answer else { panic!("{answer:?}") };
+            assert_eq!(results(response), expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
+    let delay = Action::Delay(Duration::from_millis(20));
+    for (action, offsets, log_end) in [
+        (delay, [Some(0), Some(1)], 2),
+        (Action::Close, [None, None], 0),
+        (Action::LoseResponse, [None, None], 1),
+    ] {
+        let (nodes, topic) = with_topic().await;
+        let (client, request) = (connect(&nodes, "app").await.unwrap(), records(topic, 1));
+        add(&nodes, ApiKey::Produce, action, |_| ());
+        let write = async || Some(results(client.call(&request, PATIENCE).await.ok()?)[0].1);
+        assert_eq!(<[_; 2]>::from(tokio::join!(write(), write())), offsets);
+        assert_eq!(nodes.produce(1, at(topic, 0), 1, PATIENCE).await, Ok(log_end));
+    }
+}
+
+#[tokio::test]
+async fn an_error_hits_an_idle_partition_of_a_fetch_session_which_goes_on() {
+    let (nodes, topic) = with_topic().await;
+    let client = connect(&nodes, "app").await.unwrap();
+    let fetch = async |session_id, session_epoch, topics| {
+        let request = FetchRequest { session_id, session_epoch, topics, ..Default::default() };
+        FetchResponse::try_from(client.call(&request.into(), PATIENCE).await.unwrap()).unwrap()
+    };
+    let partitions = [0, 1].map(|partition| FetchPartition { partition, ..Default::default() });
+    let topic = FetchTopic { topic: "t".into(), topic_id: topic.0, partitions: partitions.into() };
+    let session = fetch(0, 0, vec![topic]).await.session_id;
+    add(&nodes, ApiKey::Fetch, Action::Error(CODE), |rule| rule.partition = Some(1));
+    for (epoch, code) in [(1, CODE), (2, 0)] {
+        let response = fetch(session, epoch, Vec::new()).await;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let found: Vec<_> = partitions.map(|it| (it.partition_index, it.error_code)).collect();
+        assert_eq!(found, [(1, code)]);
+    }
+}
+
+#[tokio::test]
+async fn a_share_hits_some_requests_and_never_expires() {
+    let nodes = TestNodes::start(1, "").await;
+    add(&nodes, ApiKey::Metadata, Action::Close, |rule| rule.share = Some(0.25));
+    for _ in 0..400 {
+        begin(context(&nodes, 9), MetadataRequest::default().into()).await;
+    }
+    // The node's random numbers have a fixed seed.
+    let hits = nodes.node(1).host.peers.injected().rules.list()[0].hits;
+    assert!((70..130).contains(&hits), "{hits}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_shared_listener_the_faults_of_clients_spare_nodes() {
+    let nodes = TestNodes::start(1, "").await;
+    let faults = nodes.node(1).host.peers.injected();
+    add(&nodes, ApiKey::ApiVersions, Action::Close, |_| ());
+    let route = faults.route(Party::Node(NodeId(1)), Party::Clients);
+    route.inbound.change(|condition| condition.cut = Some(Cut::Silent));
+    connect(&nodes, "broker-2").await.unwrap();
+    let mirror = connect(&nodes, "broker-2-mirror-east").await;
+    assert!(matches!(mirror, Err(net::Error::TimedOut { .. })), "{mirror:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_delays_only_what_it_sends_over_a_socket() {
+    let nodes = TestNodes::start(1, "").await;
+    let [one, two] = [1, 2].map(|id| Party::Node(NodeId(id)));
+    let route = nodes.node(1).host.peers.injected().route(one, two);
+    route.outbound.change(|condition| condition.delay = Duration::from_secs(1));
+    route.inbound.change(|condition| condition.delay = Duration::from_secs(2));
+    let began = Instant::now();
+    connect(&nodes, "broker-2").await.unwrap();
+    assert_eq!(began.elapsed().as_secs(), 1);
+}

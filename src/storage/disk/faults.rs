@@ -1,0 +1,92 @@
+//! Faults that are injected into the reads, writes and syncs of the machine's file system.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+use rustix::io::Errno;
+
+/// What is wrong with a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// No space is free, and writes fail with ENOSPC.
+    Full,
+    /// Each write and each sync takes this much longer.
+    Slow(Duration),
+    /// Reads, writes and syncs fail with EIO.
+    Failing,
+}
+
+/// Sets the fault of a disk, see [`Disk::with_faults`](super::Disk::with_faults).
+#[derive(Debug, Default)]
+pub struct FaultSwitch {
+    /// Spares a healthy disk the lock.
+    is_faulty: AtomicBool,
+    fault: Mutex<Option<Fault>>,
+    changed: Condvar,
+}
+
+impl FaultSwitch {
+    /// The current fault.
+    pub fn get(&self) -> Option<Fault> {
+        if self.is_faulty.load(Ordering::Acquire) { *self.fault.lock() } else { None }
+    }
+
+    /// Replaces the fault, for open files and delayed operations too.
+    pub fn set(&self, fault: Option<Fault>) {
+        let mut current = self.fault.lock();
+        *current = fault;
+        self.is_faulty.store(fault.is_some(), Ordering::Release);
+        self.changed.notify_all();
+    }
+}
+
+/// Applies the fault of a switch to one user of the disk.
+#[derive(Debug, Default)]
+pub(super) struct Injector {
+    switch: Arc<FaultSwitch>,
+    skips_delays: AtomicBool,
+}
+
+impl Injector {
+    pub(super) fn new(switch: Arc<FaultSwitch>) -> Injector {
+        Injector { switch, skips_delays: AtomicBool::new(false) }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.switch.get() == Some(Fault::Full)
+    }
+
+    pub(super) fn before_read(&self) -> io::Result<()> {
+        if self.switch.get() == Some(Fault::Failing) { Err(Errno::IO.into()) } else { Ok(()) }
+    }
+
+    pub(super) fn before_write(&self) -> io::Result<()> {
+        if self.is_full() { Err(Errno::NOSPC.into()) } else { self.before_update() }
+    }
+
+    /// For changes that need no space: syncs and truncations.
+    pub(super) fn before_update(&self) -> io::Result<()> {
+        if self.switch.get().is_none() {
+            return Ok(());
+        }
+        let (began, mut fault) = (Instant::now(), self.switch.fault.lock());
+        while let Some(Fault::Slow(delay)) = *fault
+            && began.elapsed() < delay
+            && !self.skips_delays.load(Ordering::Relaxed)
+        {
+            self.switch.changed.wait_until(&mut fault, began + delay);
+        }
+        drop(fault);
+        self.before_read()
+    }
+
+    pub(super) fn skip_delays(&self) {
+        // With the lock held, no operation is between its check and its wait.
+        let _fault = self.switch.fault.lock();
+        self.skips_delays.store(true, Ordering::Relaxed);
+        self.switch.changed.notify_all();
+    }
+}
