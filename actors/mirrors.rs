@@ -4,6 +4,7 @@
 
 pub mod handle;
 pub mod services;
+pub mod source_check;
 pub mod source_offsets;
 
 pub mod mirror;

@@ -146,7 +146,7 @@ apis! {
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.
         ListMirrors, Clients: mirrors::list(&context);
-        DescribeMirrors, Clients: mirrors::describe::describe(&context, request).await;
+        DescribeMirrors, Clients: mirrors::describe_or_check(&context, request).await;
         CreateMirror, MirrorAdmins: mirrors::create(&context, request).await;
         DeleteMirror, MirrorAdmins: mirrors::delete(&context, request).await;
         StartMirrorTopics, MirrorAdmins:

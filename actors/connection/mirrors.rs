@@ -10,6 +10,7 @@ pub mod retry;
 pub mod start;
 pub mod summary;
 
+mod source_check;
 mod source_ends;
 mod states;
 mod topic_notes;
@@ -23,10 +24,10 @@ use protocol::messages::incremental_alter_configs_response::AlterConfigsResource
 use protocol::messages::list_mirrors_response::ListedMirror;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
-    DescribeMirrorsRequest, ListMirrorsResponse, StopMirrorTopicsRequest,
+    DescribeMirrorsRequest, DescribeMirrorsResponse, ListMirrorsResponse, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse,
 };
-use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind};
+use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind, TopicImage};
 
 use super::admin;
 use super::context::RequestContext;
@@ -35,6 +36,9 @@ use crate::mirrors::source;
 
 /// How long CreateMirror waits for the source to report its cluster id.
 const LEARN_DEADLINE: Duration = Duration::from_secs(2);
+
+/// Upper limit for the time that DescribeMirrors waits for stops.
+const AWAIT_STOPS_MAX: Duration = Duration::from_secs(5);
 
 /// Handles a CreateMirror request. It succeeds without the source, with a message that says so:
 /// the mirror then learns the source's cluster id at first contact. It fails if the settings name
@@ -209,8 +213,13 @@ pub async fn stop(
     request: StopMirrorTopicsRequest,
 ) -> StopMirrorTopicsResponse {
     let (mirror_name, validate_only) = (request.mirror_name.clone(), request.validate_only);
+    let before = context.broker.host.image();
     let answer: StopMirrorTopicsResponse = admin::forward(context, request).await;
     let mut response = StopMirrorTopicsResponse { mirror_name, ..answer };
+    for result in &mut response.topics {
+        let topic = before.topics.by_name(&result.name);
+        result.was_stopped = topic.is_some_and(|topic| is_writable(topic));
+    }
     if validate_only {
         add_missing(context, &mut response).await;
         return response;
@@ -254,6 +263,35 @@ async fn wait_for_desired(context: &RequestContext, topics: &[&str], desired: Mi
         })
     })
     .await;
+}
+
+/// Handles a DescribeMirrors request, with the fields that our tool uses around a stop.
+pub async fn describe_or_check(
+    context: &RequestContext,
+    request: DescribeMirrorsRequest,
+) -> DescribeMirrorsResponse {
+    if request.source_check.timeout_ms > 0 {
+        let source = Box::pin(source_check::check(context, request)).await;
+        return DescribeMirrorsResponse { source, ..DescribeMirrorsResponse::default() };
+    }
+    if let (Ok(wait_ms @ 1..), [mirror]) =
+        (u64::try_from(request.await_stops_ms), &request.mirror_names[..])
+    {
+        let wait = Duration::from_millis(wait_ms).min(AWAIT_STOPS_MAX);
+        context.broker.host.wait_for_image(wait, |image| !is_stopping(image, mirror)).await;
+    }
+    describe::describe(context, request).await
+}
+
+fn is_stopping(image: &MetadataImage, mirror: &str) -> bool {
+    image.mirror_topics(mirror).any(|topic| {
+        let desired = topic.mirror.as_ref().map(|held| held.desired);
+        desired == Some(MirrorDesired::Stopped) && !is_writable(topic)
+    })
+}
+
+fn is_writable(topic: &TopicImage) -> bool {
+    topic.partitions.values().all(|partition| !topic.mirror_role(partition).is_read_only())
 }
 
 /// Handles a ListMirrors request.

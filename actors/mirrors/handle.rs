@@ -169,6 +169,13 @@ impl MirrorHandle {
         }
     }
 
+    /// A client for requests to the source that an operator waits for; `None` if the actor does
+    /// not respond within `deadline`.
+    pub async fn source_client(&self, deadline: Duration) -> Option<net::Client> {
+        let message = |reply| MirrorMsg::SourceClient { reply };
+        mailbox::ask(&self.actor, Some(deadline), message).await.ok()
+    }
+
     /// If the source is unreachable, probes it again soon.
     pub fn probe_soon(&self) {
         if self.shared.unreachable_since().is_some() {

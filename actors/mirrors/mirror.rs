@@ -85,6 +85,11 @@ pub enum MirrorMsg {
         /// Answered once no append is in progress.
         reply: RpcReplyPort<()>,
     },
+    /// See [`super::handle::MirrorHandle::source_client`].
+    SourceClient {
+        /// Receives the client.
+        reply: RpcReplyPort<Client>,
+    },
     /// See [`super::handle::MirrorHandle::list_topics`].
     ListTopics {
         /// Which topics; all if `None`.
@@ -262,6 +267,7 @@ impl Actor for Mirror {
             MirrorMsg::StopFetching { partition, reply } => {
                 state.on_stop_fetching(partition, reply);
             }
+            MirrorMsg::SourceClient { reply } => respond(reply, state.client_without_backoff()),
             MirrorMsg::ListTopics { names, reply } => state.on_list_topics(names, reply),
             MirrorMsg::TopicConfigs { topics, reply } => state.on_topic_configs(topics, reply),
             MirrorMsg::RefreshEnds { partitions, reply } => {
@@ -311,6 +317,17 @@ impl MirrorState {
     fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(task)
+    }
+
+    /// The mirror's own client while it is connected. Otherwise a new one, which finds out at
+    /// once whether the source is down, instead of waiting until the next attempt is due.
+    fn client_without_backoff(&self) -> Client {
+        let is_open = |broker| self.client.reconnecting(broker, 0).open_connection().is_some();
+        let is_connected = self.client.view().brokers.into_keys().any(is_open);
+        if is_connected && self.shared.unreachable_since().is_none() {
+            return self.client.clone();
+        }
+        new_client(&self.host, &self.shared).unwrap_or_else(|_| self.client.clone())
     }
 
     fn on_list_topics(&mut self, names: Option<Vec<TopicName>>, reply: Reply<TopicListing>) {

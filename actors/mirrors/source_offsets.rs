@@ -39,6 +39,19 @@ struct PartitionOffsets {
     stopped_at: Option<TimestampMs>,
     /// Why the last request to its leader got no answer.
     obstacle: Option<Arc<str>>,
+    /// When the source last reported or confirmed its end, apart from the current session.
+    heard_at: Option<TimestampMs>,
+}
+
+impl PartitionOffsets {
+    fn last_heard(&self) -> Option<TimestampMs> {
+        self.heard_at.max(self.session.as_ref().map(SharedMoment::get))
+    }
+
+    fn leave_session(&mut self) -> Option<SharedMoment> {
+        self.heard_at = self.last_heard();
+        self.session.take()
+    }
 }
 
 impl SourceOffsets {
@@ -54,7 +67,7 @@ impl SourceOffsets {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
         seen.tracker.observe(high_watermark, log_end, now);
-        seen.obstacle = None;
+        (seen.heard_at, seen.obstacle) = (Some(now), None);
         if !seen.session.as_ref().is_some_and(|known| known.is(session)) {
             seen.session = Some(session.clone());
         }
@@ -71,7 +84,7 @@ impl SourceOffsets {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
         seen.tracker.observe(high_watermark, log_end, now);
-        seen.stopped_at = None;
+        (seen.heard_at, seen.stopped_at) = (Some(now), None);
     }
 
     /// Records since when the source is down, if it is.
@@ -116,13 +129,14 @@ impl SourceOffsets {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();
         seen.tracker.begin(now);
-        (seen.session, seen.stopped_at) = (None, None);
+        seen.leave_session();
+        seen.stopped_at = None;
     }
 
     /// Fetching of the partition ends.
     pub fn end(&self, partition: TopicIdPartition) {
         if let Some(seen) = self.seen.lock().get_mut(&partition) {
-            let answered = seen.session.take().map_or(TimestampMs::NONE, |session| session.get());
+            let answered = seen.leave_session().map_or(TimestampMs::NONE, |session| session.get());
             seen.tracker.end(answered.max(self.down_since.get()));
         }
     }
@@ -143,7 +157,7 @@ impl SourceOffsets {
         if let Some(seen) = self.seen.lock().get_mut(&partition)
             && seen.session.as_ref().is_some_and(|known| known.is(session))
         {
-            seen.session = None;
+            seen.leave_session();
         }
     }
 
@@ -174,6 +188,11 @@ impl SourceOffsets {
     /// Why a partition's leader at the source cannot be reached, if it cannot.
     pub fn obstacle(&self, partition: TopicIdPartition) -> Option<Arc<str>> {
         self.seen.lock().get(&partition)?.obstacle.clone()
+    }
+
+    /// When the source last reported or confirmed the partition's end, in monotonic time.
+    pub fn last_heard(&self, partition: TopicIdPartition) -> Option<TimestampMs> {
+        self.seen.lock().get(&partition)?.last_heard()
     }
 
     /// The lag to show for a partition whose log here ends at `log_end`.
@@ -301,6 +320,17 @@ mod tests {
         assert!(offsets.may_ask(TimestampMs(5)));
         offsets.note_silence(TimestampMs(5));
         assert!(!offsets.may_ask(TimestampMs(3_004)) && offsets.may_ask(TimestampMs(3_005)));
+    }
+
+    #[test]
+    fn only_responses_move_the_time_the_source_was_last_heard() {
+        let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
+        offsets.observe(AT, Offset(1), Offset(1), TimestampMs(1_000), &session);
+        session.set(TimestampMs(2_000));
+        offsets.set_down_since(Some(TimestampMs(50_000)));
+        offsets.end(AT);
+        offsets.begin(AT, TimestampMs(60_000));
+        assert_eq!(offsets.last_heard(AT), Some(TimestampMs(2_000)));
     }
 
     #[test]

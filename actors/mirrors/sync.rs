@@ -6,7 +6,7 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 mod epochs;
-mod groups;
+pub(super) mod groups;
 mod locate;
 mod offset_copy;
 mod offsets;

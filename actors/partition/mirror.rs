@@ -121,6 +121,8 @@ pub struct MirrorReport {
     pub row: Option<StoredState>,
     /// One past the last offset.
     pub log_end: Offset,
+    /// One past the last offset that consumers can read.
+    pub high_watermark: Offset,
 }
 
 /// Conditions in its own partition that the machine waits for, checked whenever something moves.
@@ -243,6 +245,7 @@ impl MirrorRunner {
         MirrorReport {
             state: self.machine.state(),
             row: self.machine.row().cloned(),
+            high_watermark: self.lease.view.high_watermark(),
             log_end: self.lease.view.log_end(),
         }
     }

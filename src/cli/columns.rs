@@ -96,8 +96,15 @@ pub fn paragraph(text: &str, terminal: Option<usize>) -> String {
             out.push(' ');
             used += 1;
         }
-        out.push_str(word);
-        used += length;
+        // A name can be longer than a line.
+        for character in word.chars() {
+            if used >= terminal.max(NAME_WIDTH_MIN) {
+                out.push_str("\n  ");
+                used = 2;
+            }
+            out.push(character);
+            used += 1;
+        }
     }
     out.push('\n');
     out

@@ -4,6 +4,7 @@
 
 pub mod admin;
 mod catch_up;
+mod count;
 mod dialect;
 mod dry_run;
 mod export;
@@ -22,6 +23,7 @@ mod watch;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::CommandFactory;
@@ -29,8 +31,8 @@ use clap::CommandFactory;
 use super::cluster;
 use super::columns::{paragraph, printable, terminal_width};
 use admin::{Description, MirrorAdmin, TopicOutcome, TopicRequest};
-use plan::{Action, Plan, StartMode, StopMode, TopicArguments, UsageError};
-use selection::{Scope, Selection};
+use plan::{Action, Plan, StartMode, TopicArguments, UsageError};
+use selection::{Filter, Scope, Selection};
 
 pub use start::obstacles;
 
@@ -45,6 +47,8 @@ Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --stop --mirror standby --topics orders --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --stop --mirror standby --topics '.*' --drain --timeout 10m
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --start --mirror standby --topics orders \\
       --discard-local-records --export orders.jsonl
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
@@ -57,19 +61,35 @@ does not have, nothing is started. --export writes a line of JSON for each of
 them, with headers, key and value in base64; the topic takes no writes from then
 on, and no record is discarded before the file is complete.
 
+--stop works without the source. Afterwards it queries the source for a second
+at most. RECORDS-LOST is exact only if that succeeds and no write is seen;
+otherwise it says 'at least', or is '?'. Like LAG it counts offsets, including
+those of transaction markers and of records that compaction has removed.
+
+--stop --drain is for a planned cutover. It waits until the source's partitions
+have not grown for --quiet-period, are copied completely, and have no open
+transactions and no group members. Whatever is unknown counts as active. Then it
+copies the groups' offsets once more, and stops. It cannot see idle producers:
+make sure that they have ended. Groups in mirror.groups.exclude do not count.
+
 --verify compares what both clusters have of each partition, batch by batch. Its
 columns are the equal offsets, those that one side has already deleted
 (EXPIRED), and the number of records that compaction has removed on one side.
+A copy that is only behind counts as equal, unless you add --complete.
 
 After --delete, the source can no longer mirror the topics back and discard only
 what differs, because the mirror knew up to where both are equal. A source that
 cannot mirror, such as Apache Kafka, gets topics back through MirrorMaker 2.
 
+Step by step: heliograph guide migrate, heliograph guide failover.
+
 Exit codes:
   0  success for every topic; also --help, --version, and --watch after Ctrl-C
   1  invalid usage, a refused request, a failed topic (one line each on standard
      error), no response, records that --start would discard, a stop still
-     running after 30 s without --wait, or Ctrl-C during --wait (both continue)
+     running after 30 s without --wait, or Ctrl-C during --wait (both continue);
+     Ctrl-C or --timeout during --drain (nothing is stopped), or a write to the
+     source between the drain and the stop
   2  --verify has found a difference";
 
 /// Create cluster mirrors and manage mirrored topics.
@@ -115,15 +135,15 @@ pub struct Arguments {
     /// Properties of the connection to the source; required with --create and --verify
     #[arg(long, value_name = "FILE")]
     mirror_config: Option<PathBuf>,
-    /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause, --resume
-    /// and --verify
+    /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
+    /// --resume, --describe and --verify
     #[arg(long, visible_alias = "topic", value_name = "LIST")]
     topics: Option<String>,
     /// Topic names or regular expressions that --start leaves out, comma-separated; topics that
     /// the mirror already has by a pattern are stopped
     #[arg(long, value_name = "LIST")]
     exclude: Option<String>,
-    /// Print --describe as one line of JSON
+    /// Print the result of --describe, --verify, --stop or --dry-run as one line of JSON
     #[arg(long)]
     json: bool,
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
@@ -142,6 +162,19 @@ pub struct Arguments {
     /// writable; then sum up
     #[arg(long)]
     wait: bool,
+    /// Let --stop first wait until the source's clients have left and everything is copied;
+    /// implies --wait
+    #[arg(long)]
+    drain: bool,
+    /// How long --drain must see no activity, such as 500ms or 30s [default: 1s]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    quiet_period: Option<Duration>,
+    /// Give up --drain after this long, and stop nothing [default: no limit]
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    timeout: Option<Duration>,
+    /// Let --verify report offsets that only the source has as a difference
+    #[arg(long)]
+    complete: bool,
     /// MB per second that --verify reads from each cluster [default: 20]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
@@ -160,6 +193,16 @@ struct Outcome {
     started: Vec<String>,
     /// `--verify` has found a difference.
     differs: bool,
+    /// The object that `--json` prints instead of `output`; null if the action failed early.
+    json: serde_json::Value,
+}
+
+impl Outcome {
+    fn into_json(mut self) -> Outcome {
+        self.json["notes"] = self.notes.clone().into();
+        self.json["errors"] = self.failures.clone().into();
+        Outcome { output: format!("{}\n", self.json), ..self }
+    }
 }
 
 /// Validates the arguments, runs the action, prints the result, and returns the exit code.
@@ -169,6 +212,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Err(refusal) => return refuse(&refusal),
     };
     match cluster::block_on(execute(arguments, &plan)) {
+        // The JSON of --describe is the array that KIP-1279 defines.
+        Ok(outcome) if arguments.json && !arguments.describe => report(&outcome.into_json()),
         Ok(outcome) => report(&outcome),
         Err(error) => {
             let message = format!("{error:#}");
@@ -190,8 +235,9 @@ fn refuse(refusal: &UsageError) -> ExitCode {
 fn report(outcome: &Outcome) -> ExitCode {
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(outcome.output.as_bytes()).and_then(|()| stdout.flush());
-    for line in outcome.notes.iter().chain(&outcome.failures) {
-        eprintln!("{}", printable(line));
+    let terminal = terminal_width();
+    for line in outcome.notes.iter().chain(&outcome.failures).flat_map(|text| text.lines()) {
+        eprint!("{}", paragraph(line, terminal.filter(|width| line.chars().count() > *width)));
     }
     if outcome.differs {
         ExitCode::from(DIFFERENT)
@@ -226,24 +272,21 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Outcome> {
         }
         Action::Stop { mirror, topics, mode } => {
             let request = TopicRequest { mirror, topics, exclude: &[] };
-            match mode {
-                StopMode::Briefly => stop::briefly(&admin, &request).await,
-                StopMode::UntilStopped => Box::pin(stop::until_stopped(&admin, &request)).await,
-                StopMode::DryRun => dry_run::stop(&admin, &request).await,
-            }
+            Box::pin(stop::run(&admin, &request, *mode)).await
         }
         Action::Pause { mirror, topics } => pause(&admin, mirror, topics).await,
         Action::Resume { mirror, topics } => resume(&admin, mirror, topics).await,
         Action::Delete { mirror } => delete(&admin, mirror).await,
         Action::List => Ok(success(render::list(&admin.list().await?, terminal_width()))),
-        Action::Describe { mirror, json, watch: true } => {
-            Box::pin(watch::run(&admin, mirror.as_deref(), *json)).await
+        Action::Describe { mirror, topics, json, watch } => {
+            let filter = Filter { mirror: mirror.as_deref(), topics: topics.as_ref() };
+            match watch {
+                true => Box::pin(watch::run(&admin, filter, *json)).await,
+                false => describe(&admin, filter, *json).await,
+            }
         }
-        Action::Describe { mirror, json, watch: false } => {
-            describe(&admin, mirror.as_deref(), *json).await
-        }
-        Action::Verify { mirror, config, topics, rate_mb } => {
-            Box::pin(verify::run(&admin, mirror, config, topics, *rate_mb)).await
+        Action::Verify { mirror, config, topics, rate_mb, complete } => {
+            Box::pin(verify::run(&admin, mirror, config, topics, *rate_mb, *complete)).await
         }
     }
 }
@@ -341,27 +384,31 @@ fn with_selection(outcome: Outcome, selected: Selection) -> Outcome {
     Outcome { failures: [selected.failures, outcome.failures].concat(), ..outcome }
 }
 
-async fn describe(admin: &MirrorAdmin, mirror: Option<&str>, json: bool) -> Result<Outcome> {
-    let description = admin.describe_all(mirror).await?;
+async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Outcome> {
+    let (description, failures) = filter.describe(admin).await?;
     if json {
         // Rows carry what is known of their mirror; only mirrors without rows need a note.
         let Description { rows, mut problems, .. } = description;
         problems.retain(|mirror, _| !rows.iter().any(|row| row.mirror == *mirror));
         let notes = problems::lines(&[], &problems);
-        return Ok(Outcome { notes, ..success(render::json(&rows)?) });
+        return Ok(Outcome { notes, failures, ..success(render::json(&rows)?) });
     }
     if let Some(warning) = admin.state_topic_warning().await? {
-        eprintln!("{warning}");
+        eprint!("{}", paragraph(&warning, terminal_width()));
     }
     let terminal = terminal_width();
     let mut text = render::table(&description.rows, terminal);
-    let syncs = syncs::lines(&description.syncs);
-    let below: Vec<String> = syncs.into_iter().chain(problems::all(&description)).collect();
+    let below = [
+        syncs::lines(&description.syncs),
+        syncs::offset_copies(&description.rows),
+        problems::all(&description),
+    ]
+    .concat();
     if !below.is_empty() {
         text.push('\n');
         text.extend(below.iter().map(|line| paragraph(line, terminal)));
     }
-    Ok(success(text))
+    Ok(Outcome { failures, ..success(text) })
 }
 
 impl Arguments {
@@ -388,7 +435,7 @@ mod tests {
             topic: topic.to_owned(),
             code,
             failure: failure.map(str::to_owned),
-            note: None,
+            ..TopicOutcome::default()
         }
     }
 

@@ -28,7 +28,7 @@ impl Progress {
         if !std::io::stderr().is_terminal() {
             return Progress::Lines { period, last: None, print };
         }
-        let template = format!("  {label} {{bar:30}} {{msg}}");
+        let template = format!("  {label} {{bar:20}} {{wide_msg}}");
         let style = ProgressStyle::with_template(&template).expect("labels hold no braces");
         Progress::Bar(ProgressBar::new(1).with_style(style))
     }

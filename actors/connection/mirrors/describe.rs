@@ -160,8 +160,12 @@ async fn report(
     };
     let report = ask(&partition).await?;
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
-    let MirrorReport { state, row, .. } = report;
+    let MirrorReport { state, row, high_watermark, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
+    described.high_watermark = high_watermark.0;
+    let clock = &broker.host.clock;
+    let heard = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_heard(at));
+    described.source_heard_ms = heard.map_or(-1, |at| clock.wall_time().0 - clock.now().0 + at.0);
     if state == MirroringState::Mirroring
         && lag.lag != 0
         && described.reason.is_none()
@@ -402,6 +406,8 @@ async fn complete(
         for (key, at, role) in unanswered {
             let reported = rows.get(&key);
             let mut row = stored_row(at, &role, stored.get(&at), reported);
+            (row.high_watermark, row.source_heard_ms) =
+                reported.map_or((-1, -1), |row| (row.high_watermark, row.source_heard_ms));
             if !role.is_read_only() {
                 row.reason = missing_replicas(&broker.host, image, at);
             }

@@ -113,7 +113,7 @@ async fn list(client: &Client, broker: i32) -> Result<Vec<ListedGroup>, String> 
 }
 
 /// Everything that groups committed, from their coordinator.
-async fn fetch(
+pub(in crate::mirrors) async fn fetch(
     client: &Client,
     broker: i32,
     names: &[String],

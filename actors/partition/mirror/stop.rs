@@ -54,6 +54,10 @@ impl MirrorRunner {
         crash_point_of("mirror-stop-find-reset", &self.shared.topic);
         let view = Arc::clone(&self.lease.view);
         let (answer, done) = (self.answer(), self.answer_once_committed());
+        // Only a stop that is taken up again has anything to read.
+        if from >= view.log_end() {
+            return done(StopEvent::ResetSearched { epoch: LeaderEpoch::NONE }.into());
+        }
         self.host.runtimes.spawn_data(async move {
             let searched = tokio::task::spawn_blocking(move || newest_reset(&view, from)).await;
             match searched {

@@ -206,8 +206,7 @@ mod tests {
             source_offset_age_ms: -1,
             cut_offset: -1,
             copy_incomplete: false,
-            problems: Vec::new(),
-            syncs: Vec::new(),
+            ..PartitionRow::default()
         }
     }
 

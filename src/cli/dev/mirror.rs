@@ -228,7 +228,7 @@ mod tests {
 
     fn outcome(topic: &str, code: ErrorCode) -> TopicOutcome {
         let failure = (code != ErrorCode::None).then(|| code.message().to_owned());
-        TopicOutcome { topic: topic.to_owned(), code: code.code(), failure, note: None }
+        TopicOutcome { topic: topic.to_owned(), code: code.code(), failure, ..Default::default() }
     }
 
     #[test]

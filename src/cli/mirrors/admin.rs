@@ -9,6 +9,8 @@ use mirror::MirroringState;
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::describe_mirrors_response::SourceStatus;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
     DescribeMirrorsRequest, DescribeMirrorsResponse, ListMirrorsRequest, ListMirrorsResponse,
@@ -36,9 +38,8 @@ const PREVIEW_PATIENCE: Duration = Duration::from_secs(10);
 const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
 /// Minimum pause between two reads of states that are about to change.
 const STATE_PAUSE: Duration = Duration::from_millis(20);
-/// The pause is at least this many times as long as the read took: the cluster needs its time to
-/// change the states of a thousand topics, not to describe them.
-const STATE_PAUSE_FACTOR: u32 = 4;
+/// How long a broker holds back a description while partitions are being stopped.
+const AWAIT_STOPS_MS: i32 = 1_000;
 /// With fewer replicas than this, the mirrors' state is worth a warning.
 const STATE_REPLICAS_MIN: usize = 3;
 const STATE_TOPIC: &str = "__mirror_state";
@@ -77,8 +78,6 @@ pub struct TopicPreview {
     pub timestamps: (i64, i64),
     /// For each partition, the offset from which on it would be cut.
     pub cuts: BTreeMap<i32, i64>,
-    /// Records of the source that a stopped topic would lack; -1 if unknown.
-    pub records_not_copied: i64,
 }
 
 /// The response to DescribeMirrors.
@@ -93,6 +92,7 @@ pub struct Description {
 }
 
 /// The result of a request for one topic.
+#[derive(Default)]
 pub struct TopicOutcome {
     pub topic: String,
     /// Kafka's code, or one of mirroring's own.
@@ -101,6 +101,8 @@ pub struct TopicOutcome {
     pub failure: Option<String>,
     /// What the server has to say about a success.
     pub note: Option<String>,
+    /// Whether a stop found the topic writable already.
+    pub was_stopped: bool,
 }
 
 /// A request that the cluster refused as a whole.
@@ -153,8 +155,13 @@ macro_rules! outcome {
             topic: $topic.name,
             code: $topic.error_code,
             note: $topic.error_message.filter(|_| $topic.error_code == ErrorCode::None.code()),
+            was_stopped: false,
         }
     };
+}
+
+fn stop_outcome(topic: stop_mirror_topics_response::MirrorTopicResult) -> TopicOutcome {
+    TopicOutcome { was_stopped: topic.was_stopped, ..outcome!(topic) }
 }
 
 impl MirrorAdmin {
@@ -218,7 +225,6 @@ impl MirrorAdmin {
             is_minimum: topic.is_minimum,
             timestamps: (topic.first_timestamp, topic.last_timestamp),
             cuts: topic.cuts.iter().map(|cut| (cut.partition_index, cut.offset)).collect(),
-            records_not_copied: -1,
             outcome: outcome!(topic),
         };
         Ok(answer.topics.into_iter().map(preview).collect())
@@ -226,7 +232,7 @@ impl MirrorAdmin {
 
     pub async fn stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
         let answer = self.send::<StopMirrorTopicsResponse>(stop_request(request).into()).await?;
-        Ok(answer.topics.into_iter().map(|topic| outcome!(topic)).collect())
+        Ok(answer.topics.into_iter().map(stop_outcome).collect())
     }
 
     /// What [`MirrorAdmin::stop`] would do. Stops nothing.
@@ -238,8 +244,7 @@ impl MirrorAdmin {
             is_minimum: false,
             timestamps: (-1, -1),
             cuts: BTreeMap::new(),
-            records_not_copied: topic.records_not_copied,
-            outcome: outcome!(topic),
+            outcome: stop_outcome(topic),
         };
         Ok(answer.topics.into_iter().map(preview).collect())
     }
@@ -291,7 +296,39 @@ impl MirrorAdmin {
 
     /// Like [`MirrorAdmin::describe`], with what is known of each mirror as a whole.
     pub async fn describe_all(&self, mirror: Option<&str>) -> Result<Description> {
+        self.describe_after(mirror, 0).await
+    }
+
+    /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.
+    /// Unlike polling, this takes no time away from the stop.
+    pub async fn describe_after_stops(&self, mirror: &str) -> Result<Description> {
+        self.describe_after(Some(mirror), AWAIT_STOPS_MS).await
+    }
+
+    /// Has a broker query the source about the topics of `request`.
+    pub async fn check_source(
+        &self,
+        request: &TopicRequest<'_>,
+        check: SourceCheck,
+    ) -> Result<SourceStatus> {
+        let TopicArguments { literals: topics, patterns } = request.topics.clone();
         let request = DescribeMirrorsRequest {
+            mirror_names: vec![request.mirror.to_owned()],
+            source_check: SourceCheck { topics, patterns, ..check },
+            ..DescribeMirrorsRequest::default()
+        };
+        let status = self.send::<DescribeMirrorsResponse>(request.into()).await?.source;
+        anyhow::ensure!(status != SourceStatus::default(), "only Heliograph's brokers query it");
+        Ok(status)
+    }
+
+    async fn describe_after(
+        &self,
+        mirror: Option<&str>,
+        await_stops_ms: i32,
+    ) -> Result<Description> {
+        let request = DescribeMirrorsRequest {
+            await_stops_ms,
             mirror_names: mirror.into_iter().map(str::to_owned).collect(),
             ..DescribeMirrorsRequest::default()
         };
@@ -309,6 +346,8 @@ impl MirrorAdmin {
                 found.rows.extend(partitions.map(|part| PartitionRow {
                     problems: described.problems.clone(),
                     syncs: syncs.clone(),
+                    offsets_copied_ms: topic.offsets_copied_ms,
+                    topic_problems: topic.problems.clone(),
                     ..partition_row(name, &topic.topic_name, part)
                 }));
             }
@@ -332,19 +371,18 @@ impl MirrorAdmin {
         patience: Duration,
     ) -> Result<Vec<PartitionRow>> {
         let until = Instant::now() + patience;
+        let hold = Duration::from_millis(AWAIT_STOPS_MS.unsigned_abs().into());
         let topics: BTreeSet<&str> = topics.iter().copied().collect();
         loop {
-            let began = Instant::now();
-            let left = until.saturating_duration_since(began).max(RETRY_PAUSE);
-            let rows = tokio::time::timeout(left, self.describe(Some(mirror))).await;
-            let mut rows = rows.map_err(|_| anyhow!("the cluster does not answer"))??;
-            let pause = STATE_PAUSE.max(began.elapsed() * STATE_PAUSE_FACTOR);
+            let left = until.saturating_duration_since(Instant::now()).max(RETRY_PAUSE);
+            let rows = tokio::time::timeout(left + hold, self.describe_after_stops(mirror)).await;
+            let mut rows = rows.map_err(|_| anyhow!("the cluster does not answer"))??.rows;
             rows.retain(|row| topics.contains(row.topic.as_str()));
             let all_stopped = rows.iter().all(|row| row.is(MirroringState::Stopped));
             if all_stopped || Instant::now() >= until {
                 return Ok(rows);
             }
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(STATE_PAUSE).await;
         }
     }
 
@@ -455,8 +493,9 @@ fn partition_row(
         source_offset_age_ms: partition.source_offset_age_ms,
         cut_offset: partition.cut_offset,
         copy_incomplete: partition.copy_incomplete,
-        problems: Vec::new(),
-        syncs: Vec::new(),
+        high_watermark: partition.high_watermark,
+        source_heard_ms: partition.source_heard_ms,
+        ..PartitionRow::default()
     }
 }
 

@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use mirror::MirroringState;
+use protocol::messages::describe_mirrors_request::SourceCheck;
 
-use super::admin::MirrorAdmin;
+use super::admin::{Description, MirrorAdmin, TopicRequest};
+use super::count::Count;
+use super::plan::TopicArguments;
 use super::render::PartitionRow;
-use super::syncs::GROUP_OFFSETS;
 use super::wait::{self, WaitStatus};
 use super::{Outcome, problems};
 use crate::cli::columns::{columns, terminal_width};
@@ -19,9 +21,8 @@ use crate::cli::interrupt::Interrupt;
 /// retries, and a start itself retries old failures.
 const FAILURE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long to wait for the next copy of committed offsets, and how often to look.
-const OFFSETS_PATIENCE: Duration = Duration::from_secs(10);
-const OFFSETS_PAUSE: Duration = Duration::from_millis(100);
+/// Time limit for the copy of committed offsets.
+const OFFSETS_TIMEOUT_MS: i32 = 10_000;
 
 /// Waits for the topics that `outcome` says were started, and adds to it how that went.
 pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Result<Outcome> {
@@ -32,8 +33,8 @@ pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Re
     let names: Vec<&str> = topics.iter().map(String::as_str).collect();
     let mut progress = CatchUp::default();
     let status = |rows: &[PartitionRow]| progress.status(&names, rows, Instant::now());
-    let rows = wait::follow(admin, mirror, &names, "caught up", status).await?;
-    let Some(mut rows) = rows else {
+    let description = wait::follow(admin, mirror, &names, "caught up", status).await?;
+    let Some(Description { mut rows, .. }) = description else {
         outcome.failures.push(
             "Interrupted. Mirroring continues by itself; --describe shows how far it is."
                 .to_owned(),
@@ -42,8 +43,8 @@ pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Re
     };
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     tokio::select! {
-        // The topics have caught up, whatever comes of this.
-        _ = await_group_offsets(admin, mirror) => {}
+        // Best effort: the topics have already caught up.
+        warnings = copy_group_offsets(admin, mirror) => outcome.notes.extend(warnings),
         () = interrupt.received() => {}
     }
     outcome.output.push_str(&progress.summary(&rows, terminal_width()));
@@ -62,22 +63,13 @@ pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Re
     Ok(outcome)
 }
 
-/// Waits until the offsets of groups were copied once more, so that a failover finds them. The
-/// mirror does that often after a start.
-async fn await_group_offsets(admin: &MirrorAdmin, mirror: &str) -> Result<()> {
-    let until = Instant::now() + OFFSETS_PATIENCE;
-    let mut before = None;
-    loop {
-        let syncs = admin.describe_all(Some(mirror)).await?.syncs.remove(mirror);
-        let Some(sync) = syncs.iter().flatten().find(|sync| sync.name == GROUP_OFFSETS) else {
-            return Ok(());
-        };
-        let is_new = *before.get_or_insert(sync.last_success_ms) != sync.last_success_ms;
-        if is_new || sync.last_error.is_some() || Instant::now() >= until {
-            return Ok(());
-        }
-        tokio::time::sleep(OFFSETS_PAUSE).await;
-    }
+/// Copies the offsets of groups once more, so that a failover finds them. Returns warnings.
+async fn copy_group_offsets(admin: &MirrorAdmin, mirror: &str) -> Vec<String> {
+    let request = TopicRequest { mirror, topics: &TopicArguments::default(), exclude: &[] };
+    let check =
+        SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, copy_offsets: true, ..Default::default() };
+    let errors = admin.check_source(&request, check).await.unwrap_or_default().errors;
+    errors.iter().map(|error| format!("Warning: {error}")).collect()
 }
 
 /// Whether a partition does not catch up by itself: it is FAILED, or somebody has paused or
@@ -94,6 +86,10 @@ fn has_ended(row: &PartitionRow) -> bool {
     .any(|state| row.is(state))
 }
 
+fn lag(rows: &[PartitionRow]) -> Count {
+    rows.iter().map(|row| Count::new(row.lag, !row.has_left_source())).sum()
+}
+
 /// What was seen so far.
 #[derive(Default)]
 struct CatchUp {
@@ -101,9 +97,9 @@ struct CatchUp {
     begun: BTreeSet<(String, i32)>,
     /// Topics that were described.
     described: BTreeSet<String>,
-    /// Partitions that had everything at some time. Under load, the next records are always on
-    /// their way.
-    complete: BTreeSet<(String, i32)>,
+    /// Where the source ended when a partition's leader first had everything. Under load, the
+    /// next records are always on their way.
+    targets: BTreeMap<(String, i32), i64>,
     /// Since when none of the others catches up by itself.
     ended_since: Option<Instant>,
 }
@@ -111,7 +107,11 @@ struct CatchUp {
 impl CatchUp {
     fn status(&mut self, topics: &[&str], rows: &[PartitionRow], now: Instant) -> WaitStatus {
         let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && row.lag == 0);
-        self.complete.extend(level.map(|row| (row.topic.clone(), row.partition)));
+        for row in level {
+            let target =
+                self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);
+            *target = row.source_offset.min(*target);
+        }
         let done = rows.iter().filter(|row| self.is_done(row)).count();
         let begun = rows.iter().filter(|row| !row.is(MirroringState::Stopped));
         self.begun.extend(begun.map(|row| (row.topic.clone(), row.partition)));
@@ -127,35 +127,39 @@ impl CatchUp {
         self.ended_since = is_settled.then_some(ended_since);
         let is_final =
             (ended == 0 && !left) || now.duration_since(ended_since) >= FAILURE_PATIENCE;
-        let behind: i64 = rows.iter().map(|row| row.lag.max(0)).sum();
+        let behind = lag(rows);
         let text = wait::text(done, rows, |row| self.is_done(row));
         WaitStatus {
             done,
             is_over: is_settled && is_final,
-            text: if behind > 0 { format!("{behind} records behind; {text}") } else { text },
+            text: if behind.minimum() > 0 {
+                format!("{behind} records behind; {text}")
+            } else {
+                text
+            },
         }
     }
 
+    /// Whether the replicas have the records too, so that consumers can read them. Brokers other
+    /// than Heliograph's report no high watermark.
     fn is_done(&self, row: &PartitionRow) -> bool {
+        let target = self.targets.get(&(row.topic.clone(), row.partition));
         row.is(MirroringState::Mirroring)
-            && self.complete.contains(&(row.topic.clone(), row.partition))
+            && target.is_some_and(|target| !(0..*target).contains(&row.high_watermark))
     }
 
     /// A row per topic.
     fn summary(&self, rows: &[PartitionRow], terminal: Option<usize>) -> String {
-        let mut topics: BTreeMap<&str, [i64; 4]> = BTreeMap::new();
-        for row in rows {
-            let [partitions, done, failed, lag] = topics.entry(&row.topic).or_default();
-            *partitions += 1;
-            *done += i64::from(self.is_done(row));
-            *failed += i64::from(row.is(MirroringState::Failed));
-            *lag += row.lag.max(0);
-        }
-        let cells = |(topic, numbers): (&&str, &[i64; 4])| {
-            let [partitions, done, failed, lag] = numbers.map(|number| number.to_string());
-            [(*topic).to_owned(), partitions, done, failed, lag]
+        let cells = |rows: &[PartitionRow]| {
+            [
+                rows[0].topic.clone(),
+                rows.len().to_string(),
+                rows.iter().filter(|row| self.is_done(row)).count().to_string(),
+                rows.iter().filter(|row| row.is(MirroringState::Failed)).count().to_string(),
+                lag(rows).to_string(),
+            ]
         };
-        let cells: Vec<_> = topics.iter().map(cells).collect();
+        let cells: Vec<_> = rows.chunk_by(|a, b| a.topic == b.topic).map(cells).collect();
         columns(["TOPIC", "PARTITIONS", "CAUGHT-UP", "FAILED", "LAG"], &cells, &[0], terminal)
     }
 }
@@ -176,12 +180,20 @@ mod tests {
         let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
         assert!(!status.is_over);
         assert_eq!(status.text, "7 records behind; 1 of 2 partitions");
-        let rows = [row("a", 0, 3), row("a", 1, 0)];
+        let rows = [PartitionRow { lag: 3, ..row("a", 0, 0) }, row("a", 1, 0)];
         assert!(progress.status(&["a"], &rows, now).is_over);
         let text = progress.summary(&rows, Some(80));
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
         assert_eq!(lines[0], ["TOPIC", "PARTITIONS", "CAUGHT-UP", "FAILED", "LAG"]);
         assert_eq!(lines[1], ["a", "2", "2", "0", "3"]);
+    }
+
+    #[test]
+    fn partition_has_caught_up_only_once_its_high_watermark_has() {
+        let (mut progress, now) = (CatchUp::default(), Instant::now());
+        let unreplicated = PartitionRow { high_watermark: 60, ..row("a", 0, 0) };
+        assert!(!progress.status(&["a"], &[unreplicated], now).is_over);
+        assert!(progress.status(&["a"], &[row("a", 0, 0)], now).is_over);
     }
 
     #[test]
@@ -205,7 +217,7 @@ mod tests {
         let later = now + FAILURE_PATIENCE;
         assert!(!progress.status(&["a"], &rows, later).is_over);
         assert!(progress.status(&["a"], &rows, later + FAILURE_PATIENCE).is_over);
-        assert!(progress.summary(&rows, None).contains("a     2          1         1      0"));
+        assert!(progress.summary(&rows, None).contains("a     2          1         1      ?"));
     }
 
     #[test]

@@ -27,7 +27,11 @@ pub async fn is_foreign(client: &Client) -> Result<bool, net::Error> {
 
 /// Refuses options that the cluster cannot honour.
 pub async fn check_options(admin: &MirrorAdmin, arguments: &Arguments) -> Result<()> {
-    let options = [("--dry-run", arguments.dry_run), ("--export", arguments.export.is_some())];
+    let options = [
+        ("--dry-run", arguments.dry_run),
+        ("--export", arguments.export.is_some()),
+        ("--drain", arguments.drain),
+    ];
     if let Some((option, _)) = options.into_iter().find(|(_, is_given)| *is_given)
         && is_foreign(admin.client()).await?
     {

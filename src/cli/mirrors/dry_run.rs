@@ -1,10 +1,12 @@
-//! `--dry-run`: what `--start` and `--stop` would create, discard or lack, topic by topic. Owns
-//! the sentences; fails where the real command would.
+//! `--start --dry-run`: what would be created or discarded, topic by topic. Fails where the real
+//! command would.
 
 use anyhow::Result;
+use serde_json::{Value, json};
 
 use super::Outcome;
 use super::admin::{MirrorAdmin, TopicPreview, TopicRequest};
+use super::count::Count;
 use super::start::{in_the_way, incomparable, notes, to_be_stopped};
 
 /// Previews `--start`, with or without `--discard-local-records`.
@@ -20,6 +22,8 @@ pub async fn start(
         let exists = existing.contains(&preview.outcome.topic);
         start_line(preview, exists, discard)
     });
+    let topics = previews.iter().map(|it| topic_json(it, existing.contains(&it.outcome.topic)));
+    outcome.json = json!({ "topics": topics.collect::<Vec<_>>() });
     if previews.is_empty() {
         let mirror = request.mirror;
         outcome.notes.push(if request.topics.patterns.is_empty() {
@@ -41,14 +45,17 @@ pub async fn start(
     Ok(outcome)
 }
 
-/// Previews `--stop`.
-pub async fn stop(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {
-    let previews = admin.preview_stop(request).await?;
-    let mut outcome = outcome(&previews, |preview| Ok(stop_line(preview)));
-    if previews.is_empty() {
-        outcome.failures.push(format!("No topic of mirror {} matches.", request.mirror));
-    }
-    Ok(outcome)
+fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
+    let records = if exists { preview.records_to_cut } else { 0 };
+    json!({
+        "topic": preview.outcome.topic,
+        "exists": exists,
+        "localRecords": Count::new(records, !preview.is_minimum).json(),
+        "firstTimestampMs": preview.timestamps.0,
+        "lastTimestampMs": if preview.is_minimum { -1 } else { preview.timestamps.1 },
+        "truncationOffsets": preview.cuts,
+        "error": preview.outcome.failure,
+    })
 }
 
 /// Sorts the lines of all topics into output and failures.
@@ -83,16 +90,6 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
     }
 }
 
-fn stop_line(preview: &TopicPreview) -> String {
-    let topic = &preview.outcome.topic;
-    let missing = match preview.records_not_copied {
-        0 => "no known record of the source would be missing".to_owned(),
-        ..0 => "how many records of the source would be missing is not known".to_owned(),
-        records => format!("{records} record(s) of the source would be missing"),
-    };
-    format!("Topic {topic} would become writable; {missing}.")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,13 +101,12 @@ mod tests {
                 topic: topic.to_owned(),
                 code: 0,
                 failure: failure.map(str::to_owned),
-                note: None,
+                ..TopicOutcome::default()
             },
             records_to_cut: records,
             is_minimum: false,
             timestamps: (-1, -1),
             cuts: [].into(),
-            records_not_copied: records,
         }
     }
 
@@ -124,13 +120,5 @@ mod tests {
         let discard = outcome(&previews[1..], |one| start_line(one, true, true));
         assert!(discard.failures.is_empty());
         assert!(discard.output.contains("They would be discarded."), "{}", discard.output);
-    }
-
-    #[test]
-    fn a_stop_says_what_would_be_missing() {
-        let line = |records| stop_line(&preview("a", records, None));
-        assert!(line(0).ends_with("no known record of the source would be missing."));
-        assert!(line(12).ends_with("; 12 record(s) of the source would be missing."));
-        assert!(line(-1).ends_with("is not known."));
     }
 }

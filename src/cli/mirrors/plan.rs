@@ -2,6 +2,7 @@
 //! order. Owns every refusal that needs no server; never talks to one.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use config::schema::split_list;
 use mirror::patterns::is_literal;
@@ -16,6 +17,8 @@ const ALL_TOPICS: &str = ".*";
 /// MB per second that `--verify` reads from each cluster unless `--rate` is given: a fraction of
 /// what a disk or a link between data centres carries.
 const RATE_MB: u32 = 20;
+/// How long `--drain` waits for more activity unless `--quiet-period` is given.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 
 /// A validated action on one cluster.
 #[derive(Debug, PartialEq)]
@@ -60,6 +63,7 @@ pub enum Action {
     List,
     Describe {
         mirror: Option<String>,
+        topics: Option<TopicArguments>,
         json: bool,
         watch: bool,
     },
@@ -68,6 +72,7 @@ pub enum Action {
         config: PathBuf,
         topics: TopicArguments,
         rate_mb: u32,
+        complete: bool,
     },
 }
 
@@ -91,6 +96,8 @@ pub enum StopMode {
     Briefly,
     /// Until every partition is STOPPED.
     UntilStopped,
+    /// The same, after waiting until the source is no longer in use.
+    Drain { quiet_period: Duration, timeout: Option<Duration> },
     /// Stops nothing, and says what would happen.
     DryRun,
 }
@@ -140,8 +147,12 @@ pub fn plan(arguments: &Arguments) -> std::result::Result<Plan, UsageError> {
     if arguments.exclude.is_some() && !arguments.start {
         return refuse("--exclude is only valid with --start");
     }
-    if arguments.json && !arguments.describe {
-        return refuse("--json is only supported for describing mirrors");
+    if arguments.json
+        && !(arguments.describe || arguments.verify || arguments.stop || arguments.dry_run)
+    {
+        return refuse(
+            "--json is only supported for describing mirrors, --verify, --stop and --dry-run",
+        );
     }
     check_unused(name, arguments)?;
     match cluster::bootstrap_servers(servers) {
@@ -151,15 +162,17 @@ pub fn plan(arguments: &Arguments) -> std::result::Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 8] = {
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 10] = {
     use ActionName::{Create, Describe, Pause, Resume, Start, Stop, Verify};
     [
-        ("topics", |it| it.topics.is_some(), &[Start, Stop, Pause, Resume, Verify]),
+        ("topics", |it| it.topics.is_some(), &[Start, Stop, Pause, Resume, Describe, Verify]),
         ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify]),
         ("dry-run", |it| it.dry_run, &[Start, Stop]),
         ("discard-local-records", |it| it.discard_local_records, &[Start]),
         ("export", |it| it.export.is_some(), &[Start]),
         ("wait", |it| it.wait, &[Start, Stop]),
+        ("drain", |it| it.drain, &[Stop]),
+        ("complete", |it| it.complete, &[Verify]),
         ("watch", |it| it.watch, &[Describe]),
         ("rate", |it| it.rate.is_some(), &[Verify]),
     ]
@@ -178,6 +191,15 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> std::result::Resul
     }
     if arguments.mirror.is_some() && action == ActionName::List {
         return refuse("--mirror is not valid with --list, which shows all mirrors");
+    }
+    if (arguments.quiet_period.is_some() || arguments.timeout.is_some()) && !arguments.drain {
+        return refuse("--quiet-period and --timeout are only valid with --stop --drain");
+    }
+    if arguments.timeout.is_some_and(|it| it <= arguments.quiet_period.unwrap_or(QUIET_PERIOD)) {
+        return refuse("--timeout must be longer than --quiet-period (1s by default)");
+    }
+    if arguments.dry_run && arguments.drain {
+        return refuse("--dry-run does not wait, so it cannot be combined with --drain");
     }
     if arguments.dry_run && arguments.wait {
         return refuse("--dry-run changes nothing, so there is nothing to --wait for");
@@ -280,6 +302,11 @@ fn action(name: ActionName, arguments: &Arguments) -> std::result::Result<Action
         ActionName::List => Action::List,
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
+            topics: arguments
+                .topics
+                .as_ref()
+                .map(|_| topics(arguments, "selecting"))
+                .transpose()?,
             json: arguments.json,
             watch: arguments.watch,
         },
@@ -288,6 +315,7 @@ fn action(name: ActionName, arguments: &Arguments) -> std::result::Result<Action
             config: mirror_config(arguments, "verifying")?,
             topics: TopicArguments::parse(arguments.topics.as_deref().unwrap_or(ALL_TOPICS)),
             rate_mb: arguments.rate.unwrap_or(RATE_MB),
+            complete: arguments.complete,
         },
     })
 }
@@ -295,6 +323,10 @@ fn action(name: ActionName, arguments: &Arguments) -> std::result::Result<Action
 fn stop_mode(arguments: &Arguments) -> StopMode {
     match (arguments.dry_run, arguments.wait) {
         (true, _) => StopMode::DryRun,
+        (false, _) if arguments.drain => StopMode::Drain {
+            quiet_period: arguments.quiet_period.unwrap_or(QUIET_PERIOD),
+            timeout: arguments.timeout,
+        },
         (false, true) => StopMode::UntilStopped,
         (false, false) => StopMode::Briefly,
     }
@@ -365,10 +397,16 @@ mod tests {
         assert_eq!(refusal("--bootstrap-server , --list"), "--bootstrap-server must be specified");
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
-        let json = "--json is only supported for describing mirrors";
+        let json =
+            "--json is only supported for describing mirrors, --verify, --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
-        let topics = "--topics is only valid with --start, --stop, --pause, --resume and --verify";
-        assert_eq!(with("--describe --topics t"), topics);
+        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe \
+                      and --verify";
+        assert_eq!(with("--list --topics t"), topics);
+        let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
+        assert!(stop("--timeout 5s").ends_with("only valid with --stop --drain"));
+        assert!(stop("--drain --timeout 5s --quiet-period 1m").contains("must be longer"));
+        assert!(stop("--drain --dry-run").contains("cannot be combined"));
         assert_eq!(with("--create --mirror m --mirror-config f --topics t"), topics);
         assert!(with("--list --mirror m").starts_with("--mirror is not valid with --list"));
         let config = "--mirror-config is only valid with --create and --verify";

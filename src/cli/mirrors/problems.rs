@@ -8,6 +8,7 @@ use mirror::MirroringState;
 use super::admin::Description;
 use super::render::PartitionRow;
 use super::syncs;
+use super::timestamp::utc;
 
 /// Topics named per line; the rest are counted.
 pub const TOPICS_MAX: usize = 5;
@@ -16,7 +17,7 @@ pub const TOPICS_MAX: usize = 5;
 pub type MirrorProblems = BTreeMap<String, Vec<String>>;
 
 /// Partitions by topic.
-type Places<'a> = BTreeMap<&'a str, BTreeSet<i32>>;
+pub type Places<'a> = BTreeMap<&'a str, BTreeSet<i32>>;
 
 /// One sentence per problem of the mirrors, their syncs and their partitions.
 pub fn all(description: &Description) -> Vec<String> {
@@ -24,7 +25,18 @@ pub fn all(description: &Description) -> Vec<String> {
     for (mirror, syncs) in &description.syncs {
         problems.entry(mirror.clone()).or_default().extend(syncs::problems(syncs));
     }
-    lines(&description.rows, &problems)
+    let mut lines = lines(&description.rows, &problems);
+    for rows in description.rows.chunk_by(|a, b| a.mirror == b.mirror) {
+        let mirror = &rows[0].mirror;
+        lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
+        let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
+        let stale: Vec<&PartitionRow> = stale.collect();
+        if !stale.is_empty() {
+            let (places, when) = (places_of(&stale), last_heard(&stale));
+            lines.push(format!("Mirror {mirror}, {places}: the source was last heard {when}"));
+        }
+    }
+    lines
 }
 
 /// One sentence per problem of a mirror or its partitions.
@@ -36,15 +48,18 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     // Nobody fetches a paused partition: only its mirror can have a problem.
     let is_silent = |row: &PartitionRow| row.is_silent() && !row.is(MirroringState::Paused);
     for row in rows.iter().filter(|row| is_silent(row)) {
-        let age = silent.entry(&row.mirror).or_default();
-        *age = (*age).max(row.source_offset_age_ms / 1_000);
+        let age = silent.entry(&row.mirror).or_insert(i64::MAX);
+        *age = (*age).min(row.source_offset_age_ms / 1_000);
     }
     let mut affected: BTreeMap<(&str, String), Places<'_>> = BTreeMap::new();
     for row in rows {
         let text = match &row.reason {
             Some(reason) => format!("{}: {reason}{}", row.state, retry(row)),
             None if is_silent(row) => {
-                format!("the source has not answered a fetch for {} s", silent[&*row.mirror])
+                format!(
+                    "the source has not answered a fetch for at least {} s",
+                    silent[&*row.mirror]
+                )
             }
             None => continue,
         };
@@ -67,7 +82,7 @@ fn retry(row: &PartitionRow) -> &'static str {
 }
 
 /// `orders 0-5, payments 0,2`.
-fn places(topics: &Places<'_>) -> String {
+pub fn places(topics: &Places<'_>) -> String {
     let named = topics.iter().take(TOPICS_MAX);
     let named = named.map(|(topic, partitions)| format!("{topic} {}", ranges(partitions)));
     let mut text = named.collect::<Vec<_>>().join(", ");
@@ -106,49 +121,45 @@ pub fn of_stopped(rows: &[PartitionRow]) -> Vec<String> {
     affected.into_iter().map(warning).collect()
 }
 
-/// A warning for each stopped topic that is known to lack records of the source.
-pub fn missing_records(rows: &[PartitionRow]) -> Vec<String> {
-    let mut topics: BTreeMap<&str, Missing> = BTreeMap::new();
+/// One sentence per problem of whole topics, such as a setting that differs from the source's.
+pub fn of_topics(rows: &[PartitionRow]) -> Vec<String> {
+    let mut affected: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for row in rows {
-        let missing = topics.entry(&row.topic).or_default();
-        missing.records += row.missing().unwrap_or(0);
-        // No record was copied, and the source never reported its end offset. A partition without
-        // a lag was no copy at all.
-        let is_unknown = row.source_offset < 0 && row.last_mirrored_offset < 0 && row.lag != 0;
-        missing.is_unknown |= is_unknown;
-        missing.is_first_copy |= row.copy_incomplete || is_unknown;
-    }
-    topics.iter().filter_map(|(topic, missing)| missing.warning(topic)).collect()
-}
-
-/// The records that a stopped topic lacks.
-#[derive(Default)]
-struct Missing {
-    records: i64,
-    /// The source never reported the end offset of some partitions.
-    is_unknown: bool,
-    /// The first copy was never completed.
-    is_first_copy: bool,
-}
-
-impl Missing {
-    fn warning(&self, topic: &str) -> Option<String> {
-        let records = self.records;
-        let what = match (records, self.is_unknown) {
-            (0, _) => "some partitions were not copied at all".to_owned(),
-            (_, false) => format!("{records} records of the source are missing"),
-            (_, true) => format!("at least {records} records of the source are missing"),
-        };
-        match (self.is_first_copy, records) {
-            (true, _) => Some(format!(
-                "Warning: topic {topic} was stopped before its first copy was complete: {what}."
-            )),
-            (false, 0) => None,
-            (false, _) => Some(format!(
-                "Warning: topic {topic} lacks the last {records} records that the source was \
-                 known to have."
-            )),
+        for problem in &row.topic_problems {
+            affected.entry(problem).or_default().insert(&row.topic);
         }
+    }
+    let line = |(problem, topics): (&str, BTreeSet<&str>)| {
+        format!("{}: {problem}", some_of(&Vec::from_iter(topics)))
+    };
+    affected.into_iter().map(line).collect()
+}
+
+/// The first few names, and the number of the others.
+pub fn some_of(names: &[&str]) -> String {
+    match names.split_at_checked(TOPICS_MAX) {
+        None | Some((_, [])) => names.join(", "),
+        Some((first, rest)) => format!("{} and {} more", first.join(", "), rest.len()),
+    }
+}
+
+/// Like [`places`], for rows.
+pub fn places_of(rows: &[&PartitionRow]) -> String {
+    let mut topics = Places::new();
+    for row in rows {
+        topics.entry(&row.topic).or_default().insert(row.partition);
+    }
+    places(&topics)
+}
+
+/// Completes "the source was last heard". Brokers forget that time when they restart.
+pub fn last_heard(rows: &[&PartitionRow]) -> String {
+    let times = || rows.iter().map(|row| row.source_heard_ms);
+    match (times().min(), times().max()) {
+        (Some(first @ 0..), Some(last)) if utc(first) == utc(last) => format!("at {}", utc(last)),
+        (Some(first @ 0..), Some(last)) => format!("between {} and {}", utc(first), utc(last)),
+        (_, Some(last @ 0..)) => format!("at {}, for some at an unknown time", utc(last)),
+        _ => "at an unknown time".to_owned(),
     }
 }
 
@@ -200,37 +211,11 @@ mod tests {
             &[silent(7_000), PartitionRow { partition: 1, ..silent(9_500) }],
             &BTreeMap::new(),
         );
-        let expected = "Mirror my-mirror, a 0-1: the source has not answered a fetch for 9 s";
+        let expected =
+            "Mirror my-mirror, a 0-1: the source has not answered a fetch for at least 7 s";
         assert_eq!(found, [expected]);
         assert_eq!(lines(&[silent(-1), row("a", 0, 5)], &BTreeMap::new()), [""; 0]);
         let paused = PartitionRow { state: "PAUSED".to_owned(), ..silent(7_000) };
         assert_eq!(lines(&[paused], &BTreeMap::new()), [""; 0]);
-    }
-
-    #[test]
-    fn a_stop_before_the_first_copy_is_complete_is_a_warning() {
-        let stopped = |partition, source_offset, last| PartitionRow {
-            source_offset,
-            last_mirrored_offset: last,
-            copy_incomplete: source_offset > 0,
-            state: "STOPPED".to_owned(),
-            ..row("a", partition, if source_offset < 0 { -1 } else { source_offset - last - 1 })
-        };
-        let warning = |rows: &[PartitionRow]| missing_records(rows).concat();
-        assert!(
-            warning(&[stopped(0, 100, 39)]).ends_with(": 60 records of the source are missing.")
-        );
-        assert!(
-            warning(&[stopped(0, 100, 39), stopped(1, -1, -1)]).contains("at least 60 records")
-        );
-        assert!(warning(&[stopped(1, -1, -1)]).contains("some partitions were not copied"));
-        let never_a_copy = PartitionRow { lag: 0, ..stopped(1, -1, -1) };
-        assert_eq!(warning(&[never_a_copy]), "", "it failed because all its records are local");
-        let behind = PartitionRow { copy_incomplete: false, ..stopped(0, 100, 39) };
-        let tail = "Warning: topic a lacks the last 60 records that the source was known to have.";
-        assert_eq!(warning(&[behind, stopped(1, 0, -1)]), tail);
-        assert_eq!(warning(&[stopped(1, 0, -1)]), "", "an empty topic lacks nothing");
-        let stopping = PartitionRow { state: "STOPPING".to_owned(), ..row("a", 0, 0) };
-        assert_eq!(warning(&[stopping]), "", "its last mirrored offset is not known yet");
     }
 }

@@ -6,7 +6,7 @@ use mirror::MirroringState;
 use serde::Serialize;
 
 use super::syncs::SyncRow;
-use crate::cli::columns::columns;
+use crate::cli::columns::{columns, paragraph};
 
 /// A row of `--list`.
 pub struct ListRow {
@@ -17,7 +17,7 @@ pub struct ListRow {
 }
 
 /// A row of `--describe`. The order of the fields is the order of the JSON's keys.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PartitionRow {
     pub mirror: String,
@@ -38,6 +38,14 @@ pub struct PartitionRow {
     /// Where the log was last truncated.
     pub cut_offset: i64,
     pub copy_incomplete: bool,
+    /// The first offset that consumers cannot read here yet; -1 if unknown.
+    pub high_watermark: i64,
+    /// When the source last confirmed its offset, in ms since 1970; -1 if unknown.
+    pub source_heard_ms: i64,
+    /// The time that the groups' copied offsets in this topic date from; -1 if unknown.
+    pub offsets_copied_ms: i64,
+    /// Problems of the topic, repeated in each of its rows.
+    pub topic_problems: Vec<String>,
     /// Problems of the whole mirror, repeated in each of its rows.
     pub problems: Vec<String>,
     /// The mirror's periodic syncs, repeated in each of its rows.
@@ -61,6 +69,11 @@ impl PartitionRow {
             false => -1,
         };
         (missing >= 0).then_some(missing)
+    }
+
+    /// Whether a stop has ended the queries of the source, which may have grown since.
+    pub fn has_left_source(&self) -> bool {
+        self.is(MirroringState::Stopping) || self.is(MirroringState::Stopped)
     }
 
     /// Whether the lag has become unknown because the source stopped answering.
@@ -107,13 +120,30 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
         ]
     };
     let cells: Vec<_> = sorted(rows).iter().map(cells).collect();
-    columns(header, &cells, &[0, 1], terminal)
+    let whole = columns(header, &cells, &[], None);
+    if terminal.is_none_or(|width| whole.lines().all(|line| line.chars().count() <= width)) {
+        return whole;
+    }
+    // Shortened names could not be told apart, so they get a line of their own.
+    let [_, _, header @ ..] = header;
+    let figures: Vec<[String; 5]> = cells.iter().map(|[_, _, rest @ ..]| rest.clone()).collect();
+    let figures = columns(header, &figures, &[], None);
+    let mut lines = figures.lines().map(|line| format!("  {line}\n"));
+    let mut text = lines.next().unwrap_or_default();
+    for topic in cells.chunk_by(|a, b| a[..2] == b[..2]) {
+        let [mirror, name, ..] = &topic[0];
+        text.push_str(&paragraph(&format!("Mirror {mirror}, topic {name}"), terminal));
+        text.extend(lines.by_ref().take(topic.len()));
+    }
+    text
 }
 
 /// The lag or, if the source stopped answering, for how long.
 fn lag(row: &PartitionRow) -> String {
     if row.is_silent() {
         format!("? ({} s)", row.source_offset_age_ms / 1_000)
+    } else if row.has_left_source() && row.lag >= 0 {
+        format!("at least {}", row.lag)
     } else {
         known(row.lag)
     }
@@ -137,7 +167,7 @@ fn or_dash(text: &str) -> String {
 
 /// Servers send -1 for unknown numbers.
 pub(super) fn known(number: i64) -> String {
-    if number == -1 { "-".to_owned() } else { number.to_string() }
+    if number == -1 { "?".to_owned() } else { number.to_string() }
 }
 
 /// A row for tests: MIRRORING, with 100 records at the source.
@@ -161,6 +191,10 @@ pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
         source_offset_age_ms: 12,
         cut_offset: -1,
         copy_incomplete: false,
+        high_watermark: 100 - lag,
+        source_heard_ms: -1,
+        offsets_copied_ms: -1,
+        topic_problems: Vec::new(),
         problems: Vec::new(),
         syncs: Vec::new(),
     }
@@ -195,11 +229,11 @@ mod tests {
     }
 
     #[test]
-    fn describe_is_sorted_and_unknown_offsets_are_dashes() {
+    fn describe_is_sorted_and_unknown_figures_are_question_marks() {
         let unknown = PartitionRow { source_offset_age_ms: -1, ..row("a", 2, -1) };
         let text = table(&[row("b", 0, 0), row("a", 10, 3), unknown], None);
         let lines: Vec<Vec<&str>> = text.lines().map(|l| l.split_whitespace().collect()).collect();
-        assert_eq!(lines[1], ["my-mirror", "a", "2", "100", "101", "-", "MIRRORING"]);
+        assert_eq!(lines[1], ["my-mirror", "a", "2", "100", "101", "?", "MIRRORING"]);
         assert_eq!(lines[2][1..3], ["a", "10"]);
         assert_eq!(lines[3][1..3], ["b", "0"]);
     }
@@ -210,6 +244,16 @@ mod tests {
         let text = table(&[silent], Some(80));
         assert!(text.contains(" ? (27 s) MIRRORING"), "{text}");
         assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    }
+
+    #[test]
+    fn long_names_and_large_offsets_fit_80_columns_in_full() {
+        let (topic, state) = ("t".repeat(249), "STOPPED".to_owned());
+        let long = PartitionRow { state, source_offset: 1 << 50, ..row(&topic, 0, 1 << 30) };
+        let text = table(&[long, row("short", 0, 0)], Some(80));
+        assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+        assert!(text.replace("\n  ", "").contains(&topic), "{text}");
+        assert!(text.ends_with(" at least 1073741824 STOPPED\n"), "{text}");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use anyhow::Result;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 
+use super::admin::{Description, MirrorAdmin};
 use super::plan::TopicArguments;
 use super::render::PartitionRow;
 
@@ -59,6 +60,31 @@ pub fn select(
         names.extend(eligible);
     }
     Ok(Selection { names: names.into_iter().collect(), failures })
+}
+
+/// What `--describe` shows; everything by default.
+#[derive(Clone, Copy)]
+pub struct Filter<'a> {
+    pub mirror: Option<&'a str>,
+    pub topics: Option<&'a TopicArguments>,
+}
+
+impl Filter<'_> {
+    /// The matching partitions, and a line for each name or pattern that matches none.
+    pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
+        let mut description = admin.describe_all(self.mirror).await?;
+        let Some(topics) = self.topics else { return Ok((description, Vec::new())) };
+        let (rows, patterns) = (&mut description.rows, PatternSet::new(&topics.patterns)?);
+        rows.retain(|row| topics.literals.contains(&row.topic) || patterns.matches(&row.topic));
+        let mut unmatched: Vec<&String> = topics.literals.iter().collect();
+        unmatched.retain(|name| !rows.iter().any(|row| row.topic == **name));
+        for pattern in &topics.patterns {
+            let set = PatternSet::new(&[pattern])?;
+            unmatched.extend((!rows.iter().any(|row| set.matches(&row.topic))).then_some(pattern));
+        }
+        let lines = unmatched.iter().map(|item| format!("No mirror topic matches '{item}'."));
+        Ok((description, lines.collect()))
+    }
 }
 
 #[cfg(test)]

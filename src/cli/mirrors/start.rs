@@ -208,15 +208,13 @@ mod tests {
     use super::*;
 
     fn preview(records_to_cut: i64, timestamps: (i64, i64)) -> TopicPreview {
-        let outcome =
-            TopicOutcome { topic: "orders".to_owned(), code: 0, failure: None, note: None };
+        let outcome = TopicOutcome { topic: "orders".to_owned(), ..TopicOutcome::default() };
         TopicPreview {
             outcome,
             records_to_cut,
             is_minimum: false,
             timestamps,
             cuts: [(0, 7)].into(),
-            records_not_copied: -1,
         }
     }
 
@@ -244,6 +242,7 @@ mod tests {
             code: 0,
             failure: None,
             note: note.map(str::to_owned),
+            was_stopped: false,
         };
         let same = ["a", "b", "c", "d", "e", "f", "g"].map(|topic| outcome(topic, Some("x.")));
         assert_eq!(notes(&same), ["Topics a, b, c, d, e and 2 more: x."]);

@@ -1,13 +1,14 @@
 //! The periodic syncs of mirrors, as `--describe` shows them. Owns their sentences; the mirror's
 //! coordinator runs them and keeps the last error only until the next success.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::messages::describe_mirrors_response::MirrorSync;
 use serde::Serialize;
 
+use super::problems::some_of;
+use super::render::PartitionRow;
 use super::timestamp::utc;
-use crate::cli::columns::printable;
 
 /// The name of the sync of committed offsets.
 pub const GROUP_OFFSETS: &str = "group offsets";
@@ -20,7 +21,7 @@ pub type MirrorSyncs = BTreeMap<String, Vec<SyncRow>>;
 #[serde(rename_all = "camelCase")]
 pub struct SyncRow {
     pub name: String,
-    /// When it last succeeded; -1 if it never did.
+    /// When it last succeeded; -1 if it has not since the mirror's coordinator took over.
     pub last_success_ms: i64,
     /// Why the latest run failed; none if it succeeded.
     pub last_error: Option<String>,
@@ -41,7 +42,7 @@ impl From<MirrorSync> for SyncRow {
 
 impl SyncRow {
     fn last_success(&self) -> String {
-        if self.last_success_ms < 0 { "never".to_owned() } else { utc(self.last_success_ms) }
+        if self.last_success_ms < 0 { "?".to_owned() } else { utc(self.last_success_ms) }
     }
 }
 
@@ -57,18 +58,22 @@ pub fn lines(mirrors: &MirrorSyncs) -> Vec<String> {
     with_syncs.map(line).collect()
 }
 
-/// When the offsets of groups were last copied, for the summary of a stop: what consumers
-/// committed later is read again here.
-pub fn last_offsets(syncs: &[SyncRow]) -> Option<String> {
-    let sync = syncs.iter().find(|sync| sync.name == GROUP_OFFSETS)?;
-    let mut text = match sync.last_success_ms {
-        0.. => format!("The offsets of consumer groups are as of {}.\n", sync.last_success()),
-        _ => "No copy of the offsets of consumer groups is on record: check them here.\n".into(),
-    };
-    if let Some(error) = &sync.last_error {
-        text.push_str(&format!("Their last sync was incomplete: {}\n", printable(error)));
+/// How old the copied offsets of groups are, by topic: consumers read again here what they
+/// committed later.
+pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
+    let mut topics: BTreeMap<Option<String>, BTreeSet<&str>> = BTreeMap::new();
+    for row in rows {
+        let time = (row.offsets_copied_ms >= 0).then(|| utc(row.offsets_copied_ms));
+        topics.entry(time).or_default().insert(&row.topic);
     }
-    Some(text)
+    let lines = topics.into_iter().map(|(time, topics)| {
+        let topics = some_of(&Vec::from_iter(topics));
+        match time {
+            Some(time) => format!("The offsets of consumer groups in {topics} are as of {time}."),
+            None => format!("No copy of consumer groups' offsets is on record for {topics}."),
+        }
+    });
+    lines.collect()
 }
 
 /// The problems of syncs whose latest run failed. Neighbours with the same error share one.
@@ -87,13 +92,18 @@ fn names(syncs: &[SyncRow]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::mirrors::render::row;
 
     #[test]
-    fn stop_summary_says_that_offsets_were_never_copied_and_why() {
-        let (name, last_error) = (GROUP_OFFSETS.to_owned(), Some("no coordinator".to_owned()));
-        let never = SyncRow { name, last_success_ms: -1, last_error, errors: 1 };
-        let text = last_offsets(&[never]).unwrap();
-        assert!(text.starts_with("No copy") && text.contains("no coordinator"), "{text}");
+    fn each_topic_has_its_own_time_of_copied_offsets() {
+        let copied = PartitionRow { offsets_copied_ms: 1_798_059_845_000, ..row("a", 0, 0) };
+        assert_eq!(
+            offset_copies(&[copied, row("b", 0, 0)]),
+            [
+                "No copy of consumer groups' offsets is on record for b.",
+                "The offsets of consumer groups in a are as of 2026-12-23T21:04:05Z."
+            ]
+        );
     }
 
     #[test]
@@ -114,7 +124,7 @@ mod tests {
         let mirrors = MirrorSyncs::from([("m".to_owned(), syncs), ("n".to_owned(), Vec::new())]);
         assert_eq!(
             lines(&mirrors),
-            ["Mirror m, last syncs: topics, settings 2026-12-23T21:04:05Z; groups, acls never"]
+            ["Mirror m, last syncs: topics, settings 2026-12-23T21:04:05Z; groups, acls ?"]
         );
     }
 }

@@ -17,12 +17,14 @@ use config::MirrorConfig;
 use mirror::MirroringState;
 use net::{Client, ClientOptions};
 use protocol::messages::{MetadataRequest, MetadataResponse};
+use serde_json::{Value, json};
 
 use self::difference::Difference;
 use self::partition::{Findings, Pair, Reporter};
 use self::side::Rate;
 use super::Outcome;
 use super::admin::MirrorAdmin;
+use super::count::Count;
 use super::plan::TopicArguments;
 use super::render::PartitionRow;
 use super::selection::{Scope, select};
@@ -49,6 +51,7 @@ pub async fn run(
     config: &Path,
     topics: &TopicArguments,
     rate_mb: u32,
+    complete: bool,
 ) -> Result<Outcome> {
     let source = source_client(config)?;
     check_source(admin, mirror, &source, config).await?;
@@ -72,10 +75,13 @@ pub async fn run(
         }
         let name = format!("{}-{}", row.topic, row.partition);
         let mut reporter = Reporter::new(&mut progress, (done, all), name);
-        let findings = match &pairs[row.topic.as_str()] {
+        let mut findings = match &pairs[row.topic.as_str()] {
             Ok(pair) => pair.verify(row.partition, &mut reporter).await,
             Err(error) => Err(anyhow::Error::msg(error.clone())),
         };
+        if complete && let Ok(findings) = &mut findings {
+            findings.require_complete();
+        }
         verified.push(Verified { row: row.clone(), findings });
     }
     verified.extend(only_there(&rows, &pairs));
@@ -163,12 +169,13 @@ async fn pair(admin: &MirrorAdmin, source: &Client, topic: &str, rate: Rate) -> 
 /// A row per partition, and a line for each difference and failure.
 fn report(verified: &[Verified], failures: Vec<String>, terminal: Option<usize>) -> Outcome {
     let mut outcome = Outcome { failures, ..Outcome::default() };
-    let (mut cells, mut differences) = (Vec::new(), String::new());
-    let mut behind: BTreeMap<&str, i64> = BTreeMap::new();
+    let (mut cells, mut partitions, mut differences) = (Vec::new(), Vec::new(), String::new());
+    let mut behind: BTreeMap<&str, Count> = BTreeMap::new();
     for Verified { row, findings } in verified {
         let (topic, partition) = (&row.topic, row.partition);
         let found = findings.as_ref().ok().cloned().unwrap_or_default();
-        *behind.entry(topic).or_default() += found.behind;
+        let total = behind.entry(topic).or_insert(Count::Exact(0));
+        *total = [*total, offsets_behind(findings)].into_iter().sum();
         let result = match (&findings, &found.difference) {
             (Err(error), _) => {
                 outcome.failures.push(format!("{topic}-{partition} was not compared: {error:#}"));
@@ -188,28 +195,64 @@ fn report(verified: &[Verified], failures: Vec<String>, terminal: Option<usize>)
             (Ok(_), None) if found.equal.is_empty() => "EMPTY",
             (Ok(_), None) => "EQUAL",
         };
+        let compacted = match findings {
+            Ok(found) => Count::new(found.compacted, !found.compacted_is_minimum),
+            Err(_) => Count::Unknown,
+        };
+        partitions.push(partition_json(row, result, findings, compacted));
         cells.push([
             topic.clone(),
             partition.to_string(),
             result.to_owned(),
             ranges(&found.equal),
             ranges(&found.expired),
-            found.compacted.to_string(),
+            compacted.to_string(),
         ]);
     }
     let header = ["TOPIC", "PARTITION", "RESULT", "EQUAL", "EXPIRED", "COMPACTED"];
     if !cells.is_empty() {
         outcome.output = columns(header, &cells, &[0], terminal) + &differences;
     }
-    behind.retain(|_, offsets| *offsets > 0);
+    behind.retain(|_, offsets| offsets.minimum() > 0);
     for (topic, offsets) in behind {
         let line = format!(
             "Topic {topic} is {offsets} offset(s) behind the source, which were not compared."
         );
         outcome.output.push_str(&paragraph(&line, terminal));
     }
+    outcome.json = json!({ "partitions": partitions });
     outcome.differs = !differences.is_empty();
     outcome
+}
+
+/// Known only if the comparison reached the end of the copy.
+fn offsets_behind(findings: &Result<Findings>) -> Count {
+    match findings {
+        Ok(it) if it.difference.is_none() || it.not_copied.is_some() => Count::Exact(it.behind),
+        Ok(_) | Err(_) => Count::Unknown,
+    }
+}
+
+fn partition_json(
+    row: &PartitionRow,
+    result: &str,
+    findings: &Result<Findings>,
+    compacted: Count,
+) -> Value {
+    let found = findings.as_ref().ok().cloned().unwrap_or_default();
+    let ranges = |ranges: &[Range<i64>]| -> Value {
+        ranges.iter().map(|it| json!({ "first": it.start, "last": it.end - 1 })).collect()
+    };
+    json!({
+        "topic": row.topic,
+        "partition": row.partition,
+        "result": result,
+        "equal": ranges(&found.equal),
+        "expired": ranges(&found.expired),
+        "compacted": compacted.json(),
+        "behind": offsets_behind(findings).json(),
+        "difference": found.difference.map(|it| json!({ "offset": it.offset, "what": it.what })),
+    })
 }
 
 /// `0-99,120-130`; a dash for none.
@@ -261,7 +304,10 @@ mod tests {
         assert_eq!(outcome.output.lines().nth(4), Some(difference));
         assert_eq!(
             outcome.output.lines().nth(5),
-            Some("Topic orders is 7 offset(s) behind the source, which were not compared.")
+            Some(
+                "Topic orders is at least 7 offset(s) behind the source, which were not \
+                 compared."
+            )
         );
         assert!(outcome.differs);
         assert_eq!(outcome.failures, ["orders-2 was not compared: no leader"]);

@@ -1,11 +1,12 @@
 //! `--wait`: follows topics until they are where a command takes them. Owns the polling, the
 //! progress and the end by Ctrl-C; the command itself continues without this tool.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::admin::{MirrorAdmin, Refusal};
+use super::admin::{Description, MirrorAdmin, Refusal};
 use super::render::PartitionRow;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::progress::Progress;
@@ -25,15 +26,15 @@ pub struct WaitStatus {
     pub text: String,
 }
 
-/// Looks at the partitions of `topics` until that is over, and returns their last rows; `None`
-/// after Ctrl-C. `label` stands before the progress.
+/// Looks at the partitions of `topics` until that is over, and returns their description;
+/// `None` after Ctrl-C. `label` stands before the progress.
 pub async fn follow(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[&str],
     label: &str,
     status: impl FnMut(&[PartitionRow]) -> WaitStatus,
-) -> Result<Option<Vec<PartitionRow>>> {
+) -> Result<Option<Description>> {
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     tokio::select! {
         rows = poll(admin, mirror, topics, label, status) => rows.map(Some),
@@ -47,17 +48,19 @@ async fn poll(
     topics: &[&str],
     label: &str,
     mut status: impl FnMut(&[PartitionRow]) -> WaitStatus,
-) -> Result<Vec<PartitionRow>> {
+) -> Result<Description> {
     let mut progress = Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
+    let topics: BTreeSet<&str> = topics.iter().copied().collect();
     loop {
-        match admin.describe(Some(mirror)).await {
-            Ok(mut rows) => {
-                rows.retain(|row| topics.contains(&row.topic.as_str()));
-                let WaitStatus { done, is_over, text } = status(&rows);
+        match admin.describe_after_stops(mirror).await {
+            Ok(mut description) => {
+                let rows = &mut description.rows;
+                rows.retain(|row| topics.contains(row.topic.as_str()));
+                let WaitStatus { done, is_over, text } = status(rows);
                 progress.show(i64::try_from(done)?, i64::try_from(rows.len())?, &text);
                 if is_over {
                     progress.finish();
-                    return Ok(rows);
+                    return Ok(description);
                 }
             }
             // The mirror was deleted meanwhile, or its rights changed.

@@ -14,6 +14,7 @@ use self::rates::Rates;
 use self::view::Size;
 use super::Outcome;
 use super::admin::{Description, MirrorAdmin, Refusal};
+use super::selection::Filter;
 use super::timestamp::utc;
 use super::{render, success};
 use crate::cli::interrupt::Interrupt;
@@ -22,30 +23,35 @@ use crate::cli::interrupt::Interrupt;
 const PERIOD: Duration = Duration::from_secs(2);
 
 /// Shows one mirror, or all, until the process is interrupted. Lines of JSON if `json` is set.
-pub async fn run(admin: &MirrorAdmin, mirror: Option<&str>, json: bool) -> Result<Outcome> {
+pub async fn run(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Outcome> {
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     tokio::select! {
-        outcome = watch(admin, mirror, json) => outcome?,
+        outcome = watch(admin, filter, json) => outcome?,
         () = interrupt.received() => {}
     }
     Ok(success(String::new()))
 }
 
 /// Ends when nobody reads the output any more.
-async fn watch(admin: &MirrorAdmin, mirror: Option<&str>, json: bool) -> Result<()> {
+async fn watch(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<()> {
     let mut screen = Screen::new();
     let mut rates = Rates::default();
-    let mut last = None;
+    let (mut last, mut answered_at) = (None::<Description>, Instant::now());
     loop {
         let next = tokio::time::Instant::now() + PERIOD;
-        let problem = match admin.describe_all(mirror).await {
-            Ok(description) => {
+        let problem = match filter.describe(admin).await {
+            Ok((description, unmatched)) => {
+                anyhow::ensure!(last.is_some() || unmatched.is_empty(), unmatched.join(" "));
+                answered_at = Instant::now();
                 rates.add(Instant::now(), &description.rows);
                 last = Some(description);
                 None
             }
             Err(error) if last.is_none() || error.is::<Refusal>() => return Err(error),
-            Err(error) => Some(format!("The cluster does not answer: {error:#}")),
+            Err(error) => {
+                let age = answered_at.elapsed().as_secs();
+                Some(format!("The cluster does not answer, so this is {age} s old: {error:#}"))
+            }
         };
         let Some(description) = &last else { continue };
         let shown = match (json, problem) {

@@ -41,8 +41,12 @@ pub struct Findings {
     pub equal: Vec<Range<i64>>,
     /// Offsets below the log start of one side only.
     pub expired: Vec<Range<i64>>,
-    /// Records that compaction has removed on one side only, at least.
+    /// Records that compaction has removed on one side only.
     pub compacted: i64,
+    /// Whether there may be more of them, because a pass ended early.
+    pub compacted_is_minimum: bool,
+    /// The first offsets that the source has outside of the copy's bounds.
+    pub not_copied: Option<Range<i64>>,
     /// Offsets after the end of the copy.
     pub behind: i64,
     /// The first difference. Nothing after it was compared.
@@ -97,10 +101,15 @@ impl Pair {
             attempts = if next == Some(pass.end) { attempts + 1 } else { 1 };
             findings.add_equal(from..pass.end);
             findings.compacted += pass.compacted;
+            findings.compacted_is_minimum |=
+                self.compacted && !matches!(pass.ended, PassEnd::Complete);
             next = Some(pass.end);
             match pass.ended {
                 PassEnd::Complete => {
                     findings.behind = (source_end - end_here.max(starts.0)).max(0);
+                    let outside =
+                        [starts.0..starts.1.min(source_end), end_here.max(starts.0)..source_end];
+                    findings.not_copied = outside.into_iter().find(|range| !range.is_empty());
                     return Ok(findings);
                 }
                 PassEnd::Unfinished => continue,
@@ -132,12 +141,13 @@ impl Pair {
         if self.compacted { Isolation::Committed } else { Isolation::Uncommitted }
     }
 
-    /// The copy's end comes first: a copy is never longer than its source was later.
+    /// The copy's bounds come first: they are never beyond where the source's were later.
     async fn bounds(&self, partition: i32) -> Result<Bounds> {
         let isolation = self.isolation();
         let end_here = self.here.end(partition, isolation).await?;
         let source_end = self.source.end(partition, isolation).await?;
-        let starts = (self.source.start(partition).await?, self.here.start(partition).await?);
+        let start_here = self.here.start(partition).await?;
+        let starts = (self.source.start(partition).await?, start_here);
         Ok(Bounds { starts, source_end, end_here })
     }
 
@@ -264,6 +274,14 @@ async fn compare_records(
 }
 
 impl Findings {
+    /// Makes it a difference if the copy lacks offsets that the source has.
+    pub fn require_complete(&mut self) {
+        if let (None, Some(Range { start, end })) = (&self.difference, self.not_copied.clone()) {
+            let what = format!("offsets {start} to {} exist only at the source", end - 1);
+            self.difference = Some(Difference { offset: start, what });
+        }
+    }
+
     fn add_equal(&mut self, range: Range<i64>) {
         add(&mut self.equal, range);
     }

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::rates::{Rate, Rates, count};
 use crate::cli::columns::{columns, paragraph};
 use crate::cli::mirrors::admin::Description;
+use crate::cli::mirrors::count::Count;
 use crate::cli::mirrors::render::{PartitionRow, known};
 use crate::cli::mirrors::{problems, syncs};
 
@@ -32,8 +33,8 @@ struct Row {
     partition: i32,
     /// Number of partitions by state.
     states: BTreeMap<String, usize>,
-    /// -1 if one of them is unknown.
-    lag: i64,
+    lag: Count,
+    /// -1 if unknown for one of the partitions.
     lag_ms: i64,
     rate: Option<Rate>,
     /// Seconds; infinite if the source grows faster than the copy.
@@ -103,7 +104,7 @@ fn fitting(rows: Vec<Row>, room: usize) -> (Vec<Row>, usize) {
     }
     let cut = topics.len().saturating_sub(room);
     if cut > 0 {
-        topics.sort_by_key(|topic| if topic.lag < 0 { i64::MIN } else { -topic.lag });
+        topics.sort_by_key(|topic| (topic.lag != Count::Unknown, -topic.lag.minimum()));
         topics.truncate(room);
     }
     (topics, cut)
@@ -111,6 +112,7 @@ fn fitting(rows: Vec<Row>, room: usize) -> (Vec<Row>, usize) {
 
 fn partition(row: &PartitionRow, rate: Option<Rate>) -> Row {
     let catch_up = match (row.lag, rate) {
+        _ if row.has_left_source() => None,
         (..0, _) => None,
         (0, _) => Some(0.0),
         (_, None) => None,
@@ -124,9 +126,10 @@ fn partition(row: &PartitionRow, rate: Option<Rate>) -> Row {
         topic: row.topic.clone(),
         partition: row.partition,
         states: BTreeMap::from([(row.state.clone(), 1)]),
-        lag: row.lag,
-        lag_ms: row.lag_ms,
-        rate,
+        lag: Count::new(row.lag, !row.has_left_source()),
+        lag_ms: if row.has_left_source() { -1 } else { row.lag_ms },
+        // After a stop, the log grows by what clients write here.
+        rate: if row.has_left_source() { Some(Rate::default()) } else { rate },
         catch_up,
     }
 }
@@ -136,9 +139,9 @@ impl Row {
         for (state, count) in other.states {
             *self.states.entry(state).or_default() += count;
         }
-        let both_known = self.lag >= 0 && other.lag >= 0;
-        self.lag = if both_known { self.lag.saturating_add(other.lag) } else { -1 };
-        self.lag_ms = self.lag_ms.max(other.lag_ms);
+        self.lag = [self.lag, other.lag].into_iter().sum();
+        let both_known = self.lag_ms >= 0 && other.lag_ms >= 0;
+        self.lag_ms = if both_known { self.lag_ms.max(other.lag_ms) } else { -1 };
         self.rate = self
             .rate
             .zip(other.rate)
@@ -165,9 +168,9 @@ fn table(rows: &[Row], width: Option<usize>) -> String {
             row.topic.clone(),
             if row.partition == ALL { "all".to_owned() } else { row.partition.to_string() },
             row.state(),
-            known(row.lag),
+            row.lag.to_string(),
             known(row.lag_ms),
-            row.rate.map_or_else(|| "-".to_owned(), |rate| format!("{:.0}", rate.copied)),
+            row.rate.map_or_else(|| "?".to_owned(), |rate| format!("{:.0}", rate.copied)),
             duration(row.catch_up),
         ]
     };
@@ -175,14 +178,15 @@ fn table(rows: &[Row], width: Option<usize>) -> String {
     columns(HEADER, &cells, &[0, 1, 3], width)
 }
 
-/// `45 s`, `12 min`, `3 h`; `never` if the copy falls behind.
+/// An estimate such as `~45 s` or `~3 h`; `never` if the copy falls behind.
 fn duration(seconds: Option<f64>) -> String {
     match seconds {
-        None => "-".to_owned(),
+        None => "?".to_owned(),
         Some(seconds) if seconds.is_infinite() => "never".to_owned(),
-        Some(seconds) if seconds < 120.0 => format!("{:.0} s", seconds.ceil()),
-        Some(seconds) if seconds < 7_200.0 => format!("{:.0} min", seconds / 60.0),
-        Some(seconds) => format!("{:.0} h", seconds / 3_600.0),
+        Some(seconds) if seconds <= 0.0 => "0 s".to_owned(),
+        Some(seconds) if seconds < 120.0 => format!("~{:.0} s", seconds.ceil()),
+        Some(seconds) if seconds < 7_200.0 => format!("~{:.0} min", seconds / 60.0),
+        Some(seconds) => format!("~{:.0} h", seconds / 3_600.0),
     }
 }
 
@@ -221,7 +225,7 @@ mod tests {
     #[test]
     fn partitions_are_summed_up_when_they_do_not_fit() {
         let few = drawn(2, 3);
-        assert!(few.contains("my-mirror topic-01 2         MIRRORING 99  0      10        10 s"));
+        assert!(few.contains("my-mirror topic-01 2         MIRRORING 99  0      10        ~10 s"));
         let topics = drawn(3, 20);
         assert!(topics.contains("topic-00 all       MIRRORING 2000 0      200"), "{topics}");
         let most = drawn(40, 3);
@@ -261,8 +265,8 @@ mod tests {
         let rate = |written, copied| Some(Rate { written, copied });
         let catch_up = |lag, rate| duration(partition(&row("t", 0, lag), rate).catch_up);
         assert_eq!(catch_up(900, rate(10.0, 10.0)), "never");
-        assert_eq!(catch_up(900, rate(10.0, 11.0)), "15 min");
+        assert_eq!(catch_up(900, rate(10.0, 11.0)), "~15 min");
         assert_eq!(catch_up(0, None), "0 s");
-        assert_eq!(catch_up(-1, rate(1.0, 2.0)), "-");
+        assert_eq!(catch_up(-1, rate(1.0, 2.0)), "?");
     }
 }

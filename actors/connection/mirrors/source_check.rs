@@ -1,0 +1,61 @@
+//! DescribeMirrors with a SourceCheck. The mirror's coordinator runs it, because only that broker
+//! copies offsets and remembers the source's topics.
+
+use std::time::Duration;
+
+use protocol::messages::describe_mirrors_response::SourceStatus;
+use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use raft::MetadataImage;
+use tokio::time::Instant;
+
+use crate::connection::context::RequestContext;
+use crate::coordinators::locate::mirror_coordinator;
+use crate::leader_client;
+use crate::mirrors::source_check::SourceChecker;
+
+/// Upper limit for the timeout in a request.
+const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+/// Time for the coordinator's response to arrive after the check has timed out there.
+const FORWARDING_SLACK: Duration = Duration::from_millis(100);
+
+/// Checks the source of the one mirror that the request names.
+pub async fn check(context: &RequestContext, request: DescribeMirrorsRequest) -> SourceStatus {
+    let failed = |error| SourceStatus { errors: vec![error], ..SourceStatus::default() };
+    try_check(context, request).await.unwrap_or_else(failed)
+}
+
+async fn try_check(
+    context: &RequestContext,
+    request: DescribeMirrorsRequest,
+) -> Result<SourceStatus, String> {
+    if !context.is_broker() && !context.administers_mirrors() {
+        return Err("mirrors are not administered over this listener".to_owned());
+    }
+    let [name] = &request.mirror_names[..] else {
+        return Err("a check of the source must name one mirror".to_owned());
+    };
+    let (host, check) = (&context.broker.host, &request.source_check);
+    let timeout = Duration::from_millis(check.timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX);
+    let until = Instant::now() + timeout;
+    let coordinator = mirror_coordinator(&host.image(), name);
+    if let Some(node) = coordinator.filter(|node| *node != host.node_id() && !request.led_here) {
+        let forwarded = DescribeMirrorsRequest { led_here: true, ..request.clone() };
+        let leads = |image: &MetadataImage| mirror_coordinator(image, name) == coordinator;
+        let deadline = timeout + FORWARDING_SLACK;
+        let response = leader_client::call(host, node, forwarded.into(), deadline, leads).await;
+        let response = DescribeMirrorsResponse::try_from(response.map_err(|it| it.to_string())?);
+        return Ok(response.map_err(|error| error.to_string())?.source);
+    }
+    let not_running = || format!("the mirror is not running on broker {}", host.node_id());
+    let mirror = context.broker.mirrors.get(name.as_str()).ok_or_else(not_running)?;
+    if check.copy_offsets {
+        let copied = match coordinator == Some(host.node_id()) {
+            true => mirror.copy_offsets(timeout).await,
+            false => Err("the mirror has no coordinator".to_owned()),
+        };
+        copied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;
+    }
+    let client = mirror.source_client(timeout).await.ok_or_else(not_running)?;
+    Ok(SourceChecker { host, shared: mirror.shared(), client, until }.run(check).await)
+}

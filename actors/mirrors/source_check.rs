@@ -1,0 +1,220 @@
+//! Queries a mirror's source on behalf of an operator who is about to stop topics, or just has:
+//! where their partitions end, which groups use them, and which matching topics are not mirrored.
+//! Offsets and groups are never taken from an earlier response.
+
+mod groups;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use mirror::patterns::{PatternSet, TopicPatterns};
+use net::Client;
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TopicId, TopicName};
+use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::describe_mirrors_response::{
+    SourcePartitionStatus, SourceStatus, UnmirroredTopic,
+};
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataResponse};
+use tokio::time::Instant;
+
+use super::shared::MirrorShared;
+use super::source::check_cluster;
+use super::source::survey::{Survey, TopicListing, metadata_request};
+use super::unmirrored;
+use crate::host::Host;
+
+/// ListOffsets' timestamp for the end of a log.
+const LATEST: i64 = -1;
+
+/// The isolation levels at which a log ends at its high watermark, and its last stable offset.
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
+
+/// The topics to check, with their ids here.
+type Topics = BTreeMap<TopicName, TopicId>;
+
+/// One check of a source.
+pub struct SourceChecker<'a> {
+    /// The node.
+    pub host: &'a Host,
+    /// The mirror.
+    pub shared: &'a MirrorShared,
+    /// The client for its source.
+    pub client: Client,
+    /// What has not been answered by then stays unknown.
+    pub until: Instant,
+}
+
+impl SourceChecker<'_> {
+    /// Runs the check. Unknown offsets are -1, and the result's errors say why.
+    pub async fn run(&self, check: &SourceCheck) -> SourceStatus {
+        let mut status = SourceStatus::default();
+        if let Err(error) = self.fill(check, &mut status).await {
+            status.errors.push(error);
+        }
+        status.errors.sort_unstable();
+        status.errors.dedup();
+        status
+    }
+
+    async fn fill(&self, check: &SourceCheck, status: &mut SourceStatus) -> Result<(), String> {
+        let patterns = PatternSet::new(&check.patterns).map_err(|error| error.to_string())?;
+        let named: BTreeSet<&str> = check.topics.iter().map(String::as_str).collect();
+        let image = self.host.image();
+        let topics: Topics = image
+            .mirror_topics(&self.shared.name)
+            .filter(|topic| named.contains(&*topic.name) || patterns.matches(&topic.name))
+            .map(|topic| (topic.name.clone(), topic.id))
+            .collect();
+        // Without the source, its last listing is all there is.
+        if let Some(inventory) = self.shared.inventory.load_full() {
+            status.unmirrored_topics = self.unmirrored(&inventory, &patterns);
+        }
+        let began = self.host.clock.wall_time();
+        let metadata = self.metadata(patterns.is_empty().then_some(&topics)).await?;
+        status.heard_ms = began.0;
+        let listing = Survey::new(metadata.clone()).listing();
+        status.unmirrored_topics = self.unmirrored(&listing, &patterns);
+        self.add_ends(&metadata, &topics, status).await;
+        if check.include_groups {
+            status.groups = self.groups(&metadata, &topics).await?;
+        }
+        Ok(())
+    }
+
+    /// The metadata of some topics and of the groups' coordinators, or of everything.
+    async fn metadata(&self, topics: Option<&Topics>) -> Result<MetadataResponse, String> {
+        let names: Option<Vec<TopicName>> = topics.map(|topics| {
+            topics.keys().cloned().chain([TopicName::from(groups::OFFSETS_TOPIC)]).collect()
+        });
+        let left = self.until.saturating_duration_since(Instant::now());
+        let response = self.client.call_any(metadata_request(names.as_deref()), left).await;
+        let metadata: MetadataResponse = typed(response)?;
+        check_cluster(self.host, &self.shared.name, metadata.cluster_id.as_deref())
+            .map_err(|error| error.to_string())?;
+        Ok(metadata)
+    }
+
+    /// The source's topics that match the patterns and are not in the mirror.
+    fn unmirrored(&self, listing: &TopicListing, patterns: &PatternSet) -> Vec<UnmirroredTopic> {
+        let (image, mirror) = (self.host.image(), &self.shared.name);
+        let discovery = image.mirror_config(mirror).ok().and_then(|config| {
+            TopicPatterns::new(&config.topics_include, &config.topics_exclude).ok()
+        });
+        let new =
+            discovery.iter().flat_map(|it| unmirrored::new_topics(listing, &image, mirror, it));
+        let new: BTreeSet<&TopicName> = new.map(|(name, _)| name).collect();
+        let mirrored: BTreeSet<&TopicName> =
+            image.mirror_topics(mirror).map(|topic| &topic.name).collect();
+        let missing = listing.topics.iter().filter(|(name, listed)| {
+            !listed.internal && !mirrored.contains(name) && patterns.matches(name)
+        });
+        missing
+            .map(|(name, _)| UnmirroredTopic {
+                topic_name: name.to_string(),
+                awaits_discovery: new.contains(name),
+            })
+            .collect()
+    }
+
+    /// Adds every partition that the source has of the topics.
+    async fn add_ends(
+        &self,
+        metadata: &MetadataResponse,
+        topics: &Topics,
+        status: &mut SourceStatus,
+    ) {
+        let mut by_leader: BTreeMap<i32, Vec<SourcePartitionStatus>> = BTreeMap::new();
+        for topic in &metadata.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            // Sources before Kafka 2.8 have no topic ids.
+            let is_same = |id: &TopicId| topic.topic_id.is_nil() || id.0 == topic.topic_id;
+            if !topics.get(&TopicName::from(name)).is_some_and(is_same) {
+                continue;
+            }
+            for partition in &topic.partitions {
+                by_leader.entry(partition.leader_id).or_default().push(SourcePartitionStatus {
+                    topic_name: name.to_owned(),
+                    partition_index: partition.partition_index,
+                    ..SourcePartitionStatus::default()
+                });
+            }
+        }
+        let queries: Vec<_> =
+            by_leader.range_mut(0..).map(|(leader, led)| self.query_ends(*leader, led)).collect();
+        status.errors.extend(join_all(queries).await.into_iter().filter_map(Result::err));
+        status.partitions = by_leader.into_values().flatten().collect();
+    }
+
+    /// The high watermark comes first: a last stable offset below it is then an open transaction,
+    /// and not a write between the two requests.
+    async fn query_ends(
+        &self,
+        leader: i32,
+        led: &mut [SourcePartitionStatus],
+    ) -> Result<(), String> {
+        let high_watermarks = self.list_offsets(leader, led, READ_UNCOMMITTED).await?;
+        let stable_offsets = self.list_offsets(leader, led, READ_COMMITTED).await?;
+        for partition in led {
+            let key = (partition.topic_name.clone(), partition.partition_index);
+            if let (Some(end), Some(stable)) =
+                (high_watermarks.get(&key), stable_offsets.get(&key))
+            {
+                (partition.high_watermark, partition.last_stable_offset) = (*end, *stable);
+            }
+        }
+        Ok(())
+    }
+
+    async fn list_offsets(
+        &self,
+        leader: i32,
+        led: &[SourcePartitionStatus],
+        isolation_level: i8,
+    ) -> Result<BTreeMap<(String, i32), i64>, String> {
+        let request = list_offsets_request(led, isolation_level);
+        let response: ListOffsetsResponse = self.call(leader, request.into()).await?;
+        let mut offsets = BTreeMap::new();
+        for topic in response.topics {
+            for partition in topic.partitions {
+                if partition.error_code == ErrorCode::None.code() {
+                    offsets
+                        .insert((topic.name.clone(), partition.partition_index), partition.offset);
+                }
+            }
+        }
+        Ok(offsets)
+    }
+
+    async fn call<R: TryFrom<Response, Error = protocol::Error>>(
+        &self,
+        broker: i32,
+        request: Request,
+    ) -> Result<R, String> {
+        let left = self.until.saturating_duration_since(Instant::now());
+        typed(self.client.call(broker, request, left).await)
+    }
+}
+
+fn list_offsets_request(led: &[SourcePartitionStatus], isolation_level: i8) -> ListOffsetsRequest {
+    let latest = |partition: &SourcePartitionStatus| ListOffsetsPartition {
+        partition_index: partition.partition_index,
+        timestamp: LATEST,
+        ..ListOffsetsPartition::default()
+    };
+    let topics = led.chunk_by(|a, b| a.topic_name == b.topic_name).map(|topic| ListOffsetsTopic {
+        name: topic[0].topic_name.clone(),
+        partitions: topic.iter().map(latest).collect(),
+    });
+    let topics = topics.collect();
+    ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() }
+}
+
+fn typed<R: TryFrom<Response, Error = protocol::Error>>(
+    response: Result<Response, net::Error>,
+) -> Result<R, String> {
+    R::try_from(response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+}

@@ -1,0 +1,144 @@
+//! Finds the source's groups that use some topics. Groups that the mirror excludes are left out.
+//!
+//! DescribeGroups shows only the subscriptions of classic groups. The members of any other group
+//! count unless all its committed offsets belong to other topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, Bytes};
+use futures_util::future::try_join_all;
+use mirror::patterns::TopicPatterns;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TopicId, TopicName};
+use protocol::messages::describe_groups_response::DescribedGroup;
+use protocol::messages::describe_mirrors_response::SourceGroupStatus;
+use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::{
+    ConsumerProtocolSubscription, DescribeGroupsRequest, DescribeGroupsResponse,
+    ListGroupsRequest, ListGroupsResponse, MetadataResponse,
+};
+use protocol::{Message, Reader};
+use tokio::time::timeout_at;
+
+use super::{SourceChecker, Topics};
+use crate::mirrors::sync::groups::fetch;
+
+/// The leaders of this topic's partitions coordinate the groups.
+pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+/// The protocol types of groups that read topics. One that never had members has none.
+const PROTOCOL_TYPES: [&str; 4] = ["", "consumer", "streams", "share"];
+
+impl SourceChecker<'_> {
+    /// The groups that have members or committed offsets on the topics.
+    pub(super) async fn groups(
+        &self,
+        metadata: &MetadataResponse,
+        topics: &Topics,
+    ) -> Result<Vec<SourceGroupStatus>, String> {
+        let config = self.host.image().mirror_config(&self.shared.name);
+        let config = config.map_err(|error| error.to_string())?;
+        let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
+            .map_err(|error| error.to_string())?;
+        if included.include.is_empty() {
+            return Ok(Vec::new());
+        }
+        if lacks_coordinator(metadata) {
+            return Err("some of the source's groups have no coordinator".to_owned());
+        }
+        let queries: Vec<_> = metadata
+            .brokers
+            .iter()
+            .map(|broker| self.groups_of(broker.node_id, &included, topics))
+            .collect();
+        let groups = timeout_at(self.until, try_join_all(queries)).await;
+        Ok(groups.map_err(|_| "the source did not describe its groups in time")??.concat())
+    }
+
+    async fn groups_of(
+        &self,
+        broker: i32,
+        included: &TopicPatterns,
+        topics: &Topics,
+    ) -> Result<Vec<SourceGroupStatus>, String> {
+        let list: ListGroupsResponse =
+            self.call(broker, ListGroupsRequest::default().into()).await?;
+        if list.error_code != ErrorCode::None.code() {
+            let reason = ErrorCode::from_code(list.error_code).message();
+            return Err(format!("the source did not list its groups: {reason}"));
+        }
+        let mut listed = list.groups;
+        listed.retain(|group| {
+            PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
+                && included.matches(&group.group_id)
+        });
+        let names: Vec<String> = listed.iter().map(|group| group.group_id.clone()).collect();
+        // Sources before Kafka 2.6 list no states, so all their groups are described.
+        listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
+        let groups: Vec<String> = listed.into_iter().map(|group| group.group_id).collect();
+        let mut subscribed: BTreeMap<String, Option<bool>> =
+            groups.iter().map(|name| (name.clone(), None)).collect();
+        if !groups.is_empty() {
+            let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
+            let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
+            for group in described.groups {
+                subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics));
+            }
+        }
+        let committed = fetch(&self.client, broker, &names).await?;
+        let ids: BTreeSet<TopicId> = topics.values().copied().collect();
+        let statuses = committed.into_iter().filter_map(|group| {
+            let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));
+            status(group, subscribed, topics, &ids)
+        });
+        Ok(statuses.collect())
+    }
+}
+
+/// No broker lists the groups of a partition without a leader.
+fn lacks_coordinator(metadata: &MetadataResponse) -> bool {
+    let offsets = metadata.topics.iter().filter(|it| it.name.as_deref() == Some(OFFSETS_TOPIC));
+    offsets.flat_map(|topic| &topic.partitions).any(|partition| partition.leader_id < 0)
+}
+
+/// Whether a member may read one of the topics; `None` if this is not a classic group.
+fn is_subscribed(group: &DescribedGroup, topics: &Topics) -> Option<bool> {
+    match ErrorCode::from_code(group.error_code) {
+        ErrorCode::None if group.group_state != "Dead" => {}
+        ErrorCode::None | ErrorCode::GroupIdNotFound => return None,
+        _ => return Some(true),
+    }
+    Some(group.members.iter().any(|member| {
+        // A group shows no subscriptions while it rebalances.
+        subscription(member.member_metadata.clone()).is_none_or(|names| {
+            names.iter().any(|name| topics.contains_key(&TopicName::from(name.as_str())))
+        })
+    }))
+}
+
+/// The topics in a member's metadata. Every version begins like the first.
+fn subscription(mut metadata: Bytes) -> Option<Vec<String>> {
+    let _version = metadata.try_get_i16().ok()?;
+    Some(ConsumerProtocolSubscription::decode(&mut Reader::new(metadata), 0).ok()?.topics)
+}
+
+/// `None` if the group has nothing to do with the topics.
+fn status(
+    group: OffsetFetchResponseGroup,
+    subscribed: Option<bool>,
+    topics: &Topics,
+    ids: &BTreeSet<TopicId>,
+) -> Option<SourceGroupStatus> {
+    let selected = group.topics.iter().filter(|topic| {
+        topics.contains_key(&TopicName::from(topic.name.as_str()))
+            || ids.contains(&TopicId(topic.topic_id))
+    });
+    let offsets = selected.flat_map(|topic| &topic.partitions).map(|it| it.committed_offset);
+    let offset_sum = offsets.reduce(i64::wrapping_add);
+    let has_members = subscribed.unwrap_or(offset_sum.is_some() || group.topics.is_empty());
+    (has_members || offset_sum.is_some()).then_some(SourceGroupStatus {
+        group_id: group.group_id,
+        has_members,
+        offset_sum: offset_sum.unwrap_or(0),
+    })
+}

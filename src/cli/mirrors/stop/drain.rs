@@ -1,0 +1,298 @@
+//! `--stop --drain`: waits until the source's clients have left and everything is copied. Whatever
+//! is unknown counts as active.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use mirror::MirroringState;
+use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+
+use super::source::ends;
+use crate::cli::columns::{paragraph, terminal_width};
+use crate::cli::interrupt::Interrupt;
+use crate::cli::mirrors::admin::{MirrorAdmin, Refusal, TopicRequest};
+use crate::cli::mirrors::change_outcome;
+use crate::cli::mirrors::problems::{Places, places, some_of};
+use crate::cli::mirrors::render::PartitionRow;
+use crate::cli::mirrors::selection::{Scope, select};
+
+/// Minimum pause between two checks. A slow source gets as long as its last response took.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Pause after an error.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Time limits for a check, and for one that copies the offsets first.
+const CHECK_TIMEOUT_MS: i32 = 10_000;
+const COPY_TIMEOUT_MS: i32 = 30_000;
+/// Intervals between reports of what is active: if that has changed, and if not.
+const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
+const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
+
+/// Returns nothing once the topics may be stopped, or else the lines that say why not.
+pub async fn wait(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    quiet_period: Duration,
+    timeout: Option<Duration>,
+) -> Result<Vec<String>> {
+    let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
+    let mut active = vec!["the first response".to_owned()];
+    let draining = async {
+        let outcomes = super::preview(admin, request).await?;
+        let mut failures = change_outcome("", request.mirror, &outcomes).failures;
+        if !failures.is_empty() {
+            failures.push("Nothing was stopped.".to_owned());
+        } else if !super::running(&outcomes).is_empty() {
+            poll(admin, request, quiet_period, &mut active).await?;
+        }
+        anyhow::Ok(failures)
+    };
+    let why = tokio::select! {
+        biased;
+        () = interrupt.received() => "Interrupted",
+        () = tokio::time::sleep(timeout.unwrap_or(Duration::MAX)) => "Timed out",
+        failures = draining => return failures,
+    };
+    let first = format!("{why}. Nothing was stopped. The drain was waiting for:");
+    Ok([first].into_iter().chain(active.iter().map(|line| format!("- {line}"))).collect())
+}
+
+/// Returns once the source has been quiet, the offsets were copied, and it is still quiet.
+async fn poll(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    quiet_period: Duration,
+    active: &mut Vec<String>,
+) -> Result<()> {
+    eprintln!("Draining. Stop the source's producers and consumers; Ctrl-C stops nothing.");
+    let mut drain = Drain { quiet_period, ..Drain::default() };
+    let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
+    let mut copy_offsets = false;
+    loop {
+        let sent = Instant::now();
+        let (status, rows) = match sample(admin, request, copy_offsets).await {
+            Ok(sample) => sample,
+            Err(error) if error.is::<Refusal>() => return Err(error),
+            Err(error) => {
+                let errors = vec![format!("{error:#}")];
+                (SourceStatus { errors, ..SourceStatus::default() }, Vec::new())
+            }
+        };
+        let found = drain.update(&status, &rows, sent, Instant::now());
+        if found.is_empty() && copy_offsets {
+            return Ok(());
+        }
+        copy_offsets = found.is_empty();
+        if copy_offsets {
+            *active = vec!["the last copy of the groups' offsets".to_owned()];
+            continue;
+        }
+        *active = found;
+        let period = if *active == reported { REPORT_PERIOD_MAX } else { REPORT_PERIOD_MIN };
+        if reported_at.elapsed() >= period {
+            let lines =
+                active.iter().map(|line| paragraph(&format!("- {line}"), terminal_width()));
+            eprint!("Waiting for:\n{}", lines.collect::<String>());
+            (reported, reported_at) = (active.clone(), Instant::now());
+        }
+        let pause = if status.errors.is_empty() { sent.elapsed() } else { RETRY_PAUSE };
+        tokio::time::sleep(pause.clamp(PAUSE, RETRY_PAUSE)).await;
+    }
+}
+
+/// The source's status, and the partitions here of the topics to stop.
+async fn sample(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    copy_offsets: bool,
+) -> Result<(SourceStatus, Vec<PartitionRow>)> {
+    let mut rows = admin.describe(Some(request.mirror)).await?;
+    let names = select(request.mirror, request.topics, Scope::All, &rows)?.names;
+    rows.retain(|row| names.binary_search(&row.topic).is_ok());
+    let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
+    let check =
+        SourceCheck { timeout_ms, include_groups: true, copy_offsets, ..Default::default() };
+    Ok((admin.check_source(request, check).await?, rows))
+}
+
+/// Decides from successive responses what is still active.
+#[derive(Default)]
+struct Drain {
+    quiet_period: Duration,
+    /// The last complete response, and when the first one arrived.
+    last: Option<(SourceStatus, Instant)>,
+    /// When partitions were last seen to grow, and groups to commit or have members.
+    written: BTreeMap<(String, i32), Instant>,
+    used: BTreeMap<String, Instant>,
+}
+
+impl Drain {
+    /// Returns what to wait for. The source answered between `sent` and `received`, so a quiet
+    /// period counts from one response's arrival to a later request's departure.
+    fn update(
+        &mut self,
+        status: &SourceStatus,
+        rows: &[PartitionRow],
+        sent: Instant,
+        received: Instant,
+    ) -> Vec<String> {
+        if !status.errors.is_empty() {
+            return status.errors.iter().map(|error| format!("the source: {error}")).collect();
+        }
+        let first_at = self.note_changes(status, received);
+        let quiet_period = self.quiet_period;
+        let is_recent = |at: Instant| at > sent || sent - at < quiet_period;
+        self.written.retain(|_, at| is_recent(*at));
+        self.used.retain(|_, at| is_recent(*at));
+        let mut active = self.active_partitions(status, rows);
+        let (joined, others): (Vec<&str>, Vec<&str>) =
+            self.used.keys().map(String::as_str).partition(|name| {
+                status.groups.iter().any(|group| group.has_members && group.group_id == *name)
+            });
+        let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
+        let new: Vec<&str> = new.map(|topic| topic.topic_name.as_str()).collect();
+        for (what, names) in [
+            ("groups with members", joined),
+            ("groups that have just committed or left", others),
+            ("new topics that the next sync will start", new),
+        ] {
+            active.extend((!names.is_empty()).then(|| format!("{what}: {}", some_of(&names))));
+        }
+        if active.is_empty() && is_recent(first_at) {
+            active.push("the quiet period".to_owned());
+        }
+        active
+    }
+
+    /// Compares a response with the previous one. Returns when the first arrived.
+    fn note_changes(&mut self, status: &SourceStatus, now: Instant) -> Instant {
+        let (last, first_at) = self.last.take().unwrap_or_else(|| (status.clone(), now));
+        let before = ends(&last);
+        for (key, end) in ends(status) {
+            if before.get(&key) != Some(&end) {
+                self.written.insert((key.0.to_owned(), key.1), now);
+            }
+        }
+        let before: BTreeMap<_, _> = last.groups.iter().map(|it| (&it.group_id, it)).collect();
+        for group in &status.groups {
+            if group.has_members || before.get(&group.group_id) != Some(&group) {
+                self.used.insert(group.group_id.clone(), now);
+            }
+        }
+        self.last = Some((status.clone(), first_at));
+        first_at
+    }
+
+    fn active_partitions(&self, status: &SourceStatus, rows: &[PartitionRow]) -> Vec<String> {
+        let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
+        for there in &status.partitions {
+            pairs.entry((&there.topic_name, there.partition_index)).or_default().0 = Some(there);
+        }
+        for here in rows {
+            pairs.entry((&here.topic, here.partition)).or_default().1 = Some(here);
+        }
+        let is_stopped = |topic| {
+            let first = pairs.get(&(topic, 0)).and_then(|pair| pair.1);
+            first.is_some_and(|row| row.is(MirroringState::Stopped))
+        };
+        let mut active: BTreeMap<String, Places<'_>> = BTreeMap::new();
+        for (&(topic, partition), &(there, here)) in &pairs {
+            if let Some(why) = self.activity(there, here).filter(|_| !is_stopped(topic)) {
+                active.entry(why).or_default().entry(topic).or_default().insert(partition);
+            }
+        }
+        active
+            .iter()
+            .map(|(why, topics)| format!("partitions {why}: {}", places(topics)))
+            .collect()
+    }
+
+    fn activity(
+        &self,
+        there: Option<&SourcePartitionStatus>,
+        here: Option<&PartitionRow>,
+    ) -> Option<String> {
+        let Some(here) = here else { return Some("that the next sync will add".to_owned()) };
+        if !here.is(MirroringState::Mirroring) {
+            return Some(format!("that are {} instead of MIRRORING", here.state));
+        }
+        let why = match there.filter(|there| there.high_watermark >= 0) {
+            None => "whose end the source did not report",
+            Some(_) if self.written.contains_key(&(here.topic.clone(), here.partition)) => {
+                "that are written to"
+            }
+            Some(it) if it.last_stable_offset < it.high_watermark => "with open transactions",
+            Some(it) if here.high_watermark != it.high_watermark => "that have not caught up",
+            Some(_) => return None,
+        };
+        Some(why.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::describe_mirrors_response::{SourceGroupStatus, UnmirroredTopic};
+
+    use super::*;
+    use crate::cli::mirrors::render::row;
+
+    type Change = fn(&mut SourceStatus, &mut PartitionRow);
+
+    /// What is active 0.5, 1.4 and 1.5 s after an idle first response, with a change after that.
+    fn active_after(change: Change) -> [String; 3] {
+        let partitions = vec![SourcePartitionStatus {
+            topic_name: "a".to_owned(),
+            partition_index: 0,
+            high_watermark: 100,
+            last_stable_offset: 100,
+        }];
+        let groups = vec![SourceGroupStatus { group_id: "g".to_owned(), ..Default::default() }];
+        let mut status = SourceStatus { partitions, groups, ..SourceStatus::default() };
+        let mut drain = Drain { quiet_period: Duration::from_secs(1), ..Drain::default() };
+        let (mut rows, start) = ([row("a", 0, 0)], Instant::now());
+        drain.update(&status, &rows, start, start);
+        change(&mut status, &mut rows[0]);
+        let times = [500, 1_400, 1_500].map(|millis| start + Duration::from_millis(millis));
+        times.map(|at| drain.update(&status, &rows, at, at).concat())
+    }
+
+    #[test]
+    fn writes_and_commits_restart_the_quiet_period() {
+        assert_eq!(active_after(|_, _| {}), ["the quiet period", "", ""]);
+        let written = active_after(|status, here| {
+            let there = &mut status.partitions[0];
+            (there.high_watermark, there.last_stable_offset, here.high_watermark) =
+                (101, 101, 101);
+        });
+        assert_eq!(written[1..], ["partitions that are written to: a 0", ""]);
+        let committed = active_after(|status, _| status.groups[0].offset_sum = 1);
+        assert_eq!(committed[1..], ["groups that have just committed or left: g", ""]);
+    }
+
+    #[test]
+    fn anything_active_or_unknown_outlasts_the_quiet_period() {
+        let cases: [(Change, &str); 9] = [
+            (|it, _| it.errors.push("down".to_owned()), "the source: down"),
+            (|it, _| it.partitions.clear(), "did not report: a 0"),
+            (|it, _| it.partitions[0].high_watermark = -1, "did not report: a 0"),
+            (|it, _| it.partitions[0].last_stable_offset = 7, "open transactions: a 0"),
+            (|it, _| it.partitions[0].partition_index = 1, "next sync will add: a 1"),
+            (|it, _| it.groups[0].has_members = true, "groups with members: g"),
+            (|_, here| here.high_watermark = 99, "not caught up: a 0"),
+            (|_, here| here.state = "PAUSED".to_owned(), "PAUSED instead of MIRRORING: a 0"),
+            (
+                |it, _| {
+                    let new =
+                        UnmirroredTopic { topic_name: "b".to_owned(), awaits_discovery: true };
+                    it.unmirrored_topics.push(new);
+                },
+                "next sync will start: b",
+            ),
+        ];
+        for (change, expected) in cases {
+            let [.., active] = active_after(change);
+            assert!(active.contains(expected), "{expected}: {active}");
+        }
+    }
+}

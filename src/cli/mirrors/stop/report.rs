@@ -1,0 +1,310 @@
+//! What a stop leaves behind, or would. A loss is exact only if the source has just reported where
+//! the partition ends, and is not being written to.
+
+use std::collections::BTreeSet;
+
+use mirror::MirroringState;
+use serde_json::{Value, json};
+
+use super::source::{Observation, ends};
+use crate::cli::columns::columns;
+use crate::cli::mirrors::admin::Description;
+use crate::cli::mirrors::count::Count;
+use crate::cli::mirrors::problems::{self, some_of};
+use crate::cli::mirrors::render::PartitionRow;
+use crate::cli::mirrors::syncs;
+use crate::cli::mirrors::timestamp::utc;
+
+/// The summary of a stop or its dry run.
+pub struct Report<'a> {
+    description: &'a Description,
+    source: &'a Observation,
+    /// Sorted by topic and partition; includes partitions that only the source has.
+    losses: Vec<Loss>,
+}
+
+/// What one partition lacks.
+struct Loss {
+    row: PartitionRow,
+    records: Count,
+    /// Whether the source has just reported its end.
+    is_fresh: bool,
+}
+
+impl<'a> Report<'a> {
+    /// `description` has only the topics of the stop.
+    pub fn new(description: &'a Description, source: &'a Observation) -> Report<'a> {
+        let mut ends = ends(&source.status);
+        let mut losses = Vec::new();
+        for row in &description.rows {
+            let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
+            let is_growing = source.growing.contains(&row.topic);
+            let records = match (copied_end(row), end) {
+                (None, _) => Count::Unknown,
+                (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
+                (Some(copied), Some(end)) => Count::new(end - copied, true),
+                (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
+            };
+            let source_heard_ms = end.map_or(row.source_heard_ms, |_| source.status.heard_ms);
+            let row = PartitionRow { source_heard_ms, ..row.clone() };
+            losses.push(Loss { row, records, is_fresh: end.is_some() });
+        }
+        for ((topic, partition), end) in ends {
+            let row = PartitionRow {
+                topic: topic.to_owned(),
+                partition,
+                last_mirrored_offset: -1,
+                last_mirror_epoch: -1,
+                offsets_copied_ms: -1,
+                source_heard_ms: source.status.heard_ms,
+                ..PartitionRow::default()
+            };
+            let records = Count::new(end, !source.growing.contains(topic));
+            losses.push(Loss { row, records, is_fresh: true });
+        }
+        losses.sort_by_cached_key(|loss| (loss.row.topic.clone(), loss.row.partition));
+        Report { description, source, losses }
+    }
+
+    /// Whether the source has just reported records that are not here.
+    pub fn source_has_more(&self) -> bool {
+        self.losses.iter().any(|loss| loss.is_fresh && loss.records.minimum() > 0)
+    }
+
+    /// A row per partition with the end of its copy.
+    pub fn table(&self, terminal: Option<usize>) -> String {
+        let or_none = |number: i64| if number < 0 { "-".to_owned() } else { number.to_string() };
+        let cells = |Loss { row, records, .. }: &Loss| {
+            [
+                row.topic.clone(),
+                row.partition.to_string(),
+                or_none(row.last_mirrored_offset),
+                or_none(row.last_mirror_epoch.into()),
+                records.to_string(),
+            ]
+        };
+        let cells: Vec<_> = self.losses.iter().map(cells).collect();
+        let header = ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH", "RECORDS-LOST"];
+        columns(header, &cells, &[0], terminal)
+    }
+
+    /// A sentence per topic for a dry run.
+    pub fn forecast(&self) -> Vec<String> {
+        let lines = self.topics().map(|(topic, records, _)| {
+            let records = match records {
+                Count::Unknown => "an unknown number of records".to_owned(),
+                Count::Exact(_) | Count::AtLeast(_) => format!("{records} record(s)"),
+            };
+            format!(
+                "Topic {topic} would become writable; {records} of the source would be missing."
+            )
+        });
+        lines.collect()
+    }
+
+    /// How current the figures are, the aborted transactions, and the age of the groups' offsets.
+    pub fn details(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        let status = &self.source.status;
+        if status.heard_ms >= 0 {
+            lines.push(format!("The source is alive: it answered at {}.", utc(status.heard_ms)));
+        }
+        if let Some(error) = status.errors.first() {
+            lines.push(format!("The source could not be checked: {error}"));
+        }
+        let stale = self.losses.iter().filter(|loss| !loss.is_fresh).map(|loss| &loss.row);
+        let stale: Vec<&PartitionRow> = stale.collect();
+        if !stale.is_empty() {
+            lines.push(format!(
+                "For {}, the source was last heard {}. What it received after that is not counted.",
+                problems::places_of(&stale),
+                problems::last_heard(&stale)
+            ));
+        }
+        for (topic, _, losses) in self.topics() {
+            let stopped = losses.iter().filter(|loss| loss.row.is(MirroringState::Stopped));
+            let ids: BTreeSet<&i64> =
+                stopped.flat_map(|loss| &loss.row.aborted_producers).collect();
+            if !ids.is_empty() {
+                let ids = ids.into_iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
+                lines.push(format!(
+                    "Topic {topic}: aborted the open transactions of producer ids {ids}"
+                ));
+            }
+        }
+        lines.extend(syncs::offset_copies(&self.description.rows));
+        lines
+    }
+
+    /// A warning for each stopped topic that is known to lack records.
+    pub fn loss_warnings(&self) -> Vec<String> {
+        let warnings = self.topics().filter_map(|(topic, records, losses)| {
+            let is_first_copy = losses.iter().any(|Loss { row, records, .. }| {
+                let is_unfetched = row.source_offset < 0 && copied_end(row) == Some(0);
+                *records != Count::Exact(0) && (row.copy_incomplete || is_unfetched)
+            });
+            let early = "was stopped before its first copy was complete";
+            let lacks = format!("lacks {records} record(s) of the source");
+            match (is_first_copy, records.minimum()) {
+                (false, 0) => None,
+                (false, _) => Some(format!("Warning: topic {topic} {lacks}.")),
+                (true, 0) => Some(format!("Warning: topic {topic} {early}.")),
+                (true, _) => Some(format!("Warning: topic {topic} {early}, and {lacks}.")),
+            }
+        });
+        warnings.collect()
+    }
+
+    /// Everything else that the operator may have to act on.
+    pub fn warnings(&self) -> Vec<String> {
+        let growing: Vec<&str> = self.source.growing.iter().map(String::as_str).collect();
+        let mut lines = Vec::new();
+        if !growing.is_empty() {
+            lines.push(format!(
+                "the source is still being written to: {}. Move its producers here: nothing is \
+                 copied after a stop.",
+                some_of(&growing)
+            ));
+        }
+        let unmirrored = self.unmirrored();
+        if !unmirrored.is_empty() {
+            let names = unmirrored.join(", ");
+            lines.push(format!("topics at the source match, but are not mirrored: {names}"));
+        }
+        let rows = self.losses.iter().map(|loss| &loss.row);
+        let absent: Vec<&PartitionRow> = rows.filter(|row| row.state.is_empty()).collect();
+        if !absent.is_empty() {
+            let places = problems::places_of(&absent);
+            lines.push(format!("partitions exist only at the source: {places}"));
+        }
+        lines.extend(problems::of_topics(&self.description.rows));
+        let offsets = self.description.syncs.values().flatten();
+        let offsets = offsets.filter(|sync| sync.name == syncs::GROUP_OFFSETS);
+        let errors = offsets.filter_map(|sync| sync.last_error.as_ref());
+        lines.extend(errors.map(|error| format!("the last sync of group offsets: {error}")));
+        let lines = lines.iter().map(|line| format!("Warning: {line}"));
+        lines.chain(problems::of_stopped(&self.description.rows)).collect()
+    }
+
+    /// The same for scripts. Offsets and times are -1 if there are none.
+    pub fn json(&self) -> Value {
+        let partition = |Loss { row, records, .. }: &Loss| {
+            let is_stopped = row.is(MirroringState::Stopped);
+            json!({
+                "topic": row.topic,
+                "partition": row.partition,
+                "lastMirroredOffset": copied_end(row).map_or(-1, |end| end - 1),
+                "lastMirrorEpoch": if is_stopped { row.last_mirror_epoch } else { -1 },
+                "abortedProducers": is_stopped.then_some(&row.aborted_producers),
+                "recordsLost": records.json(),
+                "sourceHeardMs": row.source_heard_ms,
+                "offsetsCopiedMs": row.offsets_copied_ms,
+            })
+        };
+        json!({
+            "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),
+            "source": {
+                "answered": self.source.status.heard_ms >= 0,
+                "errors": self.source.status.errors,
+                "growingTopics": self.source.growing,
+                "unmirroredTopics": self.unmirrored(),
+            },
+        })
+    }
+
+    fn unmirrored(&self) -> Vec<&str> {
+        self.source.status.unmirrored_topics.iter().map(|it| it.topic_name.as_str()).collect()
+    }
+
+    /// Each topic with its total loss and its partitions.
+    fn topics(&self) -> impl Iterator<Item = (&str, Count, &[Loss])> {
+        self.losses.chunk_by(|a, b| a.row.topic == b.row.topic).map(|losses| {
+            (losses[0].row.topic.as_str(), losses.iter().map(|loss| loss.records).sum(), losses)
+        })
+    }
+}
+
+/// The first offset that was not copied; `None` if the log is not known to be a copy.
+fn copied_end(row: &PartitionRow) -> Option<i64> {
+    if row.is(MirroringState::Stopped) {
+        let was_never_compared = row.source_offset < 0 && row.lag == 0;
+        return (!was_never_compared).then_some(row.last_mirrored_offset + 1);
+    }
+    (row.source_offset >= 0 && row.destination_offset >= 0).then_some(row.destination_offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+
+    use super::*;
+    use crate::cli::mirrors::render::row;
+
+    fn stopped(lag: i64) -> PartitionRow {
+        PartitionRow {
+            state: "STOPPED".to_owned(),
+            last_mirrored_offset: 99 - lag,
+            source_heard_ms: 1_798_059_845_000,
+            ..row("a", 0, lag)
+        }
+    }
+
+    fn source(ends: &[i64]) -> Observation {
+        let partitions =
+            ends.iter().zip(0..).map(|(end, partition_index)| SourcePartitionStatus {
+                topic_name: "a".to_owned(),
+                partition_index,
+                high_watermark: *end,
+                last_stable_offset: *end,
+            });
+        let status =
+            SourceStatus { heard_ms: 0, partitions: partitions.collect(), ..Default::default() };
+        Observation { status, ..Observation::default() }
+    }
+
+    /// The topic's loss, and all sentences.
+    fn report(row: PartitionRow, source: &Observation) -> (String, String) {
+        let description = Description { rows: vec![row], ..Description::default() };
+        let report = Report::new(&description, source);
+        let lost = report.topics().next().unwrap().1.to_string();
+        (lost, [report.details(), report.loss_warnings(), report.warnings()].concat().join("\n"))
+    }
+
+    #[test]
+    fn loss_without_the_source_is_a_minimum_with_a_time() {
+        let (lost, text) = report(stopped(0), &Observation::default());
+        assert_eq!(lost, "at least 0");
+        assert!(text.contains("last heard at 2026-12-23T21:04:05Z"), "{text}");
+        assert_eq!(report(stopped(7), &source(&[-1])).0, "at least 7");
+    }
+
+    #[test]
+    fn loss_is_exact_only_with_a_fresh_end_that_stands_still() {
+        assert_eq!(report(stopped(0), &source(&[600])).0, "500");
+        let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
+        assert_eq!(report(stopped(0), &growing).0, "at least 500");
+        assert_eq!(report(stopped(0), &source(&[40])).0, "?", "the source has lost records");
+    }
+
+    #[test]
+    fn partitions_that_only_the_source_has_count_as_lost() {
+        let (lost, text) = report(stopped(0), &source(&[100, 8]));
+        assert_eq!(lost, "8");
+        assert!(text.contains("only at the source: a 1"), "{text}");
+    }
+
+    #[test]
+    fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
+        let unfetched = PartitionRow { source_offset: -1, lag: -1, ..stopped(100) };
+        let (lost, text) = report(unfetched.clone(), &Observation::default());
+        assert!(lost == "?" && text.contains("before its first copy was complete"), "{text}");
+        let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));
+        assert!(lost == "?" && !text.contains("Warning"), "{text}");
+    }
+
+    #[test]
+    fn aborted_producers_are_named() {
+        let row = PartitionRow { aborted_producers: vec![4002, 4001], ..stopped(0) };
+        assert!(report(row, &source(&[100])).1.contains("producer ids 4001, 4002"));
+    }
+}

@@ -1,0 +1,71 @@
+//! Finds out within a second whether the source of stopped topics is alive and still written to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::describe_mirrors_response::SourceStatus;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+use crate::cli::mirrors::admin::{MirrorAdmin, TopicRequest};
+
+/// Time limit for everything: in a disaster, the operator is waiting.
+const DEADLINE: Duration = Duration::from_secs(1);
+
+/// The broker gives up earlier, so that its reason arrives.
+const BROKER_TIMEOUT_MS: i32 = 850;
+
+/// What was seen at the source.
+#[derive(Default)]
+pub struct Observation {
+    /// The latest response.
+    pub status: SourceStatus,
+    /// The topics that grew between two responses.
+    pub growing: BTreeSet<String>,
+}
+
+/// Queries the source about `topics`, and again after `window` unless that is zero.
+pub async fn observe(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    topics: &BTreeSet<&str>,
+    window: Duration,
+) -> Observation {
+    let began = Instant::now();
+    let query = async || {
+        let check = SourceCheck { timeout_ms: BROKER_TIMEOUT_MS, ..SourceCheck::default() };
+        let failed = |error| SourceStatus { errors: vec![error], ..SourceStatus::default() };
+        let mut status =
+            match timeout_at(began + DEADLINE, admin.check_source(request, check)).await {
+                Ok(Ok(status)) => status,
+                Ok(Err(error)) => failed(format!("{error:#}")),
+                Err(_) => failed("no response within a second".to_owned()),
+            };
+        status.partitions.retain(|partition| topics.contains(partition.topic_name.as_str()));
+        status
+    };
+    let first = query().await;
+    if !first.partitions.is_empty() && !window.is_zero() {
+        // A distant source needs as long again for its second response.
+        sleep_until(began + window.min(DEADLINE.saturating_sub(began.elapsed() * 2))).await;
+        let second = query().await;
+        if second.heard_ms >= 0 {
+            return Observation { growing: growing(&first, &second), status: second };
+        }
+    }
+    Observation { status: first, growing: BTreeSet::new() }
+}
+
+/// The high watermark of each partition; -1 if unknown.
+pub fn ends(status: &SourceStatus) -> BTreeMap<(&str, i32), i64> {
+    let partitions = status.partitions.iter();
+    partitions
+        .map(|it| ((it.topic_name.as_str(), it.partition_index), it.high_watermark))
+        .collect()
+}
+
+fn growing(first: &SourceStatus, second: &SourceStatus) -> BTreeSet<String> {
+    let (before, mut after) = (ends(first), ends(second));
+    after.retain(|key, end| before.get(key).is_some_and(|before| (0..*end).contains(before)));
+    after.into_keys().map(|(topic, _)| topic.to_owned()).collect()
+}
