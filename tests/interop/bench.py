@@ -2,7 +2,7 @@
 
 Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
-arguments choose parts: start, produce, mirroring, compaction, processes.
+arguments choose parts: start, latencies, produce, mirroring, compaction, processes.
 """
 
 import os
@@ -162,7 +162,9 @@ def measure_compaction(report):
     report.line("produce while compacting, of that without", beside, "%")
 
 
-PARTS = {"start": measure_start, "produce": measure_produce, "mirroring": bench_mirroring.measure,
+# Latencies come early: a large copy leaves the disk busy for a while.
+PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
+         "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure}
 
 

@@ -23,6 +23,8 @@ ROUNDS = 3
 LOADS = [(1024, "none", 1000), (1024, "lz4", None), (100, "none", 500), (100, "lz4", None)]
 LAG_MB_PER_S = 20
 LAG_SECONDS = 15
+# Java's optimizing compiler and concurrent collector would compete with both clusters for the CPU.
+LAG_METER_FLAGS = [*harness.QUICK_START, "-Xms256m", "-Xmn32m", "-XX:+AlwaysPreTouch"]
 CATCH_UP_GIGABYTES = 5
 CATCH_UP_PARTITIONS = 500
 LOCAL_RECORDS_PER_S = 1000
@@ -70,16 +72,16 @@ def copy_once(source, topic, records):
 
 def lag():
     """The median and 99th percentile, in ms, from an acknowledgement at a Heliograph source to the
-    client's read here."""
+    client's read here; then the same for the meter's two controls."""
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as cluster:
         create(source, "lag", 1)
         cli = cluster.mirrors()
         cli.create("bench", source.bootstrap)
         cli.start("bench", "lag")
         cli.wait_state("bench", "lag", "MIRRORING")
-        text = harness.java("LagMeter", source.bootstrap, cluster.bootstrap, "lag", LAG_MB_PER_S,
-                            LAG_SECONDS)
-    return [int(number) / 1000 for number in text.split()]
+        text = harness.java(*LAG_METER_FLAGS, "LagMeter", source.bootstrap, cluster.bootstrap,
+                            "lag", LAG_MB_PER_S, LAG_SECONDS)
+    return [[int(number) / 1000 for number in line.split()] for line in text.splitlines()]
 
 
 def write_once(cluster, topics):
@@ -163,15 +165,21 @@ def catch_up():
     return records * 1024 / 1e6 / seconds, (most - before) / 1e6, meanwhile[0], alone
 
 
-def measure(report):
-    # Latencies first: a large copy leaves the disk busy for a while.
-    median, rare = lag()
+def measure_latencies(report):
+    (median, rare), *controls = lag()
     report.line(f"lag at {LAG_MB_PER_S} MB/s, median", median, "ms", None, 1, True)
     report.line(f"lag at {LAG_MB_PER_S} MB/s, 99th percentile", rare, "ms", None, 2, True)
+    report.line("the same, in medians", rare / max(median, 0.001), "", None, 3, True)
+    for what, (median, rare) in zip(("a plain write", "meter's own delay"), controls, strict=True):
+        report.line(f"control: {what}, median", median, "ms")
+        report.line(f"control: {what}, 99th percentile", rare, "ms")
     for count in (1, 100, 1000):
         target = 500 if count == 1000 else None
         took = fail_over(count, harness.Heliograph(nodes=1))
         report.line(f"failover of {count} topics, source dead", took, "ms", None, target, True)
+
+
+def measure(report):
     with harness.Kafka(nodes=1) as source:
         for record_bytes, compression, target in LOADS:
             rate, per_cpu = copy(source, record_bytes, compression)

@@ -1,6 +1,7 @@
 // Writes to one cluster at a steady rate and reads the same topic from another that mirrors it,
 // in one JVM, so that one clock times both. Prints the median and the 99th percentile of the time
-// from the acknowledgement there to the record here, in microseconds.
+// from the acknowledgement there to the record here, in microseconds. Two more lines are controls:
+// the time that a write takes, in which no mirror has a part, and how late the meter sends it.
 
 import java.nio.ByteBuffer;
 import java.time.Duration;
@@ -8,6 +9,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicLongArray;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
@@ -20,10 +22,14 @@ public final class LagMeter {
     private static final int RECORD_BYTES = 1000;
     private static final int SENDS_PER_SECOND = 1000;
 
+    private final AtomicLongArray due;
+    private final AtomicLongArray sent;
     private final AtomicLongArray acknowledged;
     private final AtomicLongArray read;
 
     private LagMeter(int records) {
+        due = new AtomicLongArray(records);
+        sent = new AtomicLongArray(records);
         acknowledged = new AtomicLongArray(records);
         read = new AtomicLongArray(records);
     }
@@ -38,15 +44,19 @@ public final class LagMeter {
         reader.start();
         meter.write(args[0], args[2], records, rate);
         reader.join();
-        long[] lags = new long[records - records / 3];
-        for (int at = 0; at < lags.length; at++) {
-            int record = records / 3 + at;
-            // A record can be here before its producer hears of it.
-            lags[at] = Math.max(0, meter.read.get(record) - meter.acknowledged.get(record));
-        }
-        Arrays.sort(lags);
-        long rare = lags[lags.length / 100 * 99];
-        System.out.println(lags[lags.length / 2] / 1000 + " " + rare / 1000);
+        print(meter.acknowledged, meter.read);
+        print(meter.sent, meter.acknowledged);
+        print(meter.due, meter.sent);
+    }
+
+    private static void print(AtomicLongArray from, AtomicLongArray to) {
+        int warmUp = from.length() / 3;
+        long[] spans = new long[from.length() - warmUp];
+        // A record can be read before its producer has the acknowledgement.
+        Arrays.setAll(spans, at -> Math.max(0, to.get(warmUp + at) - from.get(warmUp + at)));
+        Arrays.sort(spans);
+        long rare = spans[spans.length / 100 * 99];
+        System.out.println(spans[spans.length / 2] / 1000 + " " + rare / 1000);
     }
 
     private void write(String bootstrap, String topic, int records, int rate) throws Exception {
@@ -54,24 +64,25 @@ public final class LagMeter {
             "bootstrap.servers", bootstrap, "acks", "all", "linger.ms", 0, "batch.size", 65536);
         var bytes = new ByteArraySerializer();
         try (var producer = new KafkaProducer<byte[], byte[]>(settings, bytes, bytes)) {
+            // The producer copies it, and less garbage means fewer pauses.
+            byte[] value = new byte[RECORD_BYTES];
             long began = System.nanoTime();
             int perSend = rate / SENDS_PER_SECOND;
             for (int record = 0; record < records; record++) {
-                if (record % perSend == 0) {
-                    long due = began + 1_000_000_000L / SENDS_PER_SECOND * (record / perSend);
-                    long early = due - System.nanoTime();
-                    if (early > 0) {
-                        Thread.sleep(early / 1_000_000, (int) (early % 1_000_000));
-                    }
+                due.set(record, began + 1_000_000_000L / SENDS_PER_SECOND * (record / perSend));
+                // Thread.sleep rounds to milliseconds, which would bunch the writes.
+                while (due.get(record) > System.nanoTime()) {
+                    LockSupport.parkNanos(due.get(record) - System.nanoTime());
                 }
-                byte[] value = ByteBuffer.allocate(RECORD_BYTES).putInt(record).array();
-                int sent = record;
+                ByteBuffer.wrap(value).putInt(record);
+                int number = record;
+                sent.set(number, System.nanoTime());
                 producer.send(new ProducerRecord<>(topic, value), (metadata, error) -> {
                     if (error != null) {
                         error.printStackTrace();
                         System.exit(1);
                     }
-                    acknowledged.set(sent, System.nanoTime());
+                    acknowledged.set(number, System.nanoTime());
                 });
             }
         }
