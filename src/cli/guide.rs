@@ -22,12 +22,18 @@ pub struct Arguments {
 enum Guide {
     /// Run a cluster over several processes and machines.
     Cluster,
+    /// Migrate from Kafka, without losing or repeating a record.
+    Migrate,
+    /// Fail over to a standby cluster, and back.
+    Failover,
 }
 
 /// Prints the guide as Markdown.
 pub fn run(arguments: &Arguments) -> ExitCode {
     super::say(match arguments.name {
         Guide::Cluster => include_str!("../guides/cluster.md"),
+        Guide::Migrate => include_str!("../guides/migrate.md"),
+        Guide::Failover => include_str!("../guides/failover.md"),
     });
     ExitCode::SUCCESS
 }

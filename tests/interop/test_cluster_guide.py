@@ -27,7 +27,7 @@ SHOWN = [
     ["Created mirror from-main", CAUGHT_UP],
     ["(?m)^2000$", r"orders 0 +EQUAL +0-1999 "],
     ["Ready:"],
-    ["Stopped mirroring for 1 topic", r"orders +0 +1999 +\d+ +0\n"],
+    ["Stopped mirroring for 1 topic", r"orders +0 +1999 +\d+ +at least 0\n"],
     ["Ready:"],
     [],
 ]

@@ -320,16 +320,12 @@ def test_stop_waits_and_sums_up(cli, source, unique):
     cli.create("summing", source.bootstrap)
     cli.start("summing", topic)
     before = cli.wait_state("summing", topic, "MIRRORING", partitions=2, lag=0)
-
-    def has_synced():
-        text = " ".join(cli.must("--describe", "--mirror", "summing").split())
-        return "last syncs" in text and "never" not in text and "sync of" not in text
-    harness.eventually(has_synced, 60, "a sync of the offsets")
     lines = cli.must("--stop", "--mirror", "summing", "--topics", topic, "--wait").splitlines()
     assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]
-    assert lines[-1].startswith("The offsets of consumer groups are as of 2"), lines
-    for row, line in zip(before, lines[2:-1], strict=True):
+    assert lines[-2].startswith("The source is alive: it answered at 2"), lines
+    assert lines[-1] == f"No copy of consumer groups' offsets is on record for {topic}."
+    for row, line in zip(before, lines[2:-2], strict=True):
         last = row["sourceOffset"] - 1
         assert line.split()[:3] == [topic, str(row["partition"]), str(last)], lines
         assert line.split()[4] == "0"

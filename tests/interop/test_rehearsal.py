@@ -1,5 +1,5 @@
-"""The README's section "Rehearse a disaster": its commands work as printed, one block after the
-other, and show what the text promises. Only the ports differ, because tests run side by side."""
+"""The guides "Fail over and back" and "Migrate from Kafka": their commands work as printed, and
+show what the text promises. Only the ports differ, because tests run side by side."""
 
 import base64
 import contextlib
@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 import signal
+import subprocess
 
 import harness
 import load
@@ -23,7 +24,7 @@ CAUGHT_UP = r"orders +1 +1 +0 +0\n"
 SHOWN = [
     ["ready in"],
     ["Created mirror from-main", "Started 1 mirror topic", CAUGHT_UP],
-    ["Stopped mirroring for 1 topic", "RECORDS-LOST", r"orders +0 +999 +\d+ +0\n"],
+    ["Stopped mirroring for 1 topic", "last heard at 2", r"orders +0 +999 +\d+ +at least 0\n"],
     ["ready in"],
     ["Created mirror from-standby", r"(?s)1 record\(s\) .*Nothing would be started",
      "Nothing was started, because that would discard them", "--export FILE"],
@@ -32,14 +33,25 @@ SHOWN = [
     ["Started 1 mirror topic", CAUGHT_UP],
 ]
 
+SHOWN_BY_MIGRATION = [
+    [],
+    ["(?m)^600$"],
+    ["Created mirror migration", CAUGHT_UP],
+    ["trial-orders 0 +EQUAL +0-999 ", r"writable; 0 record\(s\)", "trial-orders are as of 2"],
+    ["Stopped mirroring for 1 topic", r"trial-orders +0 +999 +\d+ +0\n"],
+    ["(?m)^601$"],
+]
 
-def blocks():
-    """The code blocks of the section, and the ports of both clusters in them."""
-    readme = (harness.ROOT / "README.md").read_text()
-    section = readme.split("\n## Rehearse a disaster\n")[1].split("\n## ")[0]
-    main, standby = harness.free_ports(3)[0], harness.free_ports(3)[0]
-    section = section.replace("9092", str(main)).replace("9192", str(standby))
-    return re.findall(r"```\n(.*?)```", section, re.DOTALL), main, standby
+
+def follow(shell, guide, ports, expected):
+    """Runs the blocks of a guide, with `ports` in place of 9092 and 9192."""
+    text = subprocess.check_output([harness.heliograph_binary(), "guide", guide], text=True)
+    text = re.sub("9([01])92", lambda found: str(ports[int(found[1])]), text)
+    blocks = re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+    for block, shown in zip(blocks, expected, strict=True):
+        output = shell.run(block)
+        for pattern in shown:
+            assert re.search(pattern, output), f"{pattern} is missing in\n{block}\n{output}"
 
 
 class Shell:
@@ -78,14 +90,10 @@ class Shell:
 
 @pytest.mark.promise_stop_never_needs_the_source
 def test_a_reader_rehearses_a_disaster_and_comes_home(tmp_path):
-    commands, main, standby = blocks()
-    assert len(commands) == len(SHOWN)
+    main, standby = harness.free_ports(3)[0], harness.free_ports(3)[0]
     shell = Shell(tmp_path)
     try:
-        for block, shown in zip(commands, SHOWN, strict=True):
-            output = shell.run(block)
-            for text in shown:
-                assert re.search(text, output), f"{text} is missing in\n{block}\n{output}"
+        follow(shell, "failover", (main, standby), SHOWN)
         saved = json.loads((tmp_path / "late.jsonl").read_text())
         assert base64.b64decode(saved["value"]) == b"late"
         for port in (main, standby):
@@ -93,3 +101,8 @@ def test_a_reader_rehearses_a_disaster_and_comes_home(tmp_path):
             assert [int(value) for *_, value in found] == [*range(1, 2001)]
     finally:
         shell.close()
+
+
+def test_commands_of_the_migration_guide_move_a_group_from_kafka(tmp_path, source):
+    with contextlib.closing(Shell(tmp_path)) as shell:
+        follow(shell, "migrate", (source.ports[0], harness.free_ports(3)[0]), SHOWN_BY_MIGRATION)

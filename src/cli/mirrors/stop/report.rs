@@ -78,7 +78,7 @@ impl<'a> Report<'a> {
             [
                 row.topic.clone(),
                 row.partition.to_string(),
-                or_none(row.last_mirrored_offset),
+                copied_end(row).map_or_else(|| "?".to_owned(), |end| or_none(end - 1)),
                 or_none(row.last_mirror_epoch.into()),
                 records.to_string(),
             ]
@@ -228,7 +228,9 @@ impl<'a> Report<'a> {
 fn copied_end(row: &PartitionRow) -> Option<i64> {
     if row.is(MirroringState::Stopped) {
         let was_never_compared = row.source_offset < 0 && row.lag == 0;
-        return (!was_never_compared).then_some(row.last_mirrored_offset + 1);
+        // Brokers other than Heliograph's report only the epoch.
+        let is_unreported = row.last_mirrored_offset < 0 && row.last_mirror_epoch >= 0;
+        return (!was_never_compared && !is_unreported).then_some(row.last_mirrored_offset + 1);
     }
     (row.source_offset >= 0 && row.destination_offset >= 0).then_some(row.destination_offset)
 }
@@ -295,7 +297,8 @@ mod tests {
 
     #[test]
     fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
-        let unfetched = PartitionRow { source_offset: -1, lag: -1, ..stopped(100) };
+        let unfetched =
+            PartitionRow { source_offset: -1, lag: -1, last_mirror_epoch: -1, ..stopped(100) };
         let (lost, text) = report(unfetched.clone(), &Observation::default());
         assert!(lost == "?" && text.contains("before its first copy was complete"), "{text}");
         let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));

@@ -1,0 +1,174 @@
+"""`--stop --drain` from a real Kafka, and what a stop reports about a source that has more."""
+
+import contextlib
+import json
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import harness
+import load
+import pytest
+from confluent_kafka import Consumer, Producer
+from test_mirror import create_topic, produce
+
+pytestmark = pytest.mark.mirroring
+
+EXACTLY_NONE = {"exact": 0, "atLeast": 0}
+
+
+class Mirrored:
+    """A topic of 100 records, with a mirror of the same name that has caught up."""
+
+    def __init__(self, source, destination, name, partitions=1):
+        self.topic, self.cli = create_topic(source, name, partitions), destination.mirrors()
+        produce(source, name, 100, first=-100)
+        self.cli.create(name, source.bootstrap)
+        self.selection = "--mirror", name, "--topics", name
+        self.cli.must("--start", *self.selection, "--wait")
+
+    def json(self, *arguments, code=0):
+        done = self.cli.run(*arguments, *self.selection, "--json")
+        assert done.returncode == code, done
+        return json.loads(done.stdout)
+
+    def states(self):
+        return {row["state"] for row in self.json("--describe")}
+
+    def pause(self):
+        self.cli.must("--pause", *self.selection)
+        self.cli.wait_state(self.topic, self.topic, "PAUSED")
+
+    @contextlib.contextmanager
+    def draining(self, folder):
+        cluster = self.cli.cluster
+        process = harness.Process(
+            [cluster.binary, "kafka-mirrors", "--bootstrap-server", cluster.bootstrap, "--stop",
+             "--drain", *self.selection], folder / "drain")
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def member(cluster, topic, **settings):
+    """A consumer in the group with the topic's name. It commits when it is closed."""
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": topic, "log_level": 0,
+                         "auto.offset.reset": "earliest", **settings})
+    consumer.subscribe([topic])
+    return contextlib.closing(consumer)
+
+
+def read(consumer, keys, until):
+    deadline = time.monotonic() + 60
+    while not until():
+        assert time.monotonic() < deadline, f"{len(keys)} records were read"
+        message = consumer.poll(0.05)
+        if message is not None and not message.error():
+            keys.append(int(message.key()))
+
+
+def wait_shown(process, text):
+    def is_shown():
+        assert text in process.tail(), process.tail()
+        return True
+    harness.eventually(is_shown, what=text)
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_drain_under_load_loses_and_repeats_nothing(source, destination, unique, tmp_path):
+    mirrored = Mirrored(source, destination, unique("cutover"), partitions=3)
+    topic, keys = mirrored.topic, []
+    with (load.Load(source.bootstrap, topic, rate=1000) as producer,
+          member(source, create_topic(source, unique("unrelated"), 1)) as unrelated,
+          member(source, topic) as consumer, ThreadPoolExecutor() as pool):
+        read(unrelated, [], unrelated.assignment)
+        read(consumer, keys, lambda: len(keys) > 200)
+        with mirrored.draining(tmp_path) as drain:
+            shown = pool.submit(wait_shown, drain, f"written to: {topic} 0-2\n"
+                                f"- groups with members: {topic}\n")
+            read(consumer, keys, shown.done)
+            shown.result()
+            assert mirrored.states() == {"MIRRORING"}
+            # The group leaves some records for the new cluster.
+            harness.eventually(lambda: len(producer.acknowledged) > len(keys))
+            written = [*range(-100, 0), *sorted(map(int, producer.stop()))]
+            consumer.close()
+            left = time.monotonic()
+            assert drain.child.wait(60) == 0, drain.tail()
+            print(f"writable {time.monotonic() - left:.2f} s after the last client left")
+    rows = [line.split() for line in drain.tail().splitlines() if line.startswith(topic)]
+    assert [row[4:] for row in rows] == [["0"]] * 3, drain.tail()
+    produce(destination, topic, 1, first=10**9)
+    with member(destination, topic) as consumer:
+        read(consumer, keys, lambda: len(keys) > len(written))
+    assert sorted(keys) == [*written, 10**9]
+
+
+def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
+    mirrored = Mirrored(source, destination, unique("held"))
+    topic = mirrored.topic
+    producer = Producer({"bootstrap.servers": source.bootstrap, "transactional.id": topic})
+    with member(source, topic, **{"group.protocol": "consumer"}) as consumer:
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        producer.produce(topic, key="0")
+        assert producer.flush(30) == 0
+        read(consumer, [], consumer.assignment)
+        with mirrored.draining(tmp_path) as drain:
+            wait_shown(drain, f"open transactions: {topic} 0\n- groups with members: {topic}")
+            assert drain.interrupt() == 1 and "Nothing was stopped." in drain.tail()
+    assert mirrored.states() == {"MIRRORING"}
+    producer.commit_transaction(30)
+    [row] = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")["partitions"]
+    assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
+
+
+def test_without_the_source_a_drain_times_out_and_loss_is_a_minimum(destination, unique):
+    began = time.time()
+    with harness.Heliograph(nodes=1) as source:
+        mirrored = Mirrored(source, destination, unique("lost"))
+    drained = mirrored.json("--stop", "--drain", "--quiet-period", "0s", "--timeout", "500ms",
+                            code=1)
+    assert drained["errors"][0].startswith("Timed out. Nothing was stopped.")
+    assert mirrored.states() == {"MIRRORING"}
+    for mode in ("--dry-run", "--wait"):
+        report = mirrored.json("--stop", mode)
+        [row] = report["partitions"]
+        assert row["recordsLost"] == {"exact": None, "atLeast": 0}
+        assert row["sourceHeardMs"] / 1000 > began and not report["source"]["answered"]
+    text = mirrored.cli.must("--describe", *mirrored.selection)
+    assert " at least 0 STOPPED" in text and "the source was last heard at 2" in text, text
+
+
+def test_stop_and_verify_report_what_only_the_source_has(source, destination, unique, tmp_path):
+    mirrored = Mirrored(source, destination, unique("behind"))
+    topic, cli = mirrored.topic, mirrored.cli
+    mirrored.pause()
+    produce(source, topic, 500)
+    other = create_topic(source, f"{topic}-other", 1)
+    config = tmp_path / "source.properties"
+    config.write_text(f"bootstrap.servers={source.bootstrap}\n")
+    verify = "--verify", "--mirror-config", config
+    assert mirrored.json(*verify)["partitions"][0]["behind"]["exact"] == 500
+    [row] = mirrored.json(*verify, "--complete", code=2)["partitions"]
+    assert row["difference"]["what"] == "offsets 100 to 599 exist only at the source"
+    done = cli.run("--stop", "--mirror", topic, "--topics", f"{topic}.*")
+    assert f"topic {topic} lacks 500 record(s)" in done.stderr, done
+    assert f"match, but are not mirrored: {other}\n" in done.stderr, done
+    [row] = mirrored.json("--stop")["partitions"]
+    assert row["recordsLost"]["exact"] is None, "the source may have mirrored it back since"
+    assert mirrored.json("--start", "--dry-run")["topics"][0]["localRecords"] == EXACTLY_NONE
+    done = cli.run("--describe", "--json", "--topics", f"{topic}.*,{other}")
+    assert [row["topic"] for row in json.loads(done.stdout)] == [topic]
+    assert done.returncode == 1 and f"No mirror topic matches '{other}'." in done.stderr
+
+
+@pytest.mark.client_timing("the tool gives the source one second to respond twice")
+def test_stop_warns_of_a_source_that_is_still_written_to(source, destination, unique):
+    mirrored = Mirrored(source, destination, unique("alive"))
+    with load.Load(source.bootstrap, mirrored.topic) as producer:
+        harness.eventually(lambda: producer.acknowledged)
+        done = mirrored.cli.run("--stop", *mirrored.selection)
+    assert done.returncode == 0
+    assert f"the source is still being written to: {mirrored.topic}." in done.stderr, done
+    assert " lacks at least " in done.stderr, done
