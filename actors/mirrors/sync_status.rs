@@ -48,6 +48,8 @@ pub struct StepStatus {
     pub error: Option<String>,
     /// How often it failed.
     pub errors: i64,
+    /// Whether the last run failed.
+    is_failing: bool,
 }
 
 /// What a step left out on purpose, or why it failed.
@@ -99,9 +101,14 @@ impl SyncStatus {
         self.offset_changes.lock().retain_topics(is_member);
     }
 
-    /// The step has nothing to do, so it neither fails nor succeeds.
+    /// The step has nothing to do, so it neither fails nor succeeds. What it last left out
+    /// remains, for the summary of a stop.
     pub(super) fn skip(&self, step: Step) {
-        self.steps.lock().entry(step).or_default().error = None;
+        let mut steps = self.steps.lock();
+        let status = steps.entry(step).or_default();
+        if std::mem::take(&mut status.is_failing) {
+            status.error = None;
+        }
     }
 
     /// No step could run.
@@ -110,13 +117,14 @@ impl SyncStatus {
         for step in Step::ALL {
             let status = steps.entry(step).or_default();
             status.errors += 1;
-            status.error = Some(error.to_owned());
+            (status.error, status.is_failing) = (Some(error.to_owned()), true);
         }
     }
 
     pub(super) fn record(&self, mirror: &str, step: Step, now: TimestampMs, result: StepResult) {
         let mut steps = self.steps.lock();
         let status = steps.entry(step).or_default();
+        status.is_failing = result.is_err();
         match result {
             Ok(left_out) => {
                 if left_out.is_some() && status.error != left_out {

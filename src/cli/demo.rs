@@ -25,12 +25,13 @@ use self::load::{Load, Pace};
 use self::report::{Figures, thousands};
 use self::stage::Stage;
 use self::watch::Watch;
+use super::columns::{fit, terminal_width};
 use super::folder::{self, Folder};
 use super::interrupt::Interrupt;
+use super::logging;
 use super::mirrors::admin::{LocalRecordsPolicy, MirrorAdmin, TopicRequest};
 use super::mirrors::plan::TopicArguments;
 use super::topic::{self, Topic};
-use super::{logging, say};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -191,8 +192,13 @@ async fn run_steps(stage: &mut Stage, name: &str) -> Result<Verdict> {
         equal,
         writable_after: (findings.failover.first_write, findings.failover.all_writable),
     };
-    say(&report::text(&figures, &checks));
+    super::say(&report::text(&figures, &checks));
     Ok(Verdict::of(&checks))
+}
+
+/// Prints lines of the story, wrapped to the terminal.
+fn say(text: &str) {
+    super::say(&fit(text, terminal_width()));
 }
 
 /// Lets the load write at full speed until there is something to copy.

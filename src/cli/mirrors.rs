@@ -29,7 +29,7 @@ use anyhow::Result;
 use clap::CommandFactory;
 
 use super::cluster;
-use super::columns::{paragraph, printable, terminal_width};
+use super::columns::{fit, paragraph, printable, terminal_width};
 use admin::{Description, MirrorAdmin, TopicOutcome, TopicRequest};
 use plan::{Action, Plan, StartMode, TopicArguments, UsageError};
 use selection::{Filter, Scope, Selection};
@@ -236,8 +236,8 @@ fn report(outcome: &Outcome) -> ExitCode {
     let mut stdout = std::io::stdout().lock();
     let written = stdout.write_all(outcome.output.as_bytes()).and_then(|()| stdout.flush());
     let terminal = terminal_width();
-    for line in outcome.notes.iter().chain(&outcome.failures).flat_map(|text| text.lines()) {
-        eprint!("{}", paragraph(line, terminal.filter(|width| line.chars().count() > *width)));
+    for text in outcome.notes.iter().chain(&outcome.failures) {
+        eprint!("{}", fit(text, terminal));
     }
     if outcome.differs {
         ExitCode::from(DIFFERENT)

@@ -55,6 +55,8 @@ impl Progress {
     pub fn finish(self) {
         if let Progress::Bar(bar) = self {
             bar.abandon();
+            // A bar leaves the cursor at the end of its line.
+            eprintln!();
         }
     }
 }

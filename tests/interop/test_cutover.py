@@ -69,7 +69,7 @@ def read(consumer, keys, until):
 
 def wait_shown(process, text):
     def is_shown():
-        assert text in process.tail(), process.tail()
+        assert text in process.log.read_text(), process.tail()
         return True
     harness.eventually(is_shown, what=text)
 

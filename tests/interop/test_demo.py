@@ -49,8 +49,9 @@ def test_an_own_primary_crashes_on_a_terminal_of_80_columns(tmp_path):
     assert running.wait(60) == 0, shown
     text = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode()).replace("\r", "")
     assert "All nodes of the primary crashed" in text and text.count("kept ") == 5, text
-    report = text[text.index("Checking"):]
-    assert not [line for line in report.splitlines() if len(line) > 80], text
+    # The progress bar returns to the start of its line to draw itself again.
+    lines = re.split(r"[\r\n]", re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode()))
+    assert not [line for line in lines if len(line) > 80], text
     missing = number(text, "lag when the source was lost") + number(
         text, "written to the source after that")
     # The last word of the first column may come between the lines of the second.

@@ -96,7 +96,8 @@ pub fn text(figures: &Figures, checks: &[Check]) -> String {
 fn table() -> Table {
     let mut table = Table::new();
     table.load_preset(presets::UTF8_BORDERS_ONLY);
-    // On a terminal the cells wrap to its width; in a file they stay whole.
+    // Cells wrap to the terminal's width, or to the usual one in a file.
+    table.set_width(table.width().unwrap_or(80));
     table.set_content_arrangement(ContentArrangement::Dynamic);
     table
 }

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use mirror::MirroringState;
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
@@ -36,8 +35,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const PREVIEW_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two previews, each of which asks all leaders.
 const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
-/// Minimum pause between two reads of states that are about to change.
-const STATE_PAUSE: Duration = Duration::from_millis(20);
 /// How long a broker holds back a description while partitions are being stopped.
 const AWAIT_STOPS_MS: i32 = 1_000;
 /// With fewer replicas than this, the mirrors' state is worth a warning.
@@ -360,30 +357,6 @@ impl MirrorAdmin {
     /// The client, for requests about topics.
     pub fn client(&self) -> &Client {
         &self.client
-    }
-
-    /// Waits until every partition of `topics` is STOPPED, and so writable, or until `patience`
-    /// runs out. Returns their latest rows.
-    pub async fn wait_stopped(
-        &self,
-        mirror: &str,
-        topics: &[&str],
-        patience: Duration,
-    ) -> Result<Vec<PartitionRow>> {
-        let until = Instant::now() + patience;
-        let hold = Duration::from_millis(AWAIT_STOPS_MS.unsigned_abs().into());
-        let topics: BTreeSet<&str> = topics.iter().copied().collect();
-        loop {
-            let left = until.saturating_duration_since(Instant::now()).max(RETRY_PAUSE);
-            let rows = tokio::time::timeout(left + hold, self.describe_after_stops(mirror)).await;
-            let mut rows = rows.map_err(|_| anyhow!("the cluster does not answer"))??.rows;
-            rows.retain(|row| topics.contains(row.topic.as_str()));
-            let all_stopped = rows.iter().all(|row| row.is(MirroringState::Stopped));
-            if all_stopped || Instant::now() >= until {
-                return Ok(rows);
-            }
-            tokio::time::sleep(STATE_PAUSE).await;
-        }
     }
 
     /// A warning, if the mirrors' state has too few replicas.
