@@ -102,7 +102,9 @@ async fn an_error_reaches_the_client_in_every_version_of_every_api() {
                 assert!(errors_in(&response, version) > 0, "v{version} {response:?}");
                 untested.remove(&version);
             }
-            assert!(!nodes.node(1).host.peers.injected().rules.are_armed());
+            let faults = nodes.node(1).host.peers.injected();
+            assert!(!faults.rules.are_armed(), "an expired rule costs nothing");
+            faults.clear();
         }
         assert!(untested.is_empty(), "{api:?} {untested:?}");
     }

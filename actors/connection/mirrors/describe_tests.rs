@@ -76,7 +76,10 @@ fn rows_come_sorted_and_mirrors_without_topics_too() {
         .collect();
     let problems = vec!["its source is away".to_owned()];
     let syncs = vec![MirrorSync { name: "topics".to_owned(), errors: 2, ..Default::default() }];
-    let overviews = Overviews::from([("b".to_owned(), Overview { problems, syncs })]);
+    let overviews = Overviews::from([(
+        "b".to_owned(),
+        Overview { problems, syncs, topics: Default::default() },
+    )]);
     let nested = nested(&["a".to_owned(), "b".to_owned()], rows.clone(), overviews.clone());
     assert_eq!(nested.len(), 2);
     let topics: Vec<&str> = nested[0].topics.iter().map(|t| t.topic_name.as_str()).collect();
