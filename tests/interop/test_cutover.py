@@ -77,8 +77,9 @@ def wait_shown(process, text):
 @pytest.mark.promise_acknowledged_is_kept
 def test_drain_under_load_loses_and_repeats_nothing(source, destination, unique, tmp_path):
     mirrored = Mirrored(source, destination, unique("cutover"), partitions=3)
-    topic, keys = mirrored.topic, []
-    with (load.Load(source.bootstrap, topic, rate=1000) as producer,
+    topic, keys, began = mirrored.topic, [], time.monotonic()
+    # The load sleeps after each record, so this yields about 1,000 a second.
+    with (load.Load(source.bootstrap, topic, rate=1250) as producer,
           member(source, create_topic(source, unique("unrelated"), 1)) as unrelated,
           member(source, topic) as consumer, ThreadPoolExecutor() as pool):
         read(unrelated, [], unrelated.assignment)
@@ -95,7 +96,8 @@ def test_drain_under_load_loses_and_repeats_nothing(source, destination, unique,
             consumer.close()
             left = time.monotonic()
             assert drain.child.wait(60) == 0, drain.tail()
-            print(f"writable {time.monotonic() - left:.2f} s after the last client left")
+            print(f"at {producer.sent / (left - began):.0f} records/s, writable "
+                  f"{time.monotonic() - left:.2f} s after the last client left")
     rows = [line.split() for line in drain.tail().splitlines() if line.startswith(topic)]
     assert [row[4:] for row in rows] == [["0"]] * 3, drain.tail()
     produce(destination, topic, 1, first=10**9)

@@ -167,7 +167,7 @@ impl MirrorAdmin {
         MirrorAdmin { client: cluster::client(bootstrap, client_id) }
     }
 
-    /// Creates a mirror. Returns a note on ignored settings and on a source that is not usable yet.
+    /// Creates a mirror. Returns a note on ignored settings and on an unusable source.
     pub async fn create(
         &self,
         mirror: &str,

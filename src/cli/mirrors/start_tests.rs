@@ -196,7 +196,7 @@ async fn a_wait_ends_with_the_reason_of_a_failure() {
     admin.start(&request, LocalRecordsPolicy::Keep).await.unwrap();
     let started = Outcome { started: vec!["orders".to_owned()], ..Outcome::default() };
     let outcome = catch_up::wait(&admin, "m", started).await.unwrap();
-    assert!(outcome.output.ends_with("orders 1          0         1      0\n"));
+    assert!(outcome.output.ends_with("orders 1          0         1      ?\n"));
     let reason = "Mirror m, orders 0: FAILED: it would have to cut (not retried automatically)";
     assert_eq!(outcome.failures, [reason]);
 }

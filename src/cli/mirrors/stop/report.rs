@@ -116,7 +116,7 @@ impl<'a> Report<'a> {
         let stale: Vec<&PartitionRow> = stale.collect();
         if !stale.is_empty() {
             lines.push(format!(
-                "For {}, the source was last heard {}. What it received after that is not counted.",
+                "For {}, the source was last heard {}. Later records there are not counted.",
                 problems::places_of(&stale),
                 problems::last_heard(&stale)
             ));
