@@ -196,13 +196,17 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
 async fn pause_beyond_delete_retention_is_a_standing_problem() {
     let (mut source, mut copy) = begin("out-of-touch").await;
     let id = copy.id("t", 0);
-    source.set(TOPIC_CONFIG, "t", "delete.retention.ms", Some("1000")).await;
+    let log = Log::take(&source).await;
+    log.add(&[11], 2, 0).await;
+    log.give_back().await;
     assert_eq!(copy.resume("t").await, 0);
+    copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 11])).await;
+    assert_eq!(copy.described_topic("t").await.problems.concat(), "", "that pause was harmless");
+    source.set(TOPIC_CONFIG, "t", "delete.retention.ms", Some("1000")).await;
     eventually("the setting is copied", async || {
         copy.setting("t", "delete.retention.ms").is_some()
     })
     .await;
-    assert_eq!(copy.described_topic("t").await.problems.concat(), "", "that pause was harmless");
 
     assert_eq!(copy.pause("t").await, 0);
     copy.wait_for_mirror_state("t", 0, "PAUSED").await;
