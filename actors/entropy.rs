@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 use uuid::Uuid;
 
 /// A source of random numbers and ids. Clones share their state.
@@ -11,21 +13,21 @@ use uuid::Uuid;
 pub enum Entropy {
     /// The operating system's random source.
     System,
-    /// A reproducible sequence (splitmix64), for simulations.
-    Seeded(Arc<Mutex<u64>>),
+    /// A reproducible sequence, for simulations.
+    Seeded(Arc<Mutex<SplitMix64>>),
 }
 
 impl Entropy {
     /// A reproducible source: the same seed gives the same sequence.
     pub fn seeded(seed: u64) -> Entropy {
-        Entropy::Seeded(Arc::new(Mutex::new(seed)))
+        Entropy::Seeded(Arc::new(Mutex::new(SplitMix64::seed_from_u64(seed))))
     }
 
     /// A random number from the whole range of `u64`.
     pub fn next_u64(&self) -> u64 {
         match self {
             Entropy::System => Uuid::new_v4().as_u64_pair().1,
-            Entropy::Seeded(state) => splitmix64(&mut state.lock()),
+            Entropy::Seeded(state) => state.lock().next_u64(),
         }
     }
 
@@ -57,14 +59,6 @@ impl Entropy {
         }
         millis - spread + self.next_u64() % (2 * spread + 1)
     }
-}
-
-fn splitmix64(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    z ^ (z >> 31)
 }
 
 #[cfg(test)]

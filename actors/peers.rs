@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::ids::NodeId;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Error;
 use crate::faults::{InjectedFaults, Party};
@@ -312,7 +313,8 @@ impl PeerLink for LocalLink {
             };
             let stopped = node.stopped().clone();
             let superseded = self.supersede_last(key);
-            let served = AbortServing(runtime.spawn(node.serve(self.from, request, superseded)));
+            let served =
+                AbortOnDropHandle::new(runtime.spawn(node.serve(self.from, request, superseded)));
             // A crash breaks connections: later responses are lost.
             let answer = tokio::select! {
                 biased;
@@ -320,37 +322,15 @@ impl PeerLink for LocalLink {
                 answer = tokio::time::timeout(deadline, served) => Some(answer),
             };
             match answer {
-                Some(Ok(Some(Some(response)))) => Ok(response),
-                Some(Ok(Some(None))) => Err(LinkError::Unsupported { key }),
-                Some(Ok(None)) | None => {
+                Some(Ok(Ok(Some(response)))) => Ok(response),
+                Some(Ok(Ok(None))) => Err(LinkError::Unsupported { key }),
+                Some(Ok(Err(_))) | None => {
                     let reason = format!("node {} ended while serving the request", self.to);
                     Err(LinkError::Lost { reason })
                 }
                 Some(Err(_elapsed)) => Err(LinkError::TimedOut { after: deadline }),
             }
         }))
-    }
-}
-
-/// A request being served, aborted when its caller stops waiting.
-struct AbortServing(tokio::task::JoinHandle<Option<Response>>);
-
-impl Future for AbortServing {
-    /// The outer `None` means that the serving node ended, the inner one that it does not serve
-    /// the request.
-    type Output = Option<Option<Response>>;
-
-    fn poll(
-        mut self: std::pin::Pin<&mut Self>,
-        context: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Self::Output> {
-        std::pin::Pin::new(&mut self.0).poll(context).map(Result::ok)
-    }
-}
-
-impl Drop for AbortServing {
-    fn drop(&mut self) {
-        self.0.abort();
     }
 }
 

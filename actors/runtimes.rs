@@ -9,6 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
 use tokio::task::JoinHandle;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Handles to the runtimes of a node, which [`NodeRuntimes`] owns.
 #[derive(Debug, Clone)]
@@ -76,26 +77,7 @@ impl RuntimeHandles {
 }
 
 /// A task that is aborted when its owner is dropped.
-#[derive(Debug)]
-pub struct AbortOnDrop(JoinHandle<()>);
-
-impl AbortOnDrop {
-    /// Ties `task` to the returned guard.
-    pub fn new(task: JoinHandle<()>) -> AbortOnDrop {
-        AbortOnDrop(task)
-    }
-
-    /// Whether the task has ended by itself.
-    pub fn is_finished(&self) -> bool {
-        self.0.is_finished()
-    }
-}
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
+pub type AbortOnDrop = AbortOnDropHandle<()>;
 
 /// Owns the runtimes of one node. Dropping a runtime blocks, which async code must not do, so the
 /// drop calls [`NodeRuntimes::shutdown_background`].

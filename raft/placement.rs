@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::ids::NodeId;
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 use crate::error::Error;
 use crate::image::ClusterImage;
@@ -29,7 +31,7 @@ impl Placement {
             let chosen = cluster.brokers.values().filter(move |broker| broker.fenced == fenced);
             chosen.cloned().collect::<Vec<_>>()
         };
-        let mut random = Random(seed);
+        let mut random = Random(SplitMix64::seed_from_u64(seed));
         let unfenced = Stripe::new(brokers(false), &mut random);
         let fenced = Stripe::new(brokers(true), &mut random);
         if unfenced.brokers.is_empty() {
@@ -110,15 +112,11 @@ impl Stripe {
 /// A small random number generator (splitmix64): good enough to spread replicas, and the same on
 /// every platform.
 #[derive(Debug)]
-struct Random(u64);
+struct Random(SplitMix64);
 
 impl Random {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.next_u64()
     }
 
     fn shuffle<T>(&mut self, items: &mut [T]) {

@@ -1,5 +1,8 @@
 //! How long to wait before a retry. Owns the delays; never counts attempts itself.
 
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
+
 /// How long a source may be unreachable before its partitions are FAILED, in milliseconds.
 pub const UNREACHABLE_LIMIT_MS: i64 = 30_000;
 
@@ -54,17 +57,9 @@ impl Backoff {
             return base;
         }
         let range = u64::try_from(2 * spread + 1).expect("a spread is positive here");
-        let offset = mix(seed ^ u64::from(attempt)) % range;
+        let offset = SplitMix64::seed_from_u64(seed ^ u64::from(attempt)).next_u64() % range;
         base - spread + i64::try_from(offset).expect("an offset is below a range made of an i64")
     }
-}
-
-/// Spreads a seed over all bits (the finaliser of splitmix64).
-fn mix(seed: u64) -> u64 {
-    let mut bits = seed.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    bits ^ (bits >> 31)
 }
 
 #[cfg(test)]

@@ -1,28 +1,27 @@
 //! Seeded randomness for backoff and faults: the same seed gives the same sequence.
 //!
-//! Owns a small generator (SplitMix64). It is not suitable for secrets.
+//! It is not suitable for secrets.
 
 use std::time::Duration;
+
+use rand_xoshiro::SplitMix64;
+use rand_xoshiro::rand_core::{RngCore, SeedableRng};
 
 /// A sequence of numbers from a seed.
 #[derive(Debug, Clone)]
 pub struct Jitter {
-    state: u64,
+    generator: SplitMix64,
 }
 
 impl Jitter {
     /// Starts the sequence.
     pub fn new(seed: u64) -> Jitter {
-        Jitter { state: seed }
+        Jitter { generator: SplitMix64::seed_from_u64(seed) }
     }
 
     /// The next number.
     pub fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.state;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.generator.next_u64()
     }
 
     /// A number from 0 up to, but not including, 1.
