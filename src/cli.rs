@@ -1,6 +1,7 @@
 //! The command line: picks the subcommand, also by the name the binary was called under. Owns the
 //! list of subcommands; each does its work in a file of its own.
 
+mod chaos;
 mod configs;
 mod demo;
 mod dev;
@@ -50,6 +51,7 @@ enum Command {
     Dev(dev::Arguments),
     Server(server::Arguments),
     Demo(demo::Arguments),
+    Chaos(chaos::Arguments),
     #[command(name = "kafka-mirrors", version)]
     KafkaMirrors(mirrors::Arguments),
     #[command(name = "kafka-configs", version)]
@@ -72,6 +74,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     match Arguments::try_parse_from(with_subcommand(arguments)) {
         Ok(Arguments { command: Command::Dev(arguments) }) => dev::run(&arguments, started),
         Ok(Arguments { command: Command::Demo(arguments) }) => demo::run(&arguments),
+        Ok(Arguments { command: Command::Chaos(arguments) }) => chaos::run(arguments),
         Ok(Arguments { command: Command::KafkaMirrors(arguments) }) => mirrors::run(&arguments),
         Ok(Arguments { command: Command::KafkaConfigs(arguments) }) => configs::run(&arguments),
         Ok(Arguments { command: Command::KafkaFeatures(arguments) }) => features::run(&arguments),

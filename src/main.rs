@@ -2,7 +2,7 @@
 //! else.
 //!
 //! Exit codes: 0 success; 1 failure, with the reason on standard error; 2 a difference found by
-//! `kafka-mirrors --verify`; 130 after a second Ctrl-C.
+//! `kafka-mirrors --verify`, or a violation by `chaos run --check`; 130 after a second Ctrl-C.
 
 use std::process::ExitCode;
 

@@ -152,7 +152,8 @@ pub fn failure_text(name: &impl Debug, code: i16, message: Option<&str>, meaning
     format!("{} ({code}): {text}", upper_snake_case(&format!("{name:?}")))
 }
 
-fn upper_snake_case(name: &str) -> String {
+/// The name of an error code as Kafka writes it.
+pub fn upper_snake_case(name: &str) -> String {
     let mut out = String::new();
     for letter in name.chars() {
         if letter.is_uppercase() && !out.is_empty() {

@@ -3,9 +3,9 @@
 //! submodule that acts as an ordinary client.
 
 mod checks;
-mod cut_link;
 mod failover;
 mod findings;
+mod kills;
 mod load;
 mod report;
 mod segments;
@@ -58,13 +58,13 @@ const PARTITIONS: i32 = 6;
 const HEAD_START_BYTES: u64 = 64 << 20;
 const HEAD_START_MAX: Duration = Duration::from_secs(6);
 /// How long the steady load is watched.
-const STEADY: Duration = Duration::from_secs(4);
+const STEADY: Duration = Duration::from_secs(3);
 /// How long the load speeds up before the source is lost, so that the copy misses a tail.
 const BEFORE_THE_LOSS: Duration = Duration::from_millis(200);
 /// How long the load continues after the standby has lost the source.
 const AFTER_THE_LOSS: Duration = Duration::from_millis(300);
 
-/// Mirror a topic, lose its source, fail over, and check every promise.
+/// Mirror a topic, kill actors, lose the source, fail over, and check every promise.
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
@@ -155,7 +155,7 @@ async fn run_steps(stage: &mut Stage, name: &str) -> Result<Verdict> {
     let standby_bootstrap = stage.standby_bootstrap();
     let servers: Vec<String> = standby_bootstrap.split(',').map(str::to_owned).collect();
     let admin = MirrorAdmin::new(&servers, "heliograph-demo");
-    start_mirror(&admin, &stage.mirrored_bootstrap(), name).await?;
+    start_mirror(&admin, &stage.source_bootstrap(), name).await?;
     say(&format!("Mirror '{MIRROR}' created and started on the standby\n"));
     let watch = Watch::new(&admin, MIRROR, name, source.partitions().len());
     let caught_up = watch.until_caught_up().await?;
@@ -163,10 +163,11 @@ async fn run_steps(stage: &mut Stage, name: &str) -> Result<Verdict> {
     let kept_up = watch.steady(STEADY).await?;
     let standby = Topic::find(&stage::client(&standby_bootstrap), name, PARTITIONS).await?;
     let read_only = failover::read_only(&standby).await;
+    kills::kill_actors(&stage.standby_chaos(), name, &watch).await?;
 
     load.set_pace(Pace::Burst);
     tokio::time::sleep(BEFORE_THE_LOSS).await;
-    stage.lose_source().await;
+    stage.lose_source().await?;
     let before_the_loss = load.records();
     let event = if stage.primary_folder().is_some() {
         "All nodes of the primary crashed"

@@ -26,6 +26,8 @@ enum Guide {
     Migrate,
     /// Fail over to a standby cluster, and back.
     Failover,
+    /// Break a cluster on purpose, by hand or from a test.
+    Chaos,
 }
 
 /// Prints the guide as Markdown.
@@ -34,6 +36,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Cluster => include_str!("../guides/cluster.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
+        Guide::Chaos => include_str!("../guides/chaos.md"),
     });
     ExitCode::SUCCESS
 }

@@ -2,6 +2,7 @@
 //! which broker leads which partition, and retries reads while a leader moves; leaves the meaning
 //! of other errors to its callers.
 
+mod leaders;
 mod reader;
 
 use std::collections::BTreeMap;
@@ -101,13 +102,26 @@ impl Topic {
     /// # Errors
     /// The cluster refuses or does not answer.
     pub async fn create(client: &Client, name: &str, partitions: i32) -> Result<Topic> {
+        let definition = create_topics_request::CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: partitions,
+            replication_factor: -1,
+            ..Default::default()
+        };
+        Topic::create_as(client, definition).await
+    }
+
+    /// Like [`Topic::create`], with the given replication and settings.
+    ///
+    /// # Errors
+    /// The cluster refuses or does not answer.
+    pub async fn create_as(
+        client: &Client,
+        definition: create_topics_request::CreatableTopic,
+    ) -> Result<Topic> {
+        let (name, partitions) = (&definition.name, definition.num_partitions);
         let request = CreateTopicsRequest {
-            topics: vec![create_topics_request::CreatableTopic {
-                name: name.to_owned(),
-                num_partitions: partitions,
-                replication_factor: -1,
-                ..Default::default()
-            }],
+            topics: vec![definition.clone()],
             timeout_ms: 30_000,
             ..CreateTopicsRequest::default()
         };
@@ -420,16 +434,20 @@ struct Described {
     leaders: BTreeMap<i32, i32>,
 }
 
-async fn describe(client: &Client, name: &str) -> Result<Described> {
+fn metadata_request_for(name: &str) -> MetadataRequest {
     let topic = metadata_request::MetadataRequestTopic {
         name: Some(name.to_owned()),
         ..Default::default()
     };
-    let request = MetadataRequest {
+    MetadataRequest {
         topics: Some(vec![topic]),
         allow_auto_topic_creation: false,
         ..MetadataRequest::default()
-    };
+    }
+}
+
+async fn describe(client: &Client, name: &str) -> Result<Described> {
+    let request = metadata_request_for(name);
     let answer = MetadataResponse::try_from(client.call_any(request, DEADLINE).await?)?;
     let topic = answer.topics.first().ok_or_else(|| anyhow!("no answer for {name}"))?;
     if topic.error_code != ErrorCode::None.code() {

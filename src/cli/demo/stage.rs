@@ -6,14 +6,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use actors::chaos::Chaos;
 use actors::dev::{DevCluster, DevSpec, World};
 use actors::peers::LinkMode;
 use actors::process::ProcessHandle;
 use anyhow::{Context, Result, bail};
 use config::Properties;
+use control::{Command, Endpoint};
 use net::{Client, ClientOptions};
 
-use super::cut_link::CutLink;
 use crate::cli::folder::Folder;
 use crate::cli::interrupt::Interrupt;
 
@@ -37,8 +38,8 @@ pub struct Stage {
 enum Source {
     /// Three nodes in this process.
     Primary(DevCluster),
-    /// A running cluster, and the link through which the standby reaches it.
-    Elsewhere { bootstrap: String, link: CutLink },
+    /// A running cluster.
+    Elsewhere { bootstrap: String },
 }
 
 impl Stage {
@@ -100,20 +101,17 @@ impl Stage {
         tokio::try_join!(primary, standby).map(|_both| ())
     }
 
-    /// Where the load writes.
+    /// Where the load writes, and the mirror reads.
     pub fn source_bootstrap(&self) -> String {
         match &self.source {
             Source::Primary(primary) => primary.bootstrap(),
-            Source::Elsewhere { bootstrap, .. } => bootstrap.clone(),
+            Source::Elsewhere { bootstrap } => bootstrap.clone(),
         }
     }
 
-    /// Where the mirror reads.
-    pub fn mirrored_bootstrap(&self) -> String {
-        match &self.source {
-            Source::Primary(primary) => primary.bootstrap(),
-            Source::Elsewhere { link, .. } => link.bootstrap(),
-        }
+    /// Breaks the standby.
+    pub fn standby_chaos(&self) -> Chaos {
+        self.standby.chaos()
     }
 
     /// Where the mirror runs, and where clients go after the failover.
@@ -135,16 +133,23 @@ impl Stage {
     }
 
     /// Makes the source unreachable for good: crashes all nodes of the primary, or cuts the link.
-    pub async fn lose_source(&mut self) {
+    pub async fn lose_source(&mut self) -> Result<()> {
         match &mut self.source {
             Source::Primary(primary) => primary.crash().await,
-            Source::Elsewhere { link, .. } => link.cut(),
+            Source::Elsewhere { .. } => {
+                let (from, to) = (Endpoint::Mirror(super::MIRROR.to_owned()), Endpoint::Source);
+                let cut = Command::Cut { from, to, one_way: false, reset: true };
+                self.standby.chaos().execute(cut).await?;
+            }
         }
+        Ok(())
     }
 
     /// Crashes everything: there is no data worth a clean shutdown.
     pub async fn tear_down(mut self) {
-        self.lose_source().await;
+        if let Source::Primary(primary) = &mut self.source {
+            primary.crash().await;
+        }
         self.standby.crash().await;
     }
 }
@@ -189,7 +194,6 @@ async fn unless_interrupted<T>(
 
 async fn reach(bootstrap: &str) -> Result<Source> {
     let unreachable = || format!("--source {bootstrap} does not answer; is it a Kafka broker?");
-    let cluster = client(bootstrap).refresh(SOURCE_DEADLINE).await;
-    let link = CutLink::open(&cluster.with_context(unreachable)?).await?;
-    Ok(Source::Elsewhere { bootstrap: bootstrap.to_owned(), link })
+    client(bootstrap).refresh(SOURCE_DEADLINE).await.with_context(unreachable)?;
+    Ok(Source::Elsewhere { bootstrap: bootstrap.to_owned() })
 }

@@ -119,6 +119,31 @@ impl<'a> Watch<'a> {
         Ok(kept)
     }
 
+    /// Polls until every partition is MIRRORING, and its copy has grown since this call.
+    ///
+    /// # Errors
+    /// A partition failed, or not within `deadline`.
+    pub async fn until_copying(&self, deadline: Duration) -> Result<()> {
+        let began = Instant::now();
+        let mut first_ends: BTreeMap<i32, i64> = BTreeMap::new();
+        loop {
+            let rows = self.poll().await?;
+            let growing = rows.iter().filter(|row| {
+                let end = row.destination_offset;
+                row.is(MirroringState::Mirroring)
+                    && end >= 0
+                    && end > *first_ends.entry(row.partition).or_insert(end)
+            });
+            if growing.count() == self.partitions {
+                return Ok(());
+            }
+            if began.elapsed() > deadline {
+                bail!("mirroring did not go on within {deadline:?}: {}", summary(&rows));
+            }
+            tokio::time::sleep(PERIOD).await;
+        }
+    }
+
     /// Polls until every partition is STOPPED, and returns the rows.
     ///
     /// # Errors

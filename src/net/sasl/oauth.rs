@@ -10,14 +10,13 @@ use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use config::{OAuthConfig, TlsConfig, TlsVersion};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
+use http_body_util::Full;
 use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::http_client;
 use crate::stream::Connector;
 use crate::tls::{self, TlsConnector};
 
@@ -122,15 +121,7 @@ impl TokenSource {
         let host = endpoint.host().unwrap_or_default();
         let address = format!("{host}:{}", endpoint.port_u16().unwrap_or(port));
         let stream = self.connector.connect(&address).await?;
-        let opened = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = opened.map_err(|error| with_cause(&error))?;
-        // It ends with the sender.
-        tokio::spawn(connection);
-        let response = sender.send_request(self.http_request()?).await;
-        let response = response.map_err(|error| with_cause(&error))?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
-        Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
+        http_client::exchange(stream, self.http_request()?, RESPONSE_BYTES_MAX).await
     }
 
     fn http_request(&self) -> io::Result<Request<Full<Bytes>>> {
@@ -165,12 +156,6 @@ impl TokenSource {
     fn unavailable(&self, reason: String) -> Fault {
         Fault::Unavailable { endpoint: self.endpoint(), reason }
     }
-}
-
-/// Adds the cause, which hyper leaves out of its messages.
-fn with_cause(error: &(dyn std::error::Error + 'static)) -> io::Error {
-    let cause = error.source().map(|cause| format!(" ({cause})")).unwrap_or_default();
-    io::Error::other(format!("{error}{cause}"))
 }
 
 /// How long a new token is valid: as the response says, or the token itself if it is a JWT. A

@@ -1,0 +1,206 @@
+//! `heliograph chaos`: breaks a running cluster on purpose, through its HTTP API.
+
+mod action;
+mod help;
+mod processes;
+mod render;
+mod run;
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use console::Term;
+use control::ErrorKind;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use net::JsonApi;
+use serde::Serialize;
+
+use self::action::Action;
+use self::processes::Processes;
+use super::columns::{printable, terminal_width};
+use super::interrupt::Interrupt;
+use super::say;
+
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Break a running cluster on purpose: actors, nodes, links, disks and requests.
+#[derive(clap::Args, Debug)]
+#[command(after_help = help::CHAOS, arg_required_else_help = true)]
+pub struct Arguments {
+    /// The HTTP port of each process of the cluster [default: your only running `heliograph dev`]
+    #[arg(
+        long,
+        global = true,
+        value_name = "URL,...",
+        value_delimiter = ',',
+        display_order = 100
+    )]
+    http: Vec<JsonApi>,
+    /// Print JSON, one value per line
+    #[arg(long, global = true, display_order = 101)]
+    json: bool,
+    #[command(subcommand)]
+    command: Subcommand,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Subcommand {
+    /// Show the nodes, and the faults and rules in effect
+    Status,
+    /// Show the supervision tree: paths, roles, uptime and restarts
+    #[command(after_help = help::TREE)]
+    Tree {
+        /// Show only the actors whose path matches, and those below them
+        pattern: Option<String>,
+        /// Refresh twice a second until Ctrl-C
+        #[arg(long)]
+        watch: bool,
+    },
+    /// List the rules of `inject` with their hit counts
+    Rules,
+    #[command(flatten)]
+    Action(Action),
+    /// Apply a random or planned sequence of faults, and check for data loss
+    #[command(after_help = help::RUN)]
+    Run(run::Arguments),
+}
+
+/// Runs the command and returns the exit code.
+pub fn run(arguments: Arguments) -> ExitCode {
+    let output = Output { json: arguments.json };
+    super::cluster::block_on(Box::pin(execute(arguments, output))).unwrap_or_else(|error| {
+        output.error(&error);
+        ExitCode::FAILURE
+    })
+}
+
+async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
+    let processes = with_spinner("connecting", Processes::find(arguments.http)).await?;
+    match arguments.command {
+        Subcommand::Status => {
+            let status = with_spinner("waiting", processes.status()).await?;
+            output.print(&status, &render::status(&status));
+        }
+        Subcommand::Rules => {
+            let rules = with_spinner("waiting", processes.status()).await?.rules;
+            output.print(&rules, &render::rules(&rules));
+        }
+        Subcommand::Tree { pattern, watch } => {
+            let pattern = pattern.as_deref();
+            let actors = render::select(with_spinner("waiting", processes.tree()).await?, pattern);
+            if let Some(pattern) = pattern.filter(|_| actors.is_empty()) {
+                let message = format!("no actor matches '{pattern}'");
+                return Err(ErrorKind::NoMatch.because(message).into());
+            }
+            match watch {
+                true => watch_tree(&processes, pattern, output).await?,
+                false => output.print(&actors, &render::tree(&actors, terminal_width())),
+            }
+        }
+        Subcommand::Action(action) => {
+            let command = action.into_command();
+            let report = with_spinner("waiting", processes.execute(command.clone())).await?;
+            output.print(&report, &render::report(&command, &report));
+        }
+        Subcommand::Run(arguments) => return run::run(&processes, &arguments, output).await,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Draws in place on a terminal. Ends at Ctrl-C, or when nobody reads the output any more.
+async fn watch_tree(processes: &Processes, pattern: Option<&str>, output: Output) -> Result<()> {
+    let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
+    let mut terminal = Term::buffered_stdout();
+    let mut drawn = 0;
+    let mut ticks = tokio::time::interval(WATCH_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        let next = async {
+            ticks.tick().await;
+            processes.tree().await
+        };
+        let actors = tokio::select! {
+            actors = next => render::select(actors?, pattern),
+            () = interrupt.received() => return Ok(()),
+        };
+        let text = match terminal.size_checked().filter(|_| terminal.is_term()) {
+            _ if output.json => serde_json::to_string(&actors)? + "\n",
+            None => render::tree(&actors, None) + "\n",
+            Some((rows, columns)) => {
+                let text = render::screen(actors, rows.into(), columns.into());
+                terminal.clear_last_lines(std::mem::replace(&mut drawn, text.lines().count()))?;
+                text
+            }
+        };
+        if terminal.write_all(text.as_bytes()).and_then(|()| terminal.flush()).is_err() {
+            return Ok(());
+        }
+    }
+}
+
+/// Prints results as text or as lines of JSON.
+#[derive(Clone, Copy)]
+struct Output {
+    json: bool,
+}
+
+impl Output {
+    fn print(self, value: &impl Serialize, text: &str) {
+        match self.json {
+            true => say(&(serde_json::to_string(value).expect("all keys are strings") + "\n")),
+            false => say(&printable(text)),
+        }
+    }
+
+    fn error(self, error: &anyhow::Error) {
+        let known = error.downcast_ref::<control::Error>();
+        let error =
+            known.map_or(ErrorKind::Failed, |known| known.kind).because(format!("{error:#}"));
+        self.print(&error, "");
+        eprintln!("heliograph chaos: {}", printable(&error.message));
+    }
+}
+
+/// Shows a spinner on a terminal once `work` has taken a second.
+async fn with_spinner<T>(label: &str, work: impl Future<Output = T>) -> T {
+    let mut work = Box::pin(work);
+    if let Ok(result) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
+        return result;
+    }
+    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
+    let spinner = ProgressBar::new_spinner()
+        .with_style(style.expect("the template is valid"))
+        .with_message(label.to_owned())
+        .with_finish(ProgressFinish::AndClear);
+    spinner.enable_steady_tick(Duration::from_millis(100));
+    work.await
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Args;
+
+    use super::*;
+
+    #[test]
+    fn examples_in_the_help_and_the_guide_parse() {
+        let chaos = Arguments::augment_args(clap::Command::new("chaos"));
+        let mut text = help::CHAOS.to_owned();
+        for help in chaos.get_subcommands().filter_map(clap::Command::get_after_help) {
+            text += &format!("\n{help}");
+        }
+        assert_eq!(text.lines().find(|line| line.len() > 80), None);
+        let lines = text.lines().chain(include_str!("../guides/chaos.md").lines());
+        let examples: Vec<&str> =
+            lines.filter(|line| line.trim().starts_with("heliograph chaos ")).collect();
+        assert!(examples.len() > 30);
+        for example in examples {
+            let words = example.split_whitespace().take_while(|word| !["#", ">"].contains(word));
+            if let Err(error) = chaos.clone().try_get_matches_from(words.skip(1)) {
+                panic!("{example}: {error}");
+            }
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! The syntax of the commands that change a cluster, on the command line and in plans.
+
+use clap::{Args, Subcommand, ValueEnum};
+use control::{Command, DiskFault, Effect, Endpoint, NodeRef, Rule};
+
+use super::help;
+
+#[derive(Subcommand, Debug)]
+pub enum Action {
+    /// Kill actors; their supervisors restart them
+    #[command(after_help = help::KILL)]
+    Kill(Actors),
+    /// Make actors panic, which counts towards restart limits
+    #[command(after_help = help::KILL)]
+    Panic(Actors),
+    /// Hold the mailboxes of actors
+    #[command(after_help = help::PAUSE)]
+    Pause(Actors),
+    /// End a pause
+    #[command(after_help = help::PAUSE)]
+    Resume(Actors),
+    /// End a node like kill -9; nobody notifies the controller
+    #[command(after_help = help::NODES)]
+    Crash(Node),
+    /// Stop a node cleanly, after it has handed over its leaderships
+    #[command(after_help = help::NODES)]
+    Stop(Node),
+    /// Start a node that is down
+    #[command(after_help = help::NODES)]
+    Start(Node),
+    /// Stop a node cleanly, and start it again
+    #[command(after_help = help::NODES)]
+    Restart(Node),
+    /// Suspend a node: its sockets stay open, but it is silent
+    #[command(after_help = help::NODES)]
+    Freeze(Node),
+    /// End a freeze
+    #[command(after_help = help::NODES)]
+    Thaw(Node),
+    /// Silently cut a link between nodes, to clients or to a source
+    #[command(after_help = help::LINKS)]
+    Cut {
+        #[command(flatten)]
+        link: Link,
+        /// Close connections, so that callers fail fast
+        #[arg(long)]
+        reset: bool,
+    },
+    /// Add latency to a link
+    #[command(after_help = help::LINKS)]
+    Slow {
+        #[command(flatten)]
+        link: Link,
+        /// The latency in each affected direction
+        #[arg(long, value_name = "TIME", value_parser = millis, default_value = "100ms")]
+        delay: u32,
+    },
+    /// Remove the faults of a link
+    #[command(after_help = help::LINKS)]
+    Heal(Link),
+    /// Make a node's disk full, slow, failing or ok
+    #[command(after_help = help::DISK)]
+    Disk {
+        #[command(flatten)]
+        target: Node,
+        /// What becomes of the disk that holds the node's logs
+        condition: Condition,
+        /// For `slow`: the delay of each write or sync [default: 100ms]
+        #[arg(long, value_name = "TIME", value_parser = millis)]
+        delay: Option<u32>,
+    },
+    /// Add a rule that fails, delays or drops the requests of clients
+    #[command(after_help = help::RULES)]
+    Inject(Box<Injection>),
+    /// Wait until a rule has hit its requests
+    #[command(after_help = help::RULES)]
+    Await {
+        /// The name that `inject` printed
+        rule: String,
+        /// The number of hits to wait for [default: the rule's count, or 1]
+        #[arg(long, value_name = "N")]
+        hits: Option<u64>,
+        /// Fail after this long
+        #[arg(long, value_name = "TIME", value_parser = millis, default_value = "30s")]
+        timeout: u32,
+    },
+    /// Remove a rule
+    #[command(after_help = help::RULES)]
+    Remove {
+        /// The name that `inject` printed
+        rule: String,
+    },
+    /// Remove every fault, start stopped nodes, and wait for recovery
+    #[command(after_help = help::UNDO)]
+    Undo {
+        /// Undo everything; for single faults use resume, start, thaw, heal, disk or remove
+        #[arg(long = "all", required = true)]
+        _all: bool,
+        /// Fail if the cluster has not recovered after this long
+        #[arg(long, value_name = "TIME", value_parser = millis, default_value = "60s")]
+        timeout: u32,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct Actors {
+    /// A path as `tree` shows it; * matches any part of one segment
+    #[arg(value_name = "PATTERN")]
+    actors: String,
+}
+
+#[derive(Args, Debug)]
+pub struct Node {
+    /// An id, leader:TOPIC-PARTITION, coordinator:GROUP, controller or all
+    node: NodeRef,
+}
+
+#[derive(Args, Debug)]
+pub struct Link {
+    /// A node, clients, mirror:NAME or source
+    from: Endpoint,
+    /// The other end [default: all nodes, or the source of a mirror]
+    to: Option<Endpoint>,
+    /// Affect only what FROM sends to TO
+    #[arg(long)]
+    one_way: bool,
+}
+
+#[derive(ValueEnum, Clone, Copy, Debug)]
+pub enum Condition {
+    Full,
+    Slow,
+    Failing,
+    Ok,
+}
+
+#[derive(Args, Debug)]
+#[command(group(clap::ArgGroup::new("effect").required(true)))]
+pub struct Injection {
+    /// Kafka's name of the API, such as Produce, Fetch or OffsetCommit
+    api: String,
+    /// Answer with this error code, by name or number
+    #[arg(long, value_name = "CODE", group = "effect", help_heading = "Effects")]
+    #[arg(allow_negative_numbers = true)]
+    error: Option<String>,
+    /// Execute the request after this long
+    #[arg(long, value_name = "TIME", value_parser = millis)]
+    #[arg(group = "effect", help_heading = "Effects")]
+    delay: Option<u32>,
+    /// Close the connection without executing the request
+    #[arg(long, group = "effect", help_heading = "Effects")]
+    close: bool,
+    /// Execute the request, then close the connection without a response
+    #[arg(long, group = "effect", help_heading = "Effects")]
+    lose_response: bool,
+    /// Expire after this many hits [default: 1, or never with --share]
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Hit this share of the matching requests, such as 0.25 or 25%
+    #[arg(long, value_parser = share)]
+    share: Option<f64>,
+    /// The rule's name, for `await` and `remove` [default: generated]
+    #[arg(long)]
+    name: Option<String>,
+    /// Only requests with this client.id
+    #[arg(long, value_name = "ID", help_heading = "Filters")]
+    client_id: Option<String>,
+    /// Only requests to this node, such as 2 or leader:orders-0
+    #[arg(long, help_heading = "Filters")]
+    node: Option<NodeRef>,
+    /// Only requests for this topic
+    #[arg(long, help_heading = "Filters")]
+    topic: Option<String>,
+    /// Only requests for this partition
+    #[arg(long, value_name = "N", help_heading = "Filters")]
+    partition: Option<i32>,
+    /// Only requests for this consumer group
+    #[arg(long, help_heading = "Filters")]
+    group: Option<String>,
+}
+
+impl Action {
+    pub fn into_command(self) -> Command {
+        match self {
+            Action::Kill(Actors { actors }) => Command::Kill { actors },
+            Action::Panic(Actors { actors }) => Command::Panic { actors },
+            Action::Pause(Actors { actors }) => Command::Pause { actors },
+            Action::Resume(Actors { actors }) => Command::Resume { actors },
+            Action::Crash(Node { node }) => Command::Crash { node },
+            Action::Stop(Node { node }) => Command::Stop { node },
+            Action::Start(Node { node }) => Command::Start { node },
+            Action::Restart(Node { node }) => Command::Restart { node },
+            Action::Freeze(Node { node }) => Command::Freeze { node },
+            Action::Thaw(Node { node }) => Command::Thaw { node },
+            Action::Cut { link, reset } => {
+                Command::Cut { to: link.to(), from: link.from, one_way: link.one_way, reset }
+            }
+            Action::Slow { link, delay: delay_ms } => {
+                Command::Slow { to: link.to(), from: link.from, one_way: link.one_way, delay_ms }
+            }
+            Action::Heal(link) => {
+                Command::Heal { to: link.to(), from: link.from, one_way: link.one_way }
+            }
+            Action::Disk { target, condition, delay } => {
+                let fault = match condition {
+                    Condition::Full => DiskFault::Full,
+                    Condition::Slow => DiskFault::Slow,
+                    Condition::Failing => DiskFault::Failing,
+                    Condition::Ok => DiskFault::Ok,
+                };
+                Command::Disk { node: target.node, fault, delay_ms: delay }
+            }
+            Action::Inject(injection) => Command::Inject(injection.into_rule()),
+            Action::Await { rule, hits, timeout } => {
+                Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) }
+            }
+            Action::Remove { rule } => Command::RemoveRule { rule },
+            Action::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
+        }
+    }
+}
+
+impl Link {
+    fn to(&self) -> Endpoint {
+        match (&self.from, &self.to) {
+            (_, Some(to)) => to.clone(),
+            (Endpoint::Mirror(_), None) => Endpoint::Source,
+            (_, None) => Endpoint::Node(NodeRef::All),
+        }
+    }
+}
+
+impl Injection {
+    fn into_rule(self) -> Rule {
+        let effect = match (self.error, self.delay, self.close, self.lose_response) {
+            (Some(code), ..) => Effect::Error(code),
+            (_, Some(delay), ..) => Effect::DelayMs(delay),
+            (.., false, true) => Effect::LoseResponse,
+            _ => Effect::Close,
+        };
+        let Injection {
+            name, api, count, share, client_id, node, topic, partition, group, ..
+        } = self;
+        Rule { name, api, effect, count, share, client_id, node, topic, partition, group }
+    }
+}
+
+/// Parses a time such as `250ms` or `1.5s` into milliseconds.
+pub fn millis(text: &str) -> Result<u32, String> {
+    let time = humantime::parse_duration(text)
+        .map_err(|_| "expected a time with its unit, such as 250ms, 1.5s or 10m")?;
+    let millis = u32::try_from(time.as_nanos().div_ceil(1_000_000)).ok();
+    millis.filter(|millis| *millis <= 86_400_000).ok_or_else(|| "the maximum is 24h".to_owned())
+}
+
+fn share(text: &str) -> Result<f64, &'static str> {
+    let (number, whole) = text.strip_suffix('%').map_or((text, 1.0), |number| (number, 100.0));
+    let share = number.parse::<f64>().ok().map(|number| number / whole);
+    share.filter(|share| *share > 0.0 && *share <= 1.0).ok_or("expected above 0 and at most 1")
+}

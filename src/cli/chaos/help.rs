@@ -1,0 +1,130 @@
+//! The explanations and examples below the options in `--help`.
+
+pub const CHAOS: &str = "\
+Examples:
+  heliograph chaos tree --watch
+  heliograph chaos kill 'node/*/partition/orders-0'
+  heliograph chaos crash leader:orders-0
+  heliograph chaos cut 1 2
+  heliograph chaos inject Produce --lose-response --topic orders
+  heliograph chaos undo --all
+  heliograph chaos run --seed 7 --duration 60s --check
+  heliograph chaos --http http://a:9404,http://b:9404 freeze controller
+
+Chaos is on in `heliograph dev`. `heliograph server` needs chaos.enable=true and
+chaos.token; put that token into the environment variable HELIOGRAPH_TOKEN.
+Each command has its own --help, and `heliograph guide chaos` explains them all.
+
+Exit codes:
+  0    done; also --help
+  1    nothing matched, the command failed or timed out, or invalid usage
+  2    run --check found a violation
+  130  stopped immediately by a second Ctrl-C";
+
+pub const TREE: &str = "\
+Examples:
+  heliograph chaos tree node/2
+  heliograph chaos tree 'node/*/partition/orders-*' --watch";
+
+pub const KILL: &str = "\
+`kill` does not count towards restart limits: the actor always returns.
+`panic` does. The 11th panic in a minute takes a partition offline for 30 s.
+Fetchers and mirrors have no limit. For all others, the 6th in 30 s fails the
+supervisor, or at the top of the tree the node.
+
+Examples:
+  heliograph chaos kill node/2/partition/orders-0
+  heliograph chaos kill node/leader:orders-0/partition/orders-0
+  heliograph chaos kill 'node/*/mirror-fetcher/*'
+  heliograph chaos panic 'node/*/controller'";
+
+pub const PAUSE: &str = "\
+A paused actor handles no message until it is resumed or restarted. Its children
+go on, and so does all work that needs no message. `freeze` holds a whole node.
+
+  ACTOR                 WHAT WAITS                   WHAT GOES ON
+  partition/*           writes, or replication       fetches; its leadership
+  replica-fetcher/*     replication: the ISR shrinks writes, after that
+  replicas              new partitions and roles     running partitions
+  controller            its reaction to elections    Raft
+  controller-leader     metadata changes, failovers  writes and fetches
+  metadata-publisher    the node's metadata          serving, from stale data
+  lifecycle             heartbeats: it gets fenced   the other brokers
+  group-coordinator/*   joins, heartbeats, commits   fetches
+  mirror-coordinator/*  changes of mirror states     copying
+  mirror/*              syncs, starts and stops      copying
+  mirror-fetcher/*      copying: the lag grows       reads of the copy
+  log-manager           retention and compaction     writes and fetches
+  edge, listener/*      restarts of listeners        old and new connections
+
+Examples:
+  heliograph chaos pause 'node/*/partition/orders-0'    # writes wait
+  heliograph chaos resume 'node/*/partition/orders-0'";
+
+pub const NODES: &str = "\
+The process and its HTTP ports stay up, and a node returns on its old ports.
+A name such as leader:orders-0 soon means another node: to start or thaw the
+node that was hit, use the id that was printed, or `all`.
+
+Examples:
+  heliograph chaos crash leader:orders-0
+  heliograph chaos start 2
+  heliograph chaos restart coordinator:billing
+  heliograph chaos freeze controller
+  heliograph chaos thaw all";
+
+pub const LINKS: &str = "\
+A node is an id, leader:TOPIC-PARTITION, coordinator:GROUP, controller or all.
+
+Examples:
+  heliograph chaos cut 2                      # from all other nodes
+  heliograph chaos cut 1 2 --one-way
+  heliograph chaos cut leader:orders-0 clients --reset
+  heliograph chaos slow mirror:standby source --delay 200ms
+  heliograph chaos heal 1 2";
+
+pub const DISK: &str = "\
+Examples:
+  heliograph chaos disk leader:orders-0 full
+  heliograph chaos disk 2 slow --delay 500ms
+  heliograph chaos disk all ok";
+
+pub const RULES: &str = "\
+A request must match every filter of a rule. Each process counts for itself, so
+over several processes a rule with a count needs --node.
+
+Examples:
+  heliograph chaos inject Produce --error NOT_ENOUGH_REPLICAS --count 3
+  heliograph chaos inject Fetch --delay 2s --share 0.1 --client-id billing
+  heliograph chaos inject OffsetCommit --lose-response --name lost-commit
+  heliograph chaos await lost-commit
+  heliograph chaos remove lost-commit";
+
+pub const UNDO: &str = "\
+Returns once each partition has a leader and its full ISR.
+
+Examples:
+  heliograph chaos undo --all
+  heliograph chaos undo --all --timeout 0s    # do not wait";
+
+pub const RUN: &str = "\
+A run begins and ends with `undo --all`, also after Ctrl-C. The same seed and
+options give the same steps on a cluster with the same nodes and mirrors. A step
+that overruns postpones all later ones.
+
+A plan has one step on each line: the time since the start, and a command.
+  1s    crash leader:orders-0
+  2.5s  kill node/*/controller    # a comment
+  5s    undo --all
+
+Examples:
+  heliograph chaos run --seed 7 --duration 60s --check
+  heliograph chaos run --faults crash,cut --hold 15s --duration 10m
+  heliograph chaos run --seed 7 --dry-run > plan.txt
+  heliograph chaos run --plan plan.txt --check
+
+Exit codes:
+  0    the run is complete, and --check found no violation
+  1    a step failed, the cluster did not recover, or the run was interrupted
+  2    --check found a violation; its topic is kept
+  130  stopped immediately by a second Ctrl-C; faults may remain";

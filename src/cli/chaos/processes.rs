@@ -1,0 +1,296 @@
+//! The client of the chaos API. It makes the processes of one cluster look like one: each gets
+//! every command, and applies the part that concerns its own nodes.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use control::{ActorInfo, Command, Endpoint, Error, ErrorKind, NodeRef, Report, Rule, Status};
+use futures_util::future::join_all;
+use net::JsonApi;
+use serde::de::DeserializeOwned;
+
+use crate::cli::running::dev_urls;
+
+const API: &str = "/api/chaos";
+const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Beyond a command's own timeout. Starting a node includes the recovery of its logs.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// At least one process, all of the same cluster.
+pub struct Processes {
+    urls: Vec<JsonApi>,
+    token: Option<String>,
+}
+
+impl Processes {
+    /// The processes at these URLs, or without any this user's only `heliograph dev`.
+    pub async fn find(mut urls: Vec<JsonApi>) -> anyhow::Result<Processes> {
+        if urls.is_empty() {
+            match dev_urls()?.as_slice() {
+                [] => bail!("no `heliograph dev` is running: start one, or give --http URL"),
+                [only] => urls.push(only.parse()?),
+                all => bail!("several clusters are running: give --http {}", all.join(" or ")),
+            }
+        }
+        let token = std::env::var("HELIOGRAPH_TOKEN").ok().filter(|token| !token.is_empty());
+        let mut processes = Processes { urls, token };
+        if processes.urls.len() > 1 {
+            processes.urls = processes.distinct_urls().await?;
+        }
+        Ok(processes)
+    }
+
+    /// A process has a port for each of its nodes, but must get a command only once. One that does
+    /// not answer stays listed: the command will report it, and still reach the others.
+    async fn distinct_urls(&self) -> anyhow::Result<Vec<JsonApi>> {
+        let (mut clusters, mut hosted, mut urls) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+        for (url, status) in self.urls.iter().zip(self.query::<Status>(API, &[]).await) {
+            if let Ok(status) = status {
+                clusters.extend(status.cluster_id);
+                if !hosted.insert(status.nodes.iter().map(|node| node.id).collect::<Vec<_>>()) {
+                    continue;
+                }
+            }
+            urls.push(url.clone());
+        }
+        if clusters.len() > 1 {
+            bail!("--http names processes of {} clusters: address one at a time", clusters.len());
+        }
+        Ok(urls)
+    }
+
+    /// The nodes, faults and rules of all processes, with the hits of each rule added up.
+    pub async fn status(&self) -> Result<Status, Error> {
+        let mut parts = self.query::<Status>(API, &[]).await.into_iter();
+        let mut all = parts.next().expect("there is at least one process")?;
+        for part in parts {
+            let part = part?;
+            all.cluster_id = all.cluster_id.or(part.cluster_id);
+            all.nodes.extend(part.nodes);
+            all.mirrors.extend(part.mirrors);
+            all.faults.extend(part.faults);
+            for info in part.rules {
+                match all.rules.iter_mut().find(|known| known.rule == info.rule) {
+                    Some(known) => known.hits += info.hits,
+                    None => all.rules.push(info),
+                }
+            }
+        }
+        all.nodes.sort_by_key(|node| node.id);
+        all.mirrors.sort();
+        Ok(Status { mirrors: distinct(all.mirrors), faults: distinct(all.faults), ..all })
+    }
+
+    pub async fn tree(&self) -> Result<Vec<ActorInfo>, Error> {
+        let trees = self.query::<Vec<ActorInfo>>("/api/chaos/tree", &[]).await;
+        Ok(trees.into_iter().collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// Sends the command to all processes at once: an undo in one waits for nodes in the others.
+    pub async fn execute(&self, mut command: Command) -> Result<Report, Error> {
+        if let Command::AwaitRule { rule, hits, timeout_ms: Some(timeout) } = &command {
+            return self.await_rule(rule, *hits, Duration::from_millis((*timeout).into())).await;
+        }
+        if self.urls.len() > 1 {
+            for node in node_references(&mut command) {
+                *node = self.resolve(node).await?;
+            }
+            if let Command::Kill { actors }
+            | Command::Panic { actors }
+            | Command::Pause { actors }
+            | Command::Resume { actors } = &mut command
+                && let ["node", node, rest] = actors.splitn(3, '/').collect::<Vec<_>>()[..]
+                && let Some(node) = node.parse().ok().filter(|node| *node != NodeRef::All)
+            {
+                *actors = format!("node/{}/{rest}", self.resolve(&node).await?);
+            }
+            if let Command::Inject(rule) = &mut command {
+                prepare_shared_rule(rule, &self.status().await?)?;
+            }
+        }
+        let mut timeout = COMMAND_TIMEOUT;
+        if let Command::UndoAll { timeout_ms: Some(own) } = command {
+            timeout += Duration::from_millis(own.into());
+        }
+        let body = serde_json::to_string(&command).expect("a command is plain data");
+        let send = |url| self.request(url, API, &[], Some(body.clone()), timeout);
+        merge(join_all(self.urls.iter().map(send)).await)
+    }
+
+    /// Resolves a role once, or a slow process would hit the successor of the node that a fast one
+    /// has hit. The most frequent answer wins, because an isolated process has stale metadata.
+    async fn resolve(&self, node: &NodeRef) -> Result<NodeRef, Error> {
+        if matches!(node, NodeRef::Id(_) | NodeRef::All) {
+            return Ok(node.clone());
+        }
+        let name = node.to_string();
+        let answers = self.query::<[i32; 1]>("/api/chaos/resolve", &[("node", &name)]).await;
+        let best = answers.iter().max_by_key(|answer| {
+            (answer.is_ok(), answers.iter().filter(|other| other == answer).count())
+        });
+        best.expect("there is at least one process").clone().map(|[id]| NodeRef::Id(id))
+    }
+
+    /// Polls, because no process knows the hits in the others.
+    async fn await_rule(
+        &self,
+        name: &str,
+        hits: Option<u64>,
+        timeout: Duration,
+    ) -> Result<Report, Error> {
+        let began = Instant::now();
+        loop {
+            let rules = self.status().await?.rules;
+            let Some(info) = rules.iter().find(|info| info.rule.name.as_deref() == Some(name))
+            else {
+                return Err(ErrorKind::NoMatch.because(format!("there is no rule '{name}'")));
+            };
+            let expected = hits.or(info.rule.count).unwrap_or(1);
+            if info.hits >= expected {
+                return Ok(Report { hit: vec![name.to_owned()] });
+            }
+            if began.elapsed() >= timeout {
+                return Err(ErrorKind::TimedOut.because(format!(
+                    "rule '{name}' has hit {} of {expected} requests after {timeout:?}",
+                    info.hits
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn query<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+    ) -> Vec<Result<T, Error>> {
+        join_all(self.urls.iter().map(|url| self.request(url, path, query, None, QUERY_TIMEOUT)))
+            .await
+    }
+
+    async fn request<T: DeserializeOwned>(
+        &self,
+        url: &JsonApi,
+        path: &str,
+        query: &[(&str, &str)],
+        body: Option<String>,
+        timeout: Duration,
+    ) -> Result<T, Error> {
+        let request = url.request(path, query, self.token.as_deref(), body);
+        let (status, body) = tokio::time::timeout(timeout, request)
+            .await
+            .map_err(|_| {
+                ErrorKind::TimedOut.because(format!("{url}: no response in {timeout:?}"))
+            })?
+            .map_err(|error| {
+                let hint = "is that the HTTP port of a running Heliograph?";
+                ErrorKind::Failed.because(format!("{url}: {error}; {hint}"))
+            })?;
+        let foreign = |_: serde_json::Error| {
+            ErrorKind::Failed.because(format!("{url} is not Heliograph's API (status {status})"))
+        };
+        if status == 200 {
+            return serde_json::from_slice(&body).map_err(foreign);
+        }
+        let mut error: Error = serde_json::from_slice(&body).map_err(foreign)?;
+        if error.kind == ErrorKind::Unauthorized {
+            error.message = format!("{url} needs its chaos.token in HELIOGRAPH_TOKEN");
+        } else if self.urls.len() > 1 {
+            error.message = format!("{url}: {error}");
+        }
+        Err(error)
+    }
+}
+
+fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
+    match command {
+        Command::Crash { node }
+        | Command::Stop { node }
+        | Command::Start { node }
+        | Command::Restart { node }
+        | Command::Freeze { node }
+        | Command::Thaw { node }
+        | Command::Disk { node, .. } => vec![node],
+        Command::Cut { from, to, .. }
+        | Command::Slow { from, to, .. }
+        | Command::Heal { from, to, .. } => [from, to]
+            .into_iter()
+            .filter_map(|end| if let Endpoint::Node(node) = end { Some(node) } else { None })
+            .collect(),
+        Command::Inject(rule) => rule.node.iter_mut().collect(),
+        Command::Kill { .. }
+        | Command::Panic { .. }
+        | Command::Pause { .. }
+        | Command::Resume { .. }
+        | Command::AwaitRule { .. }
+        | Command::RemoveRule { .. }
+        | Command::UndoAll { .. } => Vec::new(),
+    }
+}
+
+/// Gives a rule for several processes a name that is free in all, and refuses a count that each
+/// of them would use up separately.
+fn prepare_shared_rule(rule: &mut Rule, status: &Status) -> Result<(), Error> {
+    let is_counted = rule.count.is_some() || rule.share.is_none();
+    if is_counted && !matches!(rule.node, Some(NodeRef::Id(_))) {
+        return Err(ErrorKind::Invalid.because(
+            "each process would count its own requests: add --node (such as leader:orders-0), \
+             or use --share without --count",
+        ));
+    }
+    let is_taken =
+        |name: &String| status.rules.iter().any(|it| it.rule.name.as_ref() == Some(name));
+    if let Some(name) = rule.name.as_ref().filter(|name| is_taken(name)) {
+        return Err(ErrorKind::Invalid.because(format!("rule '{name}' exists already")));
+    }
+    let mut names = (1..=status.rules.len() + 1).map(|number| format!("rule-{number}"));
+    rule.name = rule.name.take().or_else(|| names.find(|name| !is_taken(name)));
+    Ok(())
+}
+
+/// "No match" is an error only if every process says so.
+fn merge(results: Vec<Result<Report, Error>>) -> Result<Report, Error> {
+    let hit = distinct(results.iter().flatten().flat_map(|report| report.hit.clone()).collect());
+    let errors: Vec<&Error> = results.iter().filter_map(|result| result.as_ref().err()).collect();
+    match errors.iter().copied().find(|error| error.kind != ErrorKind::NoMatch) {
+        Some(error) if hit.is_empty() => Err(error.clone()),
+        Some(error) => {
+            Err(error.kind.because(format!("{error} (other processes hit {})", hit.join(", "))))
+        }
+        None if errors.len() == results.len() => {
+            let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
+            Err(ErrorKind::NoMatch.because(messages.join("; ")))
+        }
+        None => Ok(Report { hit }),
+    }
+}
+
+fn distinct(mut lines: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    lines.retain(|line| seen.insert(line.clone()));
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hit(what: &str) -> Result<Report, Error> {
+        Ok(Report { hit: vec![what.to_owned()] })
+    }
+
+    #[test]
+    fn no_match_is_an_error_only_if_no_process_matches() {
+        let miss = || Err(ErrorKind::NoMatch.because("nothing"));
+        assert_eq!(merge(vec![miss(), hit("1 -> 2"), hit("1 -> 2")]), hit("1 -> 2"));
+        assert_eq!(merge(vec![miss(), miss()]).unwrap_err().kind, ErrorKind::NoMatch);
+    }
+
+    #[test]
+    fn a_partial_failure_names_what_was_hit() {
+        let error = merge(vec![hit("node/1"), Err(ErrorKind::Failed.because("refused"))]);
+        assert_eq!(error.unwrap_err().message, "refused (other processes hit node/1)");
+    }
+}

@@ -1,0 +1,228 @@
+//! The text form of reports, the status, rules and the supervision tree.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use control::{
+    ActorInfo, Command, DiskFault, Effect, NodeInfo, NodeState, Report, RuleInfo, Status,
+};
+use wildmatch::WildMatch;
+
+use crate::cli::columns::{columns, paragraph, terminal_width};
+
+/// One line for each thing that was hit.
+pub fn report(command: &Command, report: &Report) -> String {
+    let verb = match command {
+        Command::Kill { .. } => "killed",
+        Command::Panic { .. } => "panicked",
+        Command::Pause { .. } => "paused",
+        Command::Resume { .. } => "resumed",
+        Command::Crash { .. } => "crashed",
+        Command::Stop { .. } => "stopped",
+        Command::Start { .. } => "started",
+        Command::Restart { .. } => "restarted",
+        Command::Freeze { .. } => "froze",
+        Command::Thaw { .. } => "thawed",
+        Command::Cut { .. } => "cut",
+        Command::Slow { .. } => "slowed",
+        Command::Heal { .. } => "healed",
+        Command::Disk { fault: DiskFault::Full, .. } => "disk full:",
+        Command::Disk { fault: DiskFault::Slow, .. } => "disk slow:",
+        Command::Disk { fault: DiskFault::Failing, .. } => "disk failing:",
+        Command::Disk { fault: DiskFault::Ok, .. } => "disk ok:",
+        Command::Inject(_) => "added",
+        Command::AwaitRule { .. } => "triggered",
+        Command::RemoveRule { .. } => "removed",
+        Command::UndoAll { .. } => "undone:",
+    };
+    let mut lines: Vec<String> = report.hit.iter().map(|hit| format!("{verb} {hit}")).collect();
+    if lines.is_empty() {
+        lines.push("nothing to change".to_owned());
+    }
+    if matches!(command, Command::UndoAll { timeout_ms } if *timeout_ms != Some(0)) {
+        lines.push("every partition has a leader and its full ISR".to_owned());
+    }
+    lines.join("\n") + "\n"
+}
+
+pub fn status(status: &Status) -> String {
+    let row = |node: &NodeInfo| {
+        let state = match node.state {
+            NodeState::Running => "running",
+            NodeState::Frozen => "frozen",
+            NodeState::Down => "down",
+        };
+        let voter = if node.voter { "yes" } else { "no" };
+        let address = node.address.as_deref().unwrap_or("-");
+        [node.id.to_string().as_str(), state, voter, address].map(str::to_owned)
+    };
+    let rows: Vec<_> = status.nodes.iter().map(row).collect();
+    let width = terminal_width();
+    let mut text = columns(["NODE", "STATE", "VOTER", "ADDRESS"], &rows, &[3], width) + "\n";
+    for node in &status.nodes {
+        if let Some(failure) = &node.failure {
+            text += &paragraph(&format!("Node {} failed: {failure}", node.id), width);
+        }
+    }
+    text += &match status.faults.is_empty() {
+        true => "No paused actors, and no faulty links or disks.\n".to_owned(),
+        false => format!("Faults:\n  {}\n", status.faults.join("\n  ")),
+    };
+    format!("{text}\n{}", rules(&status.rules))
+}
+
+pub fn rules(rules: &[RuleInfo]) -> String {
+    if rules.is_empty() {
+        return "No rules.\n".to_owned();
+    }
+    let rows: Vec<_> = rules.iter().map(rule_row).collect();
+    columns(["RULE", "API", "EFFECT", "HITS", "FILTERS"], &rows, &[4], terminal_width())
+}
+
+fn rule_row(RuleInfo { rule, hits }: &RuleInfo) -> [String; 5] {
+    let effect = match &rule.effect {
+        Effect::Error(code) => code.clone(),
+        Effect::DelayMs(delay) => format!("delay {delay}ms"),
+        Effect::Close => "close".to_owned(),
+        Effect::LoseResponse => "lose response".to_owned(),
+    };
+    let count = rule.count.or(rule.share.is_none().then_some(1));
+    let hits = count.map_or(hits.to_string(), |count| format!("{hits}/{count}"));
+    let filters = [
+        ("share", rule.share.map(|share| share.to_string())),
+        ("client-id", rule.client_id.clone()),
+        ("node", rule.node.as_ref().map(ToString::to_string)),
+        ("topic", rule.topic.clone()),
+        ("partition", rule.partition.map(|partition| partition.to_string())),
+        ("group", rule.group.clone()),
+    ];
+    let filters: Vec<String> =
+        filters.into_iter().filter_map(|(key, value)| Some(format!("{key}={}", value?))).collect();
+    [rule.name.clone().unwrap_or_default(), rule.api.clone(), effect, hits, filters.join(" ")]
+}
+
+/// The actors whose path begins with segments that match the pattern, and their descendants.
+pub fn select(actors: Vec<ActorInfo>, pattern: Option<&str>) -> Vec<ActorInfo> {
+    let Some(pattern) = pattern else { return actors };
+    let pattern: Vec<WildMatch> = pattern.split_terminator('/').map(WildMatch::new).collect();
+    let (mut paths, mut selected) = (BTreeSet::new(), Vec::new());
+    for (_, actor) in depth_first(&actors) {
+        let mut segments = actor.path.split('/');
+        if pattern.iter().all(|part| segments.next().is_some_and(|name| part.matches(name)))
+            || actor.parent.as_ref().is_some_and(|parent| paths.contains(parent))
+        {
+            paths.insert(&actor.path);
+            selected.push(actor.clone());
+        }
+    }
+    selected
+}
+
+/// Whole paths, so that they can be copied into a command, indented below their supervisors.
+pub fn tree(actors: &[ActorInfo], width: Option<usize>) -> String {
+    let row = |(depth, actor): (usize, &ActorInfo)| {
+        let paused = if actor.paused { " (paused)" } else { "" };
+        [
+            "  ".repeat(depth) + &actor.path,
+            format!("{}{paused}", actor.role.as_deref().unwrap_or("-")),
+            actor.uptime_ms.map_or("down".to_owned(), uptime),
+            actor.restarts.to_string(),
+        ]
+    };
+    let rows: Vec<_> = depth_first(actors).into_iter().map(row).collect();
+    columns(["PATH", "ROLE", "UPTIME", "RESTARTS"], &rows, &[0, 1], width)
+}
+
+/// As much of the tree as fits a terminal. Actors that something happened to are left out last,
+/// those of internal topics first.
+pub fn screen(mut actors: Vec<ActorInfo>, rows: usize, width: usize) -> String {
+    // The header, the last line and the cursor take a row each.
+    let room = rows.saturating_sub(3);
+    let hidden = actors.len().saturating_sub(room);
+    if hidden == 0 {
+        return tree(&actors, Some(width));
+    }
+    let mut ranked = depth_first(&actors);
+    ranked.sort_by_key(|(depth, actor)| {
+        let since_event = match actor.uptime_ms.filter(|_| !actor.paused) {
+            Some(_) if actor.restarts == 0 => u64::MAX,
+            uptime => uptime.unwrap_or(0),
+        };
+        (*depth > 0, since_event, actor.path.contains("/__"), *depth)
+    });
+    let shown: BTreeSet<String> = ranked[..room].iter().map(|(_, it)| it.path.clone()).collect();
+    let parents: BTreeMap<String, Option<String>> =
+        actors.iter().map(|actor| (actor.path.clone(), actor.parent.clone())).collect();
+    actors.retain(|actor| shown.contains(&actor.path));
+    for actor in &mut actors {
+        let ancestors = std::iter::successors(actor.parent.take(), |it| parents.get(it)?.clone());
+        actor.parent = ancestors.take(parents.len()).find(|ancestor| shown.contains(ancestor));
+    }
+    format!("{}... and {hidden} more: give a pattern\n", tree(&actors, Some(width)))
+}
+
+/// Each actor with its depth, after its supervisor. Those whose supervisor is absent are roots.
+fn depth_first(actors: &[ActorInfo]) -> Vec<(usize, &ActorInfo)> {
+    let paths: BTreeSet<&str> = actors.iter().map(|actor| actor.path.as_str()).collect();
+    let mut children: BTreeMap<Option<&str>, Vec<&ActorInfo>> = BTreeMap::new();
+    for actor in actors.iter().rev() {
+        let parent = actor.parent.as_deref().filter(|parent| paths.contains(parent));
+        children.entry(parent).or_default().push(actor);
+    }
+    let roots = children.remove(&None).unwrap_or_default();
+    let mut stack: Vec<_> = roots.into_iter().map(|root| (0, root)).collect();
+    let mut ordered = Vec::new();
+    while let Some((depth, actor)) = stack.pop() {
+        let below = children.remove(&Some(actor.path.as_str())).unwrap_or_default();
+        stack.extend(below.into_iter().map(|child| (depth + 1, child)));
+        ordered.push((depth, actor));
+    }
+    ordered
+}
+
+fn uptime(millis: u64) -> String {
+    match millis / 1000 {
+        seconds @ 0..60 => format!("{seconds}.{}s", millis % 1000 / 100),
+        seconds @ 60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        seconds => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn actors() -> Vec<ActorInfo> {
+        let actor = |path: &str, parent: Option<&str>, restarts| ActorInfo {
+            path: path.to_owned(),
+            parent: parent.map(str::to_owned),
+            role: None,
+            uptime_ms: Some(61_000),
+            restarts,
+            paused: false,
+        };
+        vec![
+            actor("node/1", None, 0),
+            actor("node/1/partition/a-0", Some("node/1/replicas"), 2),
+            actor("node/1/replicas", Some("node/1"), 0),
+            actor("node/10", None, 0),
+        ]
+    }
+
+    #[test]
+    fn a_pattern_selects_actors_with_their_descendants() {
+        assert_eq!(
+            tree(&select(actors(), Some("node/*/rep*")), None),
+            "PATH                   ROLE UPTIME RESTARTS\n\
+             node/1/replicas        -    1m01s  0\n  \
+               node/1/partition/a-0 -    1m01s  2\n"
+        );
+        assert_eq!(select(actors(), Some("node/1")).len(), 3);
+    }
+
+    #[test]
+    fn a_small_terminal_still_shows_restarted_actors() {
+        let text = screen(actors(), 6, 80);
+        assert_eq!(text.lines().count(), 5, "{text}");
+        assert!(text.contains("\n  node/1/partition/a-0") && text.contains("1 more"), "{text}");
+    }
+}

@@ -1,0 +1,61 @@
+//! Kills actors of the standby under load, and shows each of them return.
+
+use std::time::{Duration, Instant};
+
+use actors::chaos::Chaos;
+use anyhow::{Context, Result, ensure};
+use control::{ActorInfo, Command, NodeRef};
+
+use super::watch::Watch;
+use crate::cli::say;
+
+const DEADLINE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// Kills a partition leader, a mirror fetcher and the controller, one after the other.
+///
+/// # Errors
+/// An actor does not return, or mirroring does not go on.
+pub async fn kill_actors(chaos: &Chaos, topic: &str, watch: &Watch<'_>) -> Result<()> {
+    let leader = NodeRef::Leader { topic: topic.to_owned(), partition: 0 };
+    for (what, node, name) in [
+        ("a partition leader", &leader, format!("partition/{topic}-0")),
+        ("a mirror fetcher", &leader, "mirror-fetcher/".to_owned()),
+        ("the controller", &NodeRef::Controller, "controller".to_owned()),
+    ] {
+        let holder = async || chaos.resolve(node).await.ok()?.pop();
+        let find = async || {
+            let prefix = format!("node/{}/{name}", holder().await?);
+            running(chaos, |actor| actor.path.starts_with(&prefix)).await
+        };
+        let ActorInfo { path, restarts, .. } =
+            eventually(find).await.with_context(|| format!("looking for {what}"))?;
+        say(&format!("Killing {what}: {path}\n"));
+        let began = Instant::now();
+        chaos.execute(Command::Kill { actors: path.clone() }).await?;
+        let is_back = |actor: &ActorInfo| actor.path == path && actor.restarts > restarts;
+        let back = eventually(async || running(chaos, is_back).await.and(holder().await));
+        back.await.with_context(|| format!("waiting for {what} to return"))?;
+        let took = began.elapsed().as_millis();
+        watch.until_copying(DEADLINE).await?;
+        say(&format!("  back after {took} ms; every partition is being copied\n"));
+    }
+    Ok(())
+}
+
+/// Of the running actors that match, the one with the shortest path.
+async fn running(chaos: &Chaos, matches: impl Fn(&ActorInfo) -> bool) -> Option<ActorInfo> {
+    let actors = chaos.tree().await.into_iter().filter(|actor| actor.uptime_ms.is_some());
+    actors.filter(matches).min_by_key(|actor| actor.path.len())
+}
+
+async fn eventually<T>(check: impl AsyncFn() -> Option<T>) -> Result<T> {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = check().await {
+            return Ok(found);
+        }
+        ensure!(began.elapsed() < DEADLINE, "timed out after {DEADLINE:?}");
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
