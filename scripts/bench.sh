@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
-# of their target as SHORT, and exits with 1 if one is below half of it. Takes 15 minutes; the
-# arguments choose parts: start, latencies, produce, mirroring, compaction, processes.
+# of their target as SHORT, and exits with 1 if one is below half of it. Takes 20 minutes; the
+# arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -115,8 +115,8 @@ documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked -q
 }
 
-# Builds a binary with the fail points, beside the release: in it, tests stop and crash single
-# nodes and partitions. `cargo test` shares the build of the steps it and sim; `cargo build` would
+# Builds a binary with the fail points, beside the release: in it, tests crash a node inside
+# a single step. `cargo test` shares the build of the steps it and sim; `cargo build` would
 # compile all dependencies again, without the features that only tests need.
 build_failpoints() {
   export HELIOGRAPH_FAILPOINTS_BIN="$root/target/gate/heliograph-failpoints"

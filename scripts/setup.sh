@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs what the tests need and the machine lacks: a C compiler, the components of the Rust
-# toolchain, Kafka's jars, and a Python environment in .venv with the clients and cargo-deny.
-# Returns quickly if nothing is missing.
+# toolchain, Kafka's jars, and a Python environment in .venv with the clients and cargo-deny; the
+# clients of the examples in Go and JavaScript. Returns quickly if nothing is missing.
 #
 #   scripts/setup.sh          everything
 #   scripts/setup.sh rust     only what cargo needs
@@ -47,6 +47,22 @@ setup_python() {
   cp "$wanted" "$stamp"
 }
 
+setup_examples() (
+  if ! command -v go >/dev/null; then
+    echo "setup.sh: go is missing; install Go 1.21 or later, which fetches the version needed" >&2
+    exit 1
+  fi
+  command -v npm >/dev/null || apt_install nodejs npm
+  cd "$root/tests/interop/examples/javascript"
+  if ! cmp -s package-lock.json node_modules/.installed; then
+    npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
+    cp package-lock.json node_modules/.installed
+  fi
+  # Fills Go's caches, so that the test neither downloads nor compiles its client.
+  cd ../go
+  CGO_ENABLED=0 go test -vet=off -c -o /dev/null
+)
+
 setup_rust
 [ "${1:-}" = rust ] && exit 0
 "$root/scripts/kafka.sh" fetch
@@ -55,3 +71,4 @@ command -v openssl >/dev/null || apt_install openssl
 # Tests between network namespaces need it. They run only as root.
 [ "$(id -u)" -ne 0 ] || command -v ip >/dev/null || apt_install iproute2
 setup_python
+setup_examples

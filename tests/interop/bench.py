@@ -2,7 +2,7 @@
 
 Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
-arguments choose parts: start, latencies, produce, mirroring, compaction, processes.
+arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes.
 """
 
 import os
@@ -11,6 +11,7 @@ import sys
 import time
 from pathlib import Path
 
+import bench_chaos
 import bench_mirroring
 import bench_processes
 import harness
@@ -164,6 +165,7 @@ def measure_compaction(report):
 
 # Latencies come early: a large copy leaves the disk busy for a while.
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
+         "chaos": bench_chaos.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure}
 

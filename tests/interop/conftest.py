@@ -13,6 +13,9 @@ import harness
 import namespaces
 import pytest
 
+# test_examples.py runs them.
+collect_ignore = ["examples"]
+
 PROMISES = {
     "acknowledged_is_kept": "acknowledged records are never lost",
     "mirrored_is_byte_equal": "mirrored batches equal the source's byte for byte",

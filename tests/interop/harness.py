@@ -511,20 +511,6 @@ class Heliograph:
         body = {"command": command, **{key.rstrip("_"): value for key, value in fields.items()}}
         return chaos_request(self.http, "", body, self.overrides.get("chaos.token"))["hit"]
 
-    def order(self, *words, timeout=60):
-        """Sends a command to a build with fail points; see src/cli/dev/orders.rs."""
-        line = " ".join(map(str, words))
-        position = self.process.log.stat().st_size
-        self.process.child.stdin.write(f"{line}\n".encode())
-        self.process.child.stdin.flush()
-
-        def answer():
-            text = self.process.log.read_bytes()[position:].decode(errors="replace")
-            return [entry for entry in text.splitlines(keepends=True) if entry.endswith("\n")
-                    and entry.startswith((f"done: {line}", f"refused: {line}"))]
-        answers = eventually(answer, timeout, f"the response to {line}", interval=0.01)
-        assert answers[0].startswith("done"), answers[0]
-
     def data(self, node=None):
         return self.folder / "data"
 

@@ -23,6 +23,7 @@ def demo(tmp_path, *arguments):
     done = subprocess.run(command, text=True, capture_output=True, timeout=120, env=environment)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
     assert "BROKEN" not in done.stdout and done.stdout.count("kept ") == 5, done.stdout
+    assert done.stdout.count("back after") == 3, done.stdout
     assert done.stderr == "", done.stderr
     assert os.listdir(tmp_path) == []
     return done.stdout

@@ -1,23 +1,15 @@
 """Crashes nodes and kills Partition actors repeatedly, under an idempotent producer with acks=all:
 no acknowledged record is lost or duplicated, and no read goes back.
-
-Needs a binary with fail points (HELIOGRAPH_FAILPOINTS_BIN, built by the gate), which crashes its
-own nodes on command.
 """
-
-import os
-from pathlib import Path
 
 import harness
 import load
 import pytest
 from test_mirror import create_topic, produce
 
-BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 pytestmark = [
     pytest.mark.mirroring,
     pytest.mark.timeout(400),
-    pytest.mark.skipif(not BINARY, reason="HELIOGRAPH_FAILPOINTS_BIN is not set"),
 ]
 TIMES = 50
 NODES = (1, 2, 3)
@@ -44,7 +36,7 @@ def wait_in_sync(cluster, topic):
 def run(links, break_something):
     """Calls `break_something(cluster, topic, round)` repeatedly under a load and a reader, then
     checks every promise."""
-    with harness.Heliograph(nodes=len(NODES), binary=Path(BINARY), links=links) as cluster:
+    with harness.Heliograph(nodes=len(NODES), links=links) as cluster:
         topic = create_topic(cluster, "kept", PARTITIONS)
         with load.Load(cluster.bootstrap, topic, rate=300) as steady, \
                 load.Reader(cluster.bootstrap, topic, PARTITIONS) as reader:
@@ -63,8 +55,8 @@ def run(links, break_something):
 
 def crash_and_start(cluster, topic, turn):
     node = NODES[turn % len(NODES)]
-    cluster.order("crash-node", node)
-    cluster.order("start-node", node)
+    cluster.chaos("crash", node=node)
+    cluster.chaos("start", node=node)
     wait_in_sync(cluster, topic)
 
 
@@ -75,7 +67,7 @@ def kill_partitions(cluster, topic, turn):
     leader = found.partitions[partition].leader
     followers = [node for node in NODES if node != leader]
     node = leader if turn // PARTITIONS % 2 == 0 else followers[turn % 2]
-    cluster.order("kill-partition", topic, partition, node)
+    cluster.chaos("kill", actors=f"node/{node}/partition/{topic}-{partition}")
 
 
 @pytest.mark.promise_acknowledged_is_kept
@@ -96,7 +88,7 @@ def test_an_idempotent_producer_outlives_the_leaders_of_a_failed_over_topic(sour
     ends the producer."""
     topic = create_topic(source, unique("failed-over"), PARTITIONS)
     produce(source, topic, 60)
-    with harness.Heliograph(nodes=len(NODES), binary=Path(BINARY)) as cluster:
+    with harness.Heliograph(nodes=len(NODES)) as cluster:
         cli = cluster.mirrors()
         cli.create("standby", source.bootstrap)
         cli.start("standby", topic)
@@ -119,17 +111,17 @@ def test_an_idempotent_producer_outlives_the_leaders_of_a_failed_over_topic(sour
 
 
 def test_a_node_that_was_away_sets_aside_what_was_deleted_meanwhile():
-    with harness.Heliograph(nodes=len(NODES), binary=Path(BINARY)) as cluster:
+    with harness.Heliograph(nodes=len(NODES)) as cluster:
         gone, kept = (create_topic(cluster, name, PARTITIONS) for name in ("gone", "kept"))
         with load.Load(cluster.bootstrap, gone) as steady:
             more(steady, 100)
             steady.stop()
-        cluster.order("crash-node", 3)
+        cluster.chaos("crash", node=3)
         away = cluster.data() / "node-3"
         assert len(list(away.rglob(f"{gone}-*"))) == PARTITIONS
         admin = harness.admin(cluster.bootstrap)
         admin.delete_topics([gone])[gone].result(30)
-        cluster.order("start-node", 3)
+        cluster.chaos("start", node=3)
 
         def all_are_strays():
             folders = list(away.rglob(f"{gone}-*"))

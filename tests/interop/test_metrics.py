@@ -1,10 +1,8 @@
 """A node's HTTP port: metrics, read by Prometheus's own parser, and health checks."""
 
 import http.client
-import os
 import re
 import time
-from pathlib import Path
 
 import harness
 import pytest
@@ -13,7 +11,6 @@ from test_mirror import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
 
-FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 TABLE = harness.ROOT / "actors" / "METRICS.md"
 PREFIX = "heliograph_"
 
@@ -124,11 +121,9 @@ def test_only_the_three_pages_can_be_read(single):
     assert (status, headers["Allow"]) == (405, "GET, HEAD")
 
 
-@pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
 def test_a_node_is_ready_only_while_clients_can_use_it():
     first = harness.free_ports(3)[0]
-    with harness.Heliograph(nodes=3, arguments=["--http-port", first],
-                            binary=Path(FAILPOINTS)) as cluster:
+    with harness.Heliograph(nodes=3, arguments=["--http-port", first]) as cluster:
         urls = [node["http"] for node in cluster.ready["nodes"]]
         assert urls == [f"http://127.0.0.1:{first + index}" for index in range(3)]
 
@@ -138,16 +133,15 @@ def test_a_node_is_ready_only_while_clients_can_use_it():
 
         for url in urls:
             wait(url, 200)
-        cluster.order("stop-node", 2)
-        with pytest.raises(ConnectionRefusedError):
-            request(urls[1], "/healthz")
+        cluster.chaos("stop", node=2)
+        assert request(urls[1], "/healthz")[0] == 503
         wait(urls[0], 200)
         # The last node is cut off from every controller: it cannot know that it is fenced.
-        cluster.order("crash-node", 3)
+        cluster.chaos("crash", node=3)
         wait(urls[0], 503, "no controller has answered for")
         assert request(urls[0], "/healthz")[0] == 200
         for node in (2, 3):
-            cluster.order("start-node", node)
+            cluster.chaos("start", node=node)
         for url in urls:
             wait(url, 200)
 

@@ -1,16 +1,12 @@
 """A mirror in use for a while: transactions at a real Kafka, compaction and retention, leaders
 that die on both sides, topics and partitions that appear. In the end, `--verify` finds no
 difference.
-
-Needs a binary with fail points (HELIOGRAPH_FAILPOINTS_BIN), which crashes single nodes on command.
 """
 
 import itertools
-import os
 import random
 import threading
 import time
-from pathlib import Path
 
 import harness
 import load
@@ -19,10 +15,8 @@ from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import NewPartitions
 from test_cleanup import COMPACTED, QUICK
 
-BINARY = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 pytestmark = [
     pytest.mark.mirroring,
-    pytest.mark.skipif(not BINARY, reason="HELIOGRAPH_FAILPOINTS_BIN is not set"),
 ]
 MIRROR = "soak"
 NODES = 3
@@ -118,9 +112,9 @@ def a_leader_of_the_source_dies(source, destination, topics):
 def a_leader_of_the_destination_dies(source, destination, topics):
     wait_in_sync(destination)
     leader = partitions(destination)[topics[0]][0].leader
-    destination.order("crash-node", leader)
+    destination.chaos("crash", node=leader)
     wait_for_another_leader(destination, topics[0], leader)
-    destination.order("start-node", leader)
+    destination.chaos("start", node=leader)
 
 
 def a_topic_appears(source, destination, topics):
@@ -166,8 +160,7 @@ def assert_equal(source, cli, topics, folder):
     pytest.param(20 * 60, marks=[pytest.mark.long, pytest.mark.timeout(2400)])])
 def test_a_mirror_equals_its_source_after_a_while(seconds, tmp_path):
     with harness.Kafka(nodes=NODES, overrides=SOURCE) as source, \
-            harness.Heliograph(nodes=NODES, overrides=DESTINATION,
-                               binary=Path(BINARY)) as destination:
+            harness.Heliograph(nodes=NODES, overrides=DESTINATION) as destination:
         topics = []
         for _ in KINDS:
             a_topic_appears(source, destination, topics)

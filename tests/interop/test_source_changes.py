@@ -1,10 +1,8 @@
 """A source of three nodes that restarts, whose leaders move, also uncleanly, whose topic grows,
 and whose address changes."""
 
-import os
 import shutil
 from contextlib import ExitStack
-from pathlib import Path
 
 import harness
 import load
@@ -18,7 +16,6 @@ from test_mirror import create_topic, produce
 from test_start_again import wait_in_sync
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
-FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 
 
 @pytest.fixture(scope="module")
@@ -174,7 +171,7 @@ def restarted(source):
     """Two mirrors, after two nodes of each cluster were restarted in turn under load, one at the
     source after a kill -9, and leaders moved back; and what the source acknowledged. Those two
     nodes lead the source's partitions, so that every leader epoch rises."""
-    with harness.Heliograph(nodes=3, binary=Path(FAILPOINTS)) as destination, \
+    with harness.Heliograph(nodes=3) as destination, \
             ExitStack() as running:
         cli, loads = destination.mirrors(), {}
         for mirror, topics in CONVERGING.items():
@@ -194,9 +191,9 @@ def restarted(source):
                                    "the end of its session")
             else:
                 source.stop_node(node)
-            destination.order("stop-node", node)
+            destination.chaos("stop", node=node)
             source.restart()
-            destination.order("start-node", node)
+            destination.chaos("start", node=node)
             for topic, steady in loads.items():
                 wait_in_sync(source, topic)
                 wait_in_sync(destination, topic)
@@ -207,11 +204,6 @@ def restarted(source):
         yield destination, {topic: steady.stop() for topic, steady in loads.items()}
 
 
-needs_fail_points = pytest.mark.skipif(
-    not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
-
-
-@needs_fail_points
 @pytest.mark.promise_mirrored_is_byte_equal
 def test_log_convergence(source, restarted):
     destination, acknowledged = restarted
@@ -225,7 +217,6 @@ def test_log_convergence(source, restarted):
             assert acknowledged[topic].keys() <= {key for _, _, key, _ in found}, topic
 
 
-@needs_fail_points
 def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     """The source's leader epochs rose above the first ones here, and consumers check them."""
     destination, _ = restarted
@@ -239,7 +230,6 @@ def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     assert not set(read[0]) & set(read[1]), "read twice"
 
 
-@needs_fail_points
 def test_failover_after_rolling_restarts(source, restarted):
     destination, _ = restarted
     cli = destination.mirrors()

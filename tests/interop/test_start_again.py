@@ -2,9 +2,7 @@
 and counted, mirrored ones stay, and every replica ends up equal to the source's log.
 """
 
-import os
 import re
-from pathlib import Path
 
 import harness
 import load
@@ -14,7 +12,6 @@ from test_failover import first_write
 from test_mirror import create_topic, produce, wait_equal
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(240)]
-FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 PARTITIONS = 3
 LOCAL = 90
 LOGGING = {"RUST_LOG": "warn,actors::partition=info"}  # followers' truncations, too
@@ -109,17 +106,16 @@ def test_a_stopped_topic_started_again_keeps_its_prefix(source, destination):
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-@pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
 @pytest.mark.parametrize("links", ["local", "tcp"])
 def test_a_node_is_down_while_it_is_mirrored_again(source, links):
     """Each node leads one partition and follows two: both kinds of replicas come back."""
-    with harness.Heliograph(nodes=3, links=links, binary=Path(FAILPOINTS),
+    with harness.Heliograph(nodes=3, links=links,
                             environment=LOGGING) as destination:
         cli, topic = mirrored_then_failed_over(source, destination)
         wait_in_sync(destination, topic)
-        destination.order("crash-node", 3)
+        destination.chaos("crash", node=3)
         wait_in_sync(destination, topic, (1, 2))
         cli.start("standby", topic, discard=True)
         cli.wait_state("standby", topic, "MIRRORING", partitions=PARTITIONS, lag=0)
-        destination.order("start-node", 3)
+        destination.chaos("start", node=3)
         assert_mirrored_again(source, destination, cli, topic)

@@ -172,13 +172,13 @@ def assert_stopped_once(destination, ledger, rows, local=frozenset()):
 def test_stop_names_topics_with_too_few_replicas_for_acks_all():
     all_in_sync = {"min.insync.replicas": 3}
     with (harness.Heliograph(nodes=1) as source,
-          harness.Heliograph(overrides=all_in_sync, binary=Path(BINARY)) as standby):
+          harness.Heliograph(overrides=all_in_sync) as standby):
         harness.create_topic(source, "orders", 1)
         mirrors = standby.mirrors()
         mirrors.create("standby", source.bootstrap)
         mirrors.start("standby", "orders")
         mirrors.wait_state("standby", "orders", "MIRRORING")
-        standby.order("stop-node", 3)
+        standby.chaos("stop", node=3)
         done = mirrors.run("--stop", "--mirror", "standby", "--topics", "orders")
         assert done.returncode == 0, done.stderr
         assert "Warning: orders: cannot take writes with acks=all yet" in done.stderr

@@ -1,9 +1,7 @@
 """`kafka-mirrors --verify` against a real Kafka: what is equal, what differs, and what only one
 side still has."""
 
-import os
 import subprocess
-from pathlib import Path
 
 import harness
 import load
@@ -18,7 +16,6 @@ from test_mirror import create_topic, produce
 pytestmark = pytest.mark.mirroring
 
 EQUAL, DIFFERENT = 0, 2
-FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 
 
 @pytest.fixture(scope="module")
@@ -199,20 +196,19 @@ def test_a_cluster_that_restarts_is_waited_for(unique):
         assert_ends_equal(running)
 
 
-@pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
 def test_a_leader_that_moves_and_comes_back_is_followed(source, unique):
     """The leader here dies, another one takes over, and the first one gets its role back, until
     the comparison is done."""
     quick = {"leader.imbalance.check.interval.seconds": 1}
-    with harness.Heliograph(nodes=3, binary=Path(FAILPOINTS), overrides=quick) as destination:
+    with harness.Heliograph(nodes=3, overrides=quick) as destination:
         topic = unique("moving")
         running = begin(source, destination, topic)
         first = harness.leader(destination, topic)
         while running.poll() is None:
-            destination.order("crash-node", first)
+            destination.chaos("crash", node=first)
             harness.eventually(lambda: harness.leader(destination, topic) not in (first, -1), 30,
                                "another leader")
-            destination.order("start-node", first)
+            destination.chaos("start", node=first)
             harness.eventually(lambda: harness.leader(destination, topic) == first, 30,
                                "the first leader")
         assert_ends_equal(running)

@@ -9,7 +9,7 @@ Examples:
   heliograph chaos inject Produce --lose-response --topic orders
   heliograph chaos undo --all
   heliograph chaos run --seed 7 --duration 60s --check
-  heliograph chaos --http http://a:9404,http://b:9404 freeze controller
+  heliograph chaos --http http://a:9094,http://b:9094 freeze controller
 
 Chaos is on in `heliograph dev`. `heliograph server` needs chaos.enable=true and
 chaos.token; put that token into the environment variable HELIOGRAPH_TOKEN.
