@@ -127,7 +127,7 @@ impl LongWork {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
         let permit = Arc::clone(&self.semaphore).acquire_owned().await.ok()?;
-        let running = tokio::task::spawn_blocking(move || {
+        let running = crate::runtimes::run_blocking(move || {
             let done = work();
             // Here, so that it is held even if the request is gone.
             drop(permit);

@@ -131,6 +131,8 @@ pub enum World {
         disks: BTreeMap<NodeId, Disk>,
         /// A Raft store for each node, by id.
         stores: BTreeMap<NodeId, MemoryStore>,
+        /// Opens the connections of mirrors to their sources.
+        sources: Arc<dyn net::Connector>,
     },
 }
 
@@ -185,6 +187,9 @@ impl DevCluster {
     pub async fn describe(process: &ProcessHandle, spec: &DevSpec) -> Result<DevCluster, Error> {
         let started = process.start_cluster(&spec.name).await;
         let cluster = started.map_err(|error| Error::Spawn(error.to_string()))?;
+        if let World::Simulation { sources, .. } = &spec.world {
+            cluster.neighbours().set_source_connector(Arc::clone(sources));
+        }
         for id in node_ids(spec) {
             cluster.describe(node_args(spec, id, &cluster)?);
         }
@@ -300,7 +305,7 @@ fn node_args(spec: &DevSpec, id: NodeId, cluster: &ClusterHandle) -> Result<Node
             Entropy::System,
             Some(*data_threads),
         ),
-        World::Simulation { seed, disks, stores } => (
+        World::Simulation { seed, disks, stores, .. } => (
             disks.get(&id).cloned().unwrap_or_else(Disk::memory),
             Driver::Inline,
             Store::Memory(stores.get(&id).cloned().unwrap_or_default()),

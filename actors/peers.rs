@@ -85,6 +85,7 @@ pub struct Neighbours {
     pub injected: InjectedFaults,
     /// The nodes that belong to this process, whether or not they run.
     hosted: Mutex<BTreeSet<NodeId>>,
+    source_connector: Mutex<Option<Arc<dyn net::Connector>>>,
     nodes: Mutex<BTreeMap<NodeId, Weak<dyn PeerService>>>,
     addresses: Mutex<BTreeMap<NodeId, NodeAddresses>>,
     faults: Mutex<BTreeMap<(NodeId, NodeId), Faults>>,
@@ -106,6 +107,16 @@ impl Neighbours {
     pub fn join(&self, node: NodeId, service: Weak<dyn PeerService>) {
         self.host(node);
         self.nodes.lock().insert(node, service);
+    }
+
+    /// How mirrors open connections to their sources: over TCP, except in a simulation.
+    pub fn source_connector(&self) -> Arc<dyn net::Connector> {
+        self.source_connector.lock().clone().unwrap_or_else(net::TcpConnector::shared)
+    }
+
+    /// Replaces TCP for mirrors that start from now on.
+    pub fn set_source_connector(&self, connector: Arc<dyn net::Connector>) {
+        *self.source_connector.lock() = Some(connector);
     }
 
     /// Makes a node unreachable.

@@ -76,6 +76,20 @@ impl RuntimeHandles {
     }
 }
 
+/// Runs `work` on a blocking thread. A simulation runs it in place, because the timing of another
+/// thread would differ from run to run; no other node has a single-threaded runtime.
+///
+/// # Errors
+/// The work panicked, or the runtime is shutting down.
+pub async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, tokio::task::JoinError> {
+    if Handle::current().runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread {
+        return Ok(work());
+    }
+    tokio::task::spawn_blocking(work).await
+}
+
 /// A task that is aborted when its owner is dropped.
 pub type AbortOnDrop = AbortOnDropHandle<()>;
 

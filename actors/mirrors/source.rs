@@ -104,6 +104,7 @@ pub fn client(host: &Host, config: &config::MirrorConfig, mirror: &str) -> Clien
     let client_id = format!("broker-{}-mirror-{mirror}", host.node_id());
     let servers = config.bootstrap_servers.iter().map(ToString::to_string).collect();
     let mut options = ClientOptions::new(servers, client_id, host.entropy.next_u64());
+    options.connector = host.peers.neighbours().source_connector();
     options.connection.connect_timeout = host.config.network.connection_setup_timeout;
     let route = host.peers.injected().route(Party::Mirror(mirror.to_owned()), Party::Source);
     options.connector = route.connector(options.connector);

@@ -9,8 +9,9 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::{self, FutureExt};
 use protocol::api::{Request, Response};
-use tokio::sync::watch;
+use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
@@ -73,18 +74,19 @@ struct State {
 /// An attempt under way.
 struct Attempt {
     address: Option<String>,
-    outcome: watch::Receiver<Outcome>,
+    outcome: Outcome,
     task: AbortHandle,
 }
 
-/// The outcome of an attempt; `None` until it ends.
-type Outcome = Option<Result<(), Failure>>;
+/// The outcome of an attempt. Not a watch channel: that wakes its waiters in random order, so no
+/// simulation would repeat.
+type Outcome = future::Shared<oneshot::Receiver<Result<(), Failure>>>;
 
 /// What a caller does next.
 enum Step {
     Use(Connection),
     Pause(Instant),
-    Await(watch::Receiver<Outcome>),
+    Await(Outcome),
 }
 
 /// Why the last attempt failed.
@@ -132,7 +134,7 @@ impl Reconnecting {
         let until = Instant::now() + deadline;
         loop {
             let next = self.shared.next_step(until);
-            let mut outcome = match next.map_err(|failure| self.shared.error(failure))? {
+            let outcome = match next.map_err(|failure| self.shared.error(failure))? {
                 Step::Use(connection) => return Ok(connection),
                 Step::Pause(not_before) => {
                     sleep_until(not_before).await;
@@ -140,8 +142,7 @@ impl Reconnecting {
                 }
                 Step::Await(outcome) => outcome,
             };
-            let ended = timeout_at(until, outcome.wait_for(Option::is_some)).await;
-            match ended.map(|ended| ended.ok().and_then(|outcome| outcome.clone())) {
+            match timeout_at(until, outcome).await.map(Result::ok) {
                 Ok(Some(Err(failure))) => return Err(self.shared.error(failure)),
                 // It is open, or the attempt was cancelled and another one may succeed.
                 Ok(Some(Ok(())) | None) => {}
@@ -222,7 +223,8 @@ impl Shared {
         if state.not_before > now {
             return Ok(Step::Pause(state.not_before));
         }
-        let (sender, outcome) = watch::channel(None);
+        let (sender, outcome) = oneshot::channel();
+        let outcome = outcome.shared();
         state.attempts += 1;
         let attempt = Arc::clone(self).attempt(state.attempts, address.clone(), sender);
         let task = tokio::spawn(attempt).abort_handle();
@@ -234,7 +236,7 @@ impl Shared {
         self: Arc<Self>,
         number: u64,
         address: Option<String>,
-        outcome: watch::Sender<Outcome>,
+        outcome: oneshot::Sender<Result<(), Failure>>,
     ) {
         let moved = async {
             while (self.address)() == address {
@@ -264,7 +266,8 @@ impl Shared {
             }
         };
         drop(state);
-        outcome.send_replace(Some(ended));
+        // All callers may have given up.
+        drop(outcome.send(ended));
     }
 
     async fn open(&self, address: Option<String>) -> Result<Connection, Failure> {

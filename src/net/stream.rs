@@ -24,6 +24,12 @@ pub trait Connector: Send + Sync {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>>;
 }
 
+impl std::fmt::Debug for dyn Connector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Connector")
+    }
+}
+
 /// Opens TCP connections.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpConnector;

@@ -8,7 +8,7 @@ use crate::check::{self, History};
 use crate::client::Client;
 use crate::nemesis::{self, Options};
 use crate::reader::Reader;
-use crate::simulation::{self, Simulation};
+use crate::simulation::{self, Simulation, seeds};
 use crate::trace::Trace;
 use crate::writer::Writer;
 
@@ -57,18 +57,6 @@ fn run(seed: u64, options: Options) -> Trace {
         simulation::run(seed, 3, async |simulation| Box::pin(story(simulation, options)).await);
     println!("seed {seed}: {} events, hash {:016x}", trace.len(), trace.hash());
     trace
-}
-
-/// The seeds to run: a few, or those in `HELIOGRAPH_SIM_SEEDS`.
-fn seeds(few: u64) -> std::ops::Range<u64> {
-    let Ok(setting) = std::env::var("HELIOGRAPH_SIM_SEEDS") else {
-        return 1..few + 1;
-    };
-    let number = |text: &str| text.parse().expect("HELIOGRAPH_SIM_SEEDS is a count or a range");
-    match setting.split_once("..") {
-        Some((from, to)) => number(from)..number(to),
-        None => 1..number(&setting) + 1,
-    }
 }
 
 #[test]

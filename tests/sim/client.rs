@@ -186,7 +186,7 @@ impl Client {
 
 /// Whether a node's client listeners are open, which is when its image has its newest
 /// registration.
-fn is_open(broker: &Broker) -> bool {
+pub fn is_open(broker: &Broker) -> bool {
     let image = broker.host.image();
     let me = image.cluster.broker(broker.host.node_id());
     me.is_some_and(|registered| registered.epoch == broker.host.broker_epoch())

@@ -11,6 +11,7 @@
     reason = "all of it is tests: what fails here fails a test"
 )]
 
+mod network;
 mod simulation;
 mod trace;
 
@@ -28,6 +29,7 @@ mod failing_logs;
 mod formats;
 mod lost_records;
 mod min_isr;
+mod mirroring;
 mod new_controller;
 mod power_loss;
 mod settings;

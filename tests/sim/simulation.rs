@@ -16,8 +16,11 @@ use net::Faults;
 use protocol::ids::NodeId;
 use raft::consensus::MemoryStore;
 use storage::disk::{Disk, MemoryDisk};
+use tracing::Level;
+use tracing::level_filters::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 
+use crate::network::Route;
 use crate::trace::Trace;
 
 /// Virtual time after which a cluster counts as stuck.
@@ -43,6 +46,8 @@ pub struct Simulation {
     pub trace: Trace,
     /// The running nodes.
     pub running: Running,
+    /// The route that its mirrors take.
+    pub to_source: Arc<Route>,
     cluster: DevCluster,
     disks: BTreeMap<NodeId, MemoryDisk>,
     stores: BTreeMap<NodeId, MemoryStore>,
@@ -56,28 +61,52 @@ pub fn run<T>(
     nodes: usize,
     story: impl AsyncFnOnce(&mut Simulation) -> T,
 ) -> (Trace, T) {
+    in_virtual_time(seed, Level::TRACE, async |trace: &Trace| {
+        let mut simulation = Simulation::start(seed, nodes, &[], trace).await;
+        let outcome = story(&mut simulation).await;
+        trace.end();
+        simulation.end().await;
+        outcome
+    })
+}
+
+/// Like [`run`], for a story that starts and ends its own clusters. Traces events up to `level`.
+pub fn in_virtual_time<T>(
+    seed: u64,
+    level: Level,
+    story: impl AsyncFnOnce(&Trace) -> T,
+) -> (Trace, T) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .unwrap();
     let trace = Trace::default();
-    let subscriber = tracing_subscriber::registry().with(trace.clone());
+    let subscriber =
+        tracing_subscriber::registry().with(trace.clone()).with(LevelFilter::from(level));
     let on_panic = ShowOnPanic { seed, trace: trace.clone() };
     let outcome = tracing::subscriber::with_default(subscriber, || {
         let outcome = runtime.block_on(async {
             trace.start();
-            let mut simulation = Simulation::start(seed, nodes, trace.clone()).await;
-            let outcome = story(&mut simulation).await;
-            trace.end();
-            simulation.end().await;
-            outcome
+            story(&trace).await
         });
         drop(runtime);
         outcome
     });
     drop(on_panic);
     (trace, outcome)
+}
+
+/// The seeds to run: a few, or those in `HELIOGRAPH_SIM_SEEDS`.
+pub fn seeds(few: u64) -> std::ops::Range<u64> {
+    let Ok(setting) = std::env::var("HELIOGRAPH_SIM_SEEDS") else {
+        return 1..few + 1;
+    };
+    let number = |text: &str| text.parse().expect("HELIOGRAPH_SIM_SEEDS is a count or a range");
+    match setting.split_once("..") {
+        Some((from, to)) => number(from)..number(to),
+        None => 1..number(&setting) + 1,
+    }
 }
 
 struct ShowOnPanic {
@@ -100,7 +129,14 @@ impl Drop for ShowOnPanic {
 }
 
 impl Simulation {
-    async fn start(seed: u64, nodes: usize, trace: Trace) -> Simulation {
+    /// Starts a cluster with additional broker settings.
+    pub async fn start(
+        seed: u64,
+        nodes: usize,
+        settings: &[(&str, &str)],
+        trace: &Trace,
+    ) -> Simulation {
+        let (trace, to_source) = (trace.clone(), Arc::<Route>::default());
         let ids = || (1..=i32::try_from(nodes).unwrap()).map(NodeId);
         let disks: BTreeMap<_, _> = ids().map(|id| (id, MemoryDisk::new())).collect();
         let stores: BTreeMap<_, _> = ids().map(|id| (id, MemoryStore::new())).collect();
@@ -117,13 +153,16 @@ impl Simulation {
                 ("log.cleaner.backoff.ms", "1000"),
                 ("log.retention.check.interval.ms", "1000"),
             ]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into(),
+            .iter()
+            .chain(settings)
+            .map(|&(key, value)| (key.to_owned(), value.to_owned()))
+            .collect(),
             links: LinkMode::Local,
             world: World::Simulation {
                 seed,
                 disks: disks.iter().map(|(id, disk)| (*id, Disk::Memory(disk.clone()))).collect(),
                 stores: stores.clone(),
+                sources: to_source.clone(),
             },
         };
         let process = ProcessHandle::start().await.unwrap();
@@ -131,7 +170,7 @@ impl Simulation {
         cluster.wait_until_ready(PATIENCE).await.unwrap();
         let running = Arc::new(Mutex::new(cluster.brokers().clone()));
         let random = Entropy::seeded(seed ^ 0x5eed);
-        Simulation { random, trace, running, cluster, disks, stores, _process: process }
+        Simulation { random, trace, running, to_source, cluster, disks, stores, _process: process }
     }
 
     /// All nodes, running or not.
@@ -229,7 +268,8 @@ impl Simulation {
         nodes.iter().flat_map(|from| to(*from)).filter(|(from, to)| from != to).collect()
     }
 
-    async fn end(&mut self) {
+    /// Crashes all nodes.
+    pub async fn end(&mut self) {
         self.cluster.crash().await;
     }
 }

@@ -16,6 +16,7 @@ use crate::admission::AppendPermit;
 use crate::crash_point::crash_point_of;
 use crate::error::Error;
 use crate::partition::{Acks, AppendRequest, AppendResult, PartitionState};
+use crate::runtimes::run_blocking;
 
 /// How long the ISR may take to replicate a control batch; after that the machine tries again.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
@@ -59,7 +60,7 @@ impl MirrorRunner {
             return done(StopEvent::ResetSearched { epoch: LeaderEpoch::NONE }.into());
         }
         self.host.runtimes.spawn_data(async move {
-            let searched = tokio::task::spawn_blocking(move || newest_reset(&view, from)).await;
+            let searched = run_blocking(move || newest_reset(&view, from)).await;
             match searched {
                 Ok(Ok(epoch)) => done(StopEvent::ResetSearched { epoch }.into()),
                 Ok(Err(error)) => answer(MirrorEvent::StepFailed { reason: error.to_string() }),

@@ -1,0 +1,56 @@
+//! Two clusters that mirror one topic in turns. A seed picks a sequence of writes, reads,
+//! deletions, faults, failovers and failbacks, and `model` checks the logs after each step.
+//!
+//! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap.
+
+mod clients;
+mod model;
+mod operator;
+mod site;
+mod story;
+
+use std::panic::catch_unwind;
+
+use tracing::Level;
+
+use crate::simulation::{self, seeds};
+use crate::trace::Trace;
+use story::Story;
+
+fn run(seed: u64, level: Level) -> Trace {
+    let story = async |trace: &Trace| {
+        let mut story = Box::pin(Story::begin(seed, trace)).await;
+        Box::pin(story.run()).await;
+        trace.end();
+        story.end().await;
+    };
+    simulation::in_virtual_time(seed, level, story).0
+}
+
+fn run_all(seeds: impl IntoIterator<Item = u64>) {
+    let is_traced = std::env::var_os("HELIOGRAPH_SIM_TRACES").is_some();
+    let level = if is_traced { Level::DEBUG } else { Level::WARN };
+    let fails = |seed: &u64| catch_unwind(|| run(*seed, level)).is_err();
+    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
+#[test]
+fn failovers_and_failbacks_match_the_model() {
+    run_all(seeds(24));
+}
+
+#[test]
+#[ignore = "long: 2,000 seeds take minutes"]
+fn many_seeds_of_mirroring_match_the_model() {
+    run_all(seeds(2_000));
+}
+
+#[test]
+fn same_seed_repeats_the_run() {
+    for seed in seeds(2) {
+        if let Some(difference) = run(seed, Level::DEBUG).difference(&run(seed, Level::DEBUG)) {
+            panic!("two runs of seed {seed} diverge at {difference}");
+        }
+    }
+}

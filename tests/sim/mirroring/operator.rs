@@ -1,0 +1,140 @@
+//! The operator's requests to a site. Each is repeated until it is accepted.
+
+use std::time::Duration;
+
+use protocol::error_code::ErrorCode;
+use protocol::messages::create_mirror_request::CreatableMirrorConfig;
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
+use protocol::messages::resume_mirror_topics_request::ResumeMirrorTopic;
+use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
+use protocol::messages::{
+    CreateMirrorRequest, CreateMirrorResponse, DeleteRecordsRequest, DeleteRecordsResponse,
+    DescribeMirrorsRequest, DescribeMirrorsResponse, PauseMirrorTopicsRequest,
+    PauseMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
+    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
+    StopMirrorTopicsResponse,
+};
+
+use super::site::{Site, TOPIC, accepted, retry};
+
+const MIRROR: &str = "m";
+
+/// What a start may do to records that the source lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Start {
+    /// Only counts them.
+    DryRun,
+    /// Fails the partitions that have any.
+    Keep,
+    /// Truncates them.
+    Discard,
+}
+
+impl Site {
+    /// Creates this site's mirror of the other one.
+    pub async fn create_mirror(&self, source: &Site) {
+        let latency = Duration::from_millis(1 + self.cluster.random.next_u64() % 20);
+        self.cluster.to_source.lead_to(&source.cluster.running, latency);
+        let (name, value) = ("bootstrap.servers".to_owned(), Some(source.bootstrap.join(",")));
+        let request = CreateMirrorRequest {
+            mirror_name: MIRROR.to_owned(),
+            config: vec![CreatableMirrorConfig { name, value }],
+            ..Default::default()
+        };
+        let response: CreateMirrorResponse = self.call_any(request).await.unwrap();
+        assert_eq!(response.error_code, 0, "{response:?}");
+    }
+
+    /// Starts the topic. A dry run returns the number of records that would be discarded.
+    pub async fn start(&self, how: Start) -> i64 {
+        let request = StartMirrorTopicsRequest {
+            mirror_name: MIRROR.to_owned(),
+            topics: vec![StartMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
+            validate_only: how == Start::DryRun,
+            keep_local_records: how != Start::Discard,
+            ..Default::default()
+        };
+        retry("a start", async || {
+            let response: StartMirrorTopicsResponse = self.call_any(request.clone()).await?;
+            let topic = response.topics.first().ok_or_else(|| format!("{response:?}"))?;
+            let why = topic.error_message.clone().unwrap_or_default();
+            let is_final = topic.error_code == ErrorCode::InvalidRequest.code();
+            assert!(!is_final, "a start is refused: {why}");
+            if topic.error_code == 0 { Ok(topic.records_to_cut) } else { Err(why) }
+        })
+        .await
+    }
+
+    /// Requests a stop of the topic.
+    pub async fn stop(&self) {
+        let request = StopMirrorTopicsRequest {
+            mirror_name: MIRROR.to_owned(),
+            topics: vec![StopMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
+            ..Default::default()
+        };
+        retry("a stop", async || {
+            let response: StopMirrorTopicsResponse = self.call_any(request.clone()).await?;
+            accepted(response.topics.first().map_or(response.error_code, |one| one.error_code))
+        })
+        .await;
+    }
+
+    /// Pauses the topic, and waits for that.
+    pub async fn pause(&self) {
+        let topics = vec![PauseMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }];
+        let request = PauseMirrorTopicsRequest { mirror_name: MIRROR.to_owned(), topics };
+        retry("a pause", async || {
+            let response: PauseMirrorTopicsResponse = self.call_any(request.clone()).await?;
+            accepted(response.topics.first().map_or(response.error_code, |one| one.error_code))
+        })
+        .await;
+        self.wait_for("PAUSED", |row| row.state == "PAUSED").await;
+    }
+
+    /// Resumes the topic.
+    pub async fn resume(&self) {
+        let topic = ResumeMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() };
+        let request =
+            ResumeMirrorTopicsRequest { mirror_name: MIRROR.to_owned(), topics: vec![topic] };
+        retry("a resume", async || {
+            let response: ResumeMirrorTopicsResponse = self.call_any(request.clone()).await?;
+            accepted(response.topics.first().map_or(response.error_code, |one| one.error_code))
+        })
+        .await;
+    }
+
+    /// Describes the topic until `holds` is true of every partition.
+    pub async fn wait_for(
+        &self,
+        what: &str,
+        holds: impl Fn(&DescribedMirrorPartition) -> bool,
+    ) -> Vec<DescribedMirrorPartition> {
+        retry(what, async || {
+            let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
+            let response: DescribeMirrorsResponse = self.call_any(request).await?;
+            let mut topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
+            let rows = topics.next().ok_or("no topic")?.partitions;
+            match rows.iter().find(|row| !holds(row)) {
+                Some(row) => Err(format!("{} {:?}, lag {}", row.state, row.reason, row.lag)),
+                None => Ok(rows),
+            }
+        })
+        .await
+    }
+
+    /// Deletes the records below `offset`.
+    pub async fn delete_records(&self, partition_index: i32, offset: i64) {
+        let partitions = vec![DeleteRecordsPartition { partition_index, offset }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 5_000 };
+        retry("DeleteRecords", async || {
+            let (leader, _) = self.leader(partition_index).await;
+            let response: DeleteRecordsResponse = self.call(leader, request.clone()).await?;
+            accepted(response.topics[0].partitions[0].error_code)
+        })
+        .await;
+    }
+}

@@ -1,0 +1,433 @@
+//! The steps of a run, chosen by its seed. They follow each other, so that the model knows the
+//! result of each; copying, syncs, elections and cleanup go on in the background.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actors::clock::Clock;
+use actors::entropy::Entropy;
+use protocol::messages::describe_mirrors_response::DescribedMirrorPartition as Row;
+use storage::ReadView;
+
+use super::clients::{Consumer, Producer};
+use super::model::Model;
+use super::operator::Start;
+use super::site::{Site, TOPIC, batches, records, retry};
+use crate::client::Client;
+use crate::simulation::{Crash, Simulation};
+use crate::trace::Trace;
+
+const STEPS: usize = 30;
+
+/// Longer than any run: records expire only when the wall clock jumps.
+const RETENTION_MS: i64 = 1_800_000;
+
+const SETTINGS: [(&str, &str); 6] = [
+    ("mirror.topic.num.partitions", "1"),
+    ("offsets.topic.num.partitions", "1"),
+    ("mirror.metadata.refresh.interval.ms", "1000"),
+    // Heartbeats would take most of a run's CPU time.
+    ("controller.quorum.election.timeout.ms", "600"),
+    ("broker.heartbeat.interval.ms", "400"),
+    ("broker.session.timeout.ms", "1500"),
+];
+
+/// What the standby does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Mirroring,
+    Paused,
+    Writable,
+}
+
+/// The model and the clients of one partition. Arrays have an element for each site.
+#[derive(Default)]
+struct Partition {
+    index: i32,
+    model: Model,
+    /// Moves with each failover.
+    producer: Producer,
+    local_producers: [Producer; 2],
+    consumers: [Consumer; 2],
+    /// The values that the group has processed on the primary.
+    processed: BTreeSet<u64>,
+    /// Those that it has read on the standby since its offsets were last known to be copied.
+    rehearsed: BTreeSet<u64>,
+    /// The leader epochs in which each site has written.
+    epochs: [BTreeSet<i32>; 2],
+    /// The total that describe last showed.
+    records_cut: [i64; 2],
+}
+
+/// A run.
+pub struct Story {
+    random: Entropy,
+    trace: Trace,
+    sites: [Site; 2],
+    partitions: [Partition; 2],
+    is_compacted: bool,
+    primary: usize,
+    phase: Phase,
+    next_value: u64,
+}
+
+impl Story {
+    /// Starts both clusters; site 1 mirrors site 0. One of them has three nodes in a quarter of
+    /// the seeds, and the topic is compacted in a fifth.
+    pub async fn begin(seed: u64, trace: &Trace) -> Story {
+        let site = async |index: u64, retention_ms: i64| {
+            let retention = retention_ms.to_string();
+            let settings = [&SETTINGS[..], &[("log.retention.ms", retention.as_str())]].concat();
+            let nodes = if seed % 8 == index { 3 } else { 1 };
+            Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &settings, trace)).await)
+        };
+        // The second cluster's default must never apply to the topic.
+        let sites = [site(0, RETENTION_MS).await, site(1, RETENTION_MS).await];
+        let (random, is_compacted) = (Entropy::seeded(seed), seed.is_multiple_of(5));
+        let configs = [
+            ("cleanup.policy", if is_compacted { "compact" } else { "delete" }),
+            ("min.cleanable.dirty.ratio", "0.01"),
+            ("segment.ms", "100"),
+        ];
+        let admin = Client::new("admin", &sites[0].cluster.running, Entropy::seeded(seed), trace);
+        admin.create(TOPIC, 2, -1, &configs).await;
+        let mut partitions = [0, 1].map(|index| Partition {
+            index,
+            model: Model::new(is_compacted),
+            ..Partition::default()
+        });
+        for partition in &mut partitions {
+            sites[0].commit(partition.index, 0).await;
+            partition.model.start(1);
+        }
+        retry("the offsets topic", async || sites[1].coordinator().await).await;
+        sites[0].create_mirror(&sites[1]).await;
+        sites[1].create_mirror(&sites[0]).await;
+        sites[1].start(Start::Keep).await;
+        let (trace, phase) = (trace.clone(), Phase::Mirroring);
+        Story { random, trace, sites, partitions, is_compacted, primary: 0, phase, next_value: 0 }
+    }
+
+    /// Takes all steps, and ends with a complete copy.
+    pub async fn run(&mut self) {
+        for _ in 0..STEPS {
+            Box::pin(self.step()).await;
+            self.check_logs().await;
+            self.sleep_up_to(100).await;
+        }
+        if self.phase == Phase::Writable {
+            Box::pin(self.start()).await;
+        }
+        Box::pin(self.catch_up()).await;
+        self.poll(0).await;
+        self.poll(1).await;
+    }
+
+    /// Ends both clusters.
+    pub async fn end(&mut self) {
+        for site in &mut self.sites {
+            site.cluster.end().await;
+        }
+    }
+
+    async fn step(&mut self) {
+        let site = usize::from(self.one_in(2));
+        let writable = if self.phase == Phase::Writable { site } else { self.primary };
+        // The second partition is often still empty at a failover.
+        let partition = usize::from(self.one_in(4));
+        match (self.below(24), self.phase) {
+            (0..=2, _) | (17, Phase::Writable) if !self.is_compacted => {
+                self.delete(writable, partition).await;
+            }
+            (3, _) if self.one_in(2) => self.expire().await,
+            (4 | 5, _) => self.consume_as_group(writable, partition).await,
+            (6, _) => self.poll(site).await,
+            (7, _) => self.restart(site).await,
+            (8, _) => self.toggle_node().await,
+            (9..=11, Phase::Writable) => self.start().await,
+            (12, Phase::Writable) => self.start_and_back_out().await,
+            (9..=13, Phase::Mirroring | Phase::Paused) => self.fail_over().await,
+            (14, Phase::Mirroring | Phase::Paused) => self.catch_up().await,
+            (15, Phase::Mirroring) => {
+                self.trace.note("pause");
+                self.sites[1 - self.primary].cluster.to_source.heal();
+                self.sites[1 - self.primary].pause().await;
+                self.phase = Phase::Paused;
+            }
+            (16, Phase::Mirroring) => {
+                self.trace.note("cut the mirror's connections");
+                self.sites[1 - self.primary].cluster.to_source.cut();
+            }
+            _ => self.write(writable, partition).await,
+        }
+    }
+
+    async fn write(&mut self, site: usize, partition: usize) {
+        let values: Vec<u64> = (self.next_value..=self.next_value + self.below(4)).collect();
+        self.next_value = values.last().unwrap() + 1;
+        let is_local = self.one_in(4) || site != self.primary;
+        let Partition { index, model, producer, local_producers, .. } =
+            &mut self.partitions[partition];
+        let producer = if is_local { &mut local_producers[site] } else { producer };
+        let first = producer.write(&self.sites[site], *index, &values).await;
+        self.trace.note(&format!("site {site}: wrote {values:?} to t-{index} at {first}"));
+        (first..).zip(values).for_each(|(offset, value)| model.write(site, offset, value));
+    }
+
+    async fn delete(&mut self, site: usize, partition: usize) {
+        let kept = i64::try_from(self.below(5)).unwrap();
+        let Partition { index, model, .. } = &mut self.partitions[partition];
+        let offset = (self.sites[site].leader(*index).await.1.log_end().0 - kept).max(0);
+        self.trace.note(&format!("site {site}: delete t-{index} below {offset}"));
+        model.delete(site, offset);
+        self.sites[site].delete_records(*index, offset).await;
+    }
+
+    /// Sets the clocks forward until all records are past their retention, and lets cleanup run.
+    async fn expire(&mut self) {
+        self.trace.note("the retention passes");
+        for site in 0..2 {
+            self.sites[site].cluster.heal().await;
+            for node in self.sites[site].brokers() {
+                if let Clock::Simulated { wall_offset_ms, .. } = &node.host.clock {
+                    wall_offset_ms.fetch_add(RETENTION_MS, Ordering::Relaxed);
+                }
+            }
+            if self.is_writable(site) && !self.is_compacted {
+                for Partition { index, model, .. } in &mut self.partitions {
+                    model.delete(site, self.sites[site].leader(*index).await.1.log_end().0);
+                }
+            }
+        }
+        self.sleep_up_to(2_000).await;
+    }
+
+    /// Reads from the group's offset to the end, and commits. On the standby that is a drill.
+    async fn consume_as_group(&mut self, site: usize, partition: usize) {
+        let Partition { index, model, processed, rehearsed, .. } = &mut self.partitions[partition];
+        let from = self.sites[site].committed(*index).await;
+        let (_, log) = self.sites[site].leader(*index).await;
+        let end = log.log_end().0;
+        self.trace.note(&format!("site {site}: the group reads t-{index} from {from} to {end}"));
+        assert!(from <= end, "the group is beyond the log end");
+        let values = records(&log).split_off(&from).into_values();
+        if site == self.primary {
+            assert_eq!(model.skipped(site, from, processed), None, "the group skipped an offset");
+            processed.extend(values);
+        } else {
+            rehearsed.extend(model.values(site));
+        }
+        self.sites[site].commit(*index, end).await;
+    }
+
+    async fn poll(&mut self, site: usize) {
+        for Partition { index, model, consumers, epochs, .. } in &mut self.partitions {
+            let consumer = &mut consumers[site];
+            // No broker can validate a position in an epoch in which both clusters have written.
+            consumer.position.take_if(|(_, epoch)| epochs.iter().all(|used| used.contains(epoch)));
+            let from = consumer.position;
+            consumer.poll(&self.sites[site], *index).await;
+            let to = consumer.position.map_or(0, |(offset, _)| offset);
+            self.trace.note(&format!("site {site}: polled t-{index} from {from:?} to {to}"));
+            let skipped = model.skipped(site, to, &consumer.seen);
+            assert_eq!(skipped, None, "a consumer skipped an offset");
+        }
+    }
+
+    async fn restart(&mut self, site: usize) {
+        self.trace.note(&format!("site {site}: restart"));
+        let cluster = &mut self.sites[site].cluster;
+        let nodes: Vec<_> = cluster.running.lock().unwrap().keys().copied().collect();
+        cluster.crash(&nodes, Crash::Kill).await;
+        cluster.heal().await;
+    }
+
+    /// Crashes one of three nodes, or brings it back.
+    async fn toggle_node(&mut self) {
+        let victim = usize::try_from(self.below(3)).unwrap();
+        for site in &mut self.sites {
+            let nodes = site.cluster.nodes();
+            if site.brokers().len() < nodes.len() {
+                site.cluster.heal().await;
+            } else if nodes.len() == 3 {
+                site.wait_for_full_isrs().await;
+                site.cluster.crash(&[nodes[victim]], Crash::Kill).await;
+            }
+        }
+    }
+
+    /// Stops the mirror. The clients move, unless it is only a drill.
+    async fn fail_over(&mut self) {
+        self.stop().await;
+        if !self.one_in(3) {
+            self.primary = 1 - self.primary;
+            self.trace.note(&format!("site {} is the primary", self.primary));
+            for Partition { processed, rehearsed, .. } in &mut self.partitions {
+                processed.append(rehearsed);
+            }
+        }
+    }
+
+    async fn stop(&mut self) {
+        let standby = 1 - self.primary;
+        self.trace.note(&format!("site {standby}: stop"));
+        self.sites[standby].stop().await;
+        if self.one_in(12) {
+            self.restart(standby).await;
+        }
+        let rows = self.sites[standby].wait_for("STOPPED", |row| row.state == "STOPPED").await;
+        for (partition, row) in self.partitions.iter_mut().zip(rows) {
+            let (index, end) = (partition.index, row.last_mirrored_offset + 1);
+            self.trace.note(&format!("site {standby}: t-{index} stopped at {end}"));
+            partition.model.stop(end, &self.sites[standby].records(index).await);
+            partition.records_cut[standby] = row.records_cut;
+        }
+        self.phase = Phase::Writable;
+    }
+
+    /// For each partition, the values that only the standby has.
+    async fn local_values(&self) -> Vec<Vec<u64>> {
+        let (standby, mut local) = (1 - self.primary, Vec::new());
+        for Partition { index, model, .. } in &self.partitions {
+            let held = self.sites[standby].records(*index).await;
+            local.push(model.local(standby, held).into_values().collect());
+        }
+        local
+    }
+
+    /// Makes the standby a copy again. The operator agrees to discard what a dry run reports.
+    async fn start(&mut self) {
+        let standby = 1 - self.primary;
+        self.poll(standby).await;
+        self.sites[1 - self.primary].cluster.to_source.heal();
+        // Cleanup may remove records during the dry run.
+        let before = self.local_values().await.concat().len();
+        let reported = usize::try_from(self.sites[standby].start(Start::DryRun).await).unwrap();
+        let local = self.local_values().await;
+        let after = local.concat().len();
+        assert!(reported >= after, "a dry run hides local records: {reported} of {after}");
+        assert!(reported <= before, "a dry run counts common records: {reported}, not {before}");
+        self.trace.note(&format!("site {standby}: start, discarding {local:?}"));
+        self.sites[standby].start(if reported == 0 { Start::Keep } else { Start::Discard }).await;
+        let is_interrupted = self.one_in(8);
+        if is_interrupted {
+            self.sleep_up_to(150).await;
+            self.restart(usize::from(self.one_in(2))).await;
+        }
+        let rows = self.sites[standby].wait_for("MIRRORING", |row| row.state == "MIRRORING").await;
+        for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
+            partition.model.start(standby);
+            let cut = usize::try_from(row.records_cut - partition.records_cut[standby]).unwrap();
+            let kept = local.iter().filter(|value| !partition.model.is_removable(**value));
+            // A crash between the truncation and the next stored state loses the count.
+            let expected = if is_interrupted { 0 } else { kept.count() }..=local.len();
+            assert!(expected.contains(&cut), "describe counts {cut} discarded, not {expected:?}");
+        }
+        self.phase = Phase::Mirroring;
+    }
+
+    /// Starts without consent to discard anything, and stops again.
+    async fn start_and_back_out(&mut self) {
+        let standby = 1 - self.primary;
+        self.poll(standby).await;
+        self.trace.note(&format!("site {standby}: start, keeping local records"));
+        self.sites[1 - self.primary].cluster.to_source.heal();
+        let local = self.local_values().await;
+        self.sites[standby].start(Start::Keep).await;
+        let is_decided = |row: &Row| row.state == "MIRRORING" || row.attempt < 0;
+        let rows = self.sites[standby].wait_for("the comparison", is_decided).await;
+        for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
+            if row.state == "MIRRORING" {
+                let is_harmless = local.iter().all(|value| partition.model.is_removable(*value));
+                assert!(is_harmless, "a start discarded records unasked: {local:?}");
+                partition.model.start(standby);
+            } else {
+                assert!(!local.is_empty(), "a start failed: {:?}", row.reason);
+            }
+        }
+        self.stop().await;
+    }
+
+    /// Ends all faults, and waits until every replica and the group's offsets are copied.
+    async fn catch_up(&mut self) {
+        self.trace.note("catch up");
+        for site in &mut self.sites {
+            site.cluster.to_source.heal();
+            site.cluster.heal().await;
+        }
+        let standby = 1 - self.primary;
+        let (source, copy) = (&self.sites[self.primary], &self.sites[standby]);
+        if std::mem::replace(&mut self.phase, Phase::Mirroring) == Phase::Paused {
+            copy.resume().await;
+        }
+        copy.wait_for_full_isrs().await;
+        let mut ends = Vec::new();
+        for Partition { index, model, rehearsed, .. } in &mut self.partitions {
+            let offset = source.committed(*index).await;
+            retry("the copy", async || {
+                let (_, original) = source.leader(*index).await;
+                for (_, log) in copy.replicas(*index) {
+                    compare(&original, &log, self.is_compacted)?;
+                    model.check(standby, &records(&log), log.log_end().0)?;
+                }
+                let start = copy.leader(*index).await.1.log_start().0;
+                let copied = copy.committed(*index).await;
+                let is_equal = copied.max(start) == offset.max(start);
+                if is_equal { Ok(()) } else { Err(format!("group at {copied}, not {offset}")) }
+            })
+            .await;
+            rehearsed.clear();
+            ends.push(source.leader(*index).await.1.log_end().0);
+        }
+        let is_true = |row: &Row| {
+            let end = ends[usize::try_from(row.partition_index).unwrap()];
+            (row.source_offset, row.destination_offset, row.lag) == (end, end, 0)
+        };
+        copy.wait_for("the offsets in describe", is_true).await;
+    }
+
+    async fn check_logs(&mut self) {
+        for site in 0..2 {
+            let is_writable = self.is_writable(site);
+            for Partition { index, model, epochs, .. } in &mut self.partitions {
+                let (_, log) = self.sites[site].leader(*index).await;
+                if let Err(fault) = model.check(site, &records(&log), log.log_end().0) {
+                    panic!("{fault} of t-{index}");
+                }
+                if is_writable {
+                    epochs[site].insert(log.last_epoch().0);
+                }
+            }
+        }
+    }
+
+    fn is_writable(&self, site: usize) -> bool {
+        site == self.primary || self.phase == Phase::Writable
+    }
+
+    fn below(&self, limit: u64) -> u64 {
+        self.random.next_u64() % limit
+    }
+
+    fn one_in(&self, chances: u64) -> bool {
+        self.below(chances) == 0
+    }
+
+    async fn sleep_up_to(&self, millis: u64) {
+        tokio::time::sleep(Duration::from_millis(self.below(millis))).await;
+    }
+}
+
+/// Checks that two logs end alike and, unless compacted, have equal bytes where both have any.
+fn compare(original: &ReadView, copy: &ReadView, is_compacted: bool) -> Result<(), String> {
+    if copy.log_end() != original.log_end() {
+        return Err(format!("it ends at {}, not {}", copy.log_end(), original.log_end()));
+    }
+    let (original, copy) = (batches(original), batches(copy));
+    let mut pairs = original.iter().rev().zip(copy.iter().rev());
+    match pairs.find(|(one, other)| !is_compacted && one.bytes != other.bytes) {
+        Some((batch, _)) => Err(format!("the bytes differ at {}", batch.header.base_offset)),
+        None => Ok(()),
+    }
+}
