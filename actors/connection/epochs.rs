@@ -9,6 +9,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use raft::Truncation;
 use storage::ReadView;
 
 use super::context::RequestContext;
@@ -48,8 +49,33 @@ fn find(
     let current = LeaderEpoch(requested.current_leader_epoch);
     let running = context.broker.partitions.get(&id);
     let leader = serving_replica(running, &image, id, current, AllowedReplicas::Leader)?;
-    let found = end_offset_for_epoch(&leader.view, LeaderEpoch(requested.leader_epoch));
+    if leader.handle.shared().is_truncating() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
+    let (view, epoch) = (&leader.view, LeaderEpoch(requested.leader_epoch));
+    let mut found = end_offset_for_epoch(view, epoch);
+    let truncations = image.topics.partition(id).map_or(&[][..], |at| &at.history.truncations[..]);
+    if let Some(offset) = discarded_at(truncations, epoch)
+        && found.is_none_or(|(held, _)| held != epoch)
+    {
+        let end = offset.max(view.log_start()).min(found.map_or(view.log_end(), |(_, end)| end));
+        found = Some((view.epoch_at(Offset(end.0 - 1)).unwrap_or(epoch), end));
+    }
+    // A copy that was emptied knows no epoch. Unanswered, a consumer would reset its offset.
+    let is_copy = image.mirror_of(topic_id, id.partition).is_some_and(|role| role.is_read_only());
+    if is_copy && (LeaderEpoch(0)..=current).contains(&epoch) {
+        found.get_or_insert((epoch, view.log_start()));
+    }
     Ok(found.unwrap_or((LeaderEpoch::NONE, Offset::NONE)))
+}
+
+/// The offset from which a mirror discarded the records of an epoch. The log cannot tell: the
+/// source's records that replace them may have lower epochs.
+fn discarded_at(truncations: &[Truncation], epoch: LeaderEpoch) -> Option<Offset> {
+    let discards = |one: &&Truncation| {
+        epoch.0 >= 0 && (one.first_discarded_epoch..=one.last_discarded_epoch).contains(&epoch)
+    };
+    truncations.iter().filter(discards).map(|one| one.offset).min()
 }
 
 /// The log's largest epoch not above `requested`, and where it ends. On a mirror partition the

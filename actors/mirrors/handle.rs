@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::describe::Lag;
-use mirror::epochs::EpochEnd;
+use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
@@ -64,21 +64,19 @@ impl MirrorHandle {
         self.ask(deadline, |reply| MirrorMsg::SourceFacts { partition, reply }).await
     }
 
-    /// Asks the partition's leader on the source for the largest epoch not above `epoch` that
-    /// `log` has in common with its own, and for its end there; `None` if that has no epoch this
-    /// old.
+    /// Compares `log` with that of the partition's leader on the source, from `epoch` down.
     ///
     /// # Errors
     /// As [`MirrorHandle::source_facts`].
-    pub async fn source_epoch_end(
+    pub async fn compare_logs(
         &self,
         partition: SourcePartition,
         epoch: LeaderEpoch,
         log: Arc<ReadView>,
         deadline: Duration,
-    ) -> Result<Option<EpochEnd>, SourceError> {
+    ) -> Result<CommonPrefix, SourceError> {
         let question = |reply| EpochQuestion { partition, epoch, log, reply };
-        self.ask(deadline, |reply| MirrorMsg::SourceEpochEnd(question(reply))).await
+        self.ask(deadline, |reply| MirrorMsg::CompareLogs(question(reply))).await
     }
 
     /// Checks that the source responds and is still the same cluster. Concurrent callers share one

@@ -64,8 +64,8 @@ pub enum MirrorMsg {
         /// Receives the result.
         reply: Reply<SourceFacts>,
     },
-    /// See [`super::handle::MirrorHandle::source_epoch_end`].
-    SourceEpochEnd(EpochQuestion),
+    /// See [`super::handle::MirrorHandle::compare_logs`].
+    CompareLogs(EpochQuestion),
     /// See [`super::handle::MirrorHandle::probe_source`].
     ProbeSource {
         /// Receives the result.
@@ -259,7 +259,7 @@ impl Actor for Mirror {
             MirrorMsg::SourceFacts { partition, reply } => {
                 state.ask(Question::Facts { partition, reply });
             }
-            MirrorMsg::SourceEpochEnd(question) => state.ask(Question::EpochEnd(question)),
+            MirrorMsg::CompareLogs(question) => state.ask(Question::EpochEnd(question)),
             MirrorMsg::ProbeSource { reply } => state.ask(Question::Probe { reply }),
             MirrorMsg::StartFetching { partition, leader_epoch } => {
                 state.on_start_fetching(partition, leader_epoch);

@@ -1,11 +1,12 @@
 //! Gives the partitions of mirror topics access to the mirrors on this node, the mirror
 //! coordinators on any node, and the controller. Every request has a deadline.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use mirror::epochs::EpochEnd;
+use mirror::truncation::CommonPrefix;
 use mirror::{MirroringState, SourceError, SourceFacts, StoredState};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
@@ -120,29 +121,32 @@ impl MirrorServices for NodeMirrorServices {
         Box::pin(async move { mirror?.source_facts(partition, SOURCE_DEADLINE).await })
     }
 
-    fn source_epoch_end(
+    fn compare_logs(
         &self,
         mirror: &MirrorName,
         partition: SourcePartition,
         epoch: LeaderEpoch,
         log: Arc<ReadView>,
-    ) -> BoxFuture<'static, Result<Option<EpochEnd>, SourceError>> {
+    ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>> {
         let mirror = self.mirror(mirror);
         let deadline = SOURCE_DEADLINE;
-        Box::pin(async move { mirror?.source_epoch_end(partition, epoch, log, deadline).await })
+        Box::pin(async move { mirror?.compare_logs(partition, epoch, log, deadline).await })
     }
 
-    fn lower_offsets(
+    fn record_truncation(
         &self,
         partition: SourcePartition,
         to: Offset,
         epoch: LeaderEpoch,
+        discarded: RangeInclusive<LeaderEpoch>,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let host = Arc::clone(&self.host);
         let id = partition.id();
         let event = PartitionEvent {
             offset: to.0,
             leader_epoch: epoch.0,
+            first_discarded_epoch: discarded.start().0,
+            last_discarded_epoch: discarded.end().0,
             ..MirrorEventKind::Truncation.event(id, host.clock.wall_time())
         };
         let truncations = self.truncations.clone();

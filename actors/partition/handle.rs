@@ -49,6 +49,7 @@ pub struct PartitionShared {
     /// What mirroring has done here.
     pub mirror_totals: MirrorTotals,
     view: ArcSwapOption<ReadView>,
+    truncating: Arc<()>,
 }
 
 impl PartitionShared {
@@ -68,6 +69,7 @@ impl PartitionShared {
             waiters,
             mirror_totals: MirrorTotals::default(),
             view: ArcSwapOption::empty(),
+            truncating: Arc::default(),
         }
     }
 
@@ -79,6 +81,16 @@ impl PartitionShared {
     /// The name of its actor in the supervision tree.
     pub fn actor_name(&self) -> String {
         format!("partition/{}-{}", self.topic, self.partition)
+    }
+
+    /// Whether the leader is about to truncate the log, and serves no consumers until it has.
+    pub fn is_truncating(&self) -> bool {
+        Arc::strong_count(&self.truncating) > 1
+    }
+
+    /// Marks a truncation as pending until the result is dropped.
+    pub(super) fn begin_truncation(&self) -> Arc<()> {
+        Arc::clone(&self.truncating)
     }
 
     /// Its log in the log directory.

@@ -11,6 +11,7 @@ mod effects;
 mod log_start;
 mod remote;
 mod stop;
+mod truncate;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -70,13 +71,6 @@ pub enum MirrorInput {
     FollowersMoved,
     /// The high watermark may have moved.
     HighWatermarkMoved,
-    /// The groups' offsets above a cut have been lowered: the log can be cut now.
-    OffsetsLowered {
-        /// The leadership.
-        generation: u64,
-        /// How the log is cut.
-        cut: LogChange,
-    },
     /// The log refused the source's log start.
     LogStartRefused {
         /// The leadership.
@@ -154,6 +148,7 @@ pub struct MirrorRunner {
     record: ControllerRecord,
     awaited: AwaitedConditions,
     source_start: SourceStart,
+    truncation: Option<truncate::PendingTruncation>,
     /// Number of this leadership: answers to an earlier one's effects are dropped.
     generation: u64,
     timer: u64,
@@ -189,6 +184,7 @@ impl MirrorRunner {
             awaited: AwaitedConditions::default(),
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
+            truncation: None,
             timer: 0,
             stopping_since: None,
             fetching: None,
@@ -259,6 +255,9 @@ impl MirrorRunner {
             match mirror::next(&self.machine, event, self.host.clock.now()) {
                 Ok((machine, effects)) => {
                     self.machine = machine;
+                    if self.machine.truncation_epoch().is_none() {
+                        self.truncation = None;
+                    }
                     self.time_failover();
                     for effect in effects {
                         events.extend(self.execute(partition, effect));
@@ -284,12 +283,6 @@ impl MirrorRunner {
             let took = Duration::from_millis(u64::try_from(now.0 - since.0).unwrap_or(0));
             self.shared.mirror_totals.set_last_failover(took);
         }
-    }
-
-    /// Leaves the log as it is: the operator has asked for a stop before the cut began.
-    fn skip_cut(&mut self, partition: &mut PartitionState) {
-        let log_end = self.lease.view.log_end();
-        self.feed(partition, LogEvent::Truncated { log_end, records_cut: 0, starts_over: false });
     }
 
     /// Checks whether an awaited condition holds.
@@ -339,15 +332,6 @@ impl MirrorRunner {
             }
             MirrorInput::FollowersMoved | MirrorInput::HighWatermarkMoved => {
                 self.check_awaited(partition);
-            }
-            MirrorInput::OffsetsLowered { generation, cut } => {
-                if generation == self.generation && self.machine.awaits_cut(cut.offset()) {
-                    if self.machine.is_to_stop() {
-                        self.skip_cut(partition);
-                    } else {
-                        self.cut(cut);
-                    }
-                }
             }
             MirrorInput::LogStartRefused { generation, wanted, high_watermark } => {
                 if generation == self.generation {
@@ -464,7 +448,8 @@ fn mirroring_of(role: &MirrorRole) -> Option<(MirrorName, DesiredState, Controll
             let mirrored_before = stop.is_some() || (last_stop.is_none() && !adopted);
             let keeps_local_records = *keeps_local_records;
             let record = record_of(stop, mirrored_before, false);
-            let record = ControllerRecord { keeps_local_records, ..record };
+            let is_same_mirror = stop.is_some_and(|stop| stop.mirror == *mirror);
+            let record = ControllerRecord { keeps_local_records, is_same_mirror, ..record };
             let desired = match desired {
                 MirrorDesired::Active => DesiredState::Active,
                 MirrorDesired::Paused => DesiredState::Paused,
@@ -487,5 +472,7 @@ fn record_of(stop: Option<&MirrorStop>, mirrored_before: bool, stopped: bool) ->
         last_mirror_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.last_mirror_epoch),
         last_mirrored_offset: stop.map_or(Offset::NONE, |stop| stop.last_mirrored_offset),
         keeps_local_records: false,
+        stop_leader_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.leader_epoch),
+        is_same_mirror: true,
     }
 }

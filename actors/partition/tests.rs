@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ::mirror::epochs::EpochEnd;
+use ::mirror::truncation::CommonPrefix;
 use ::mirror::{
     ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,
     MirroringState, SourceEvent, SourceFacts, StoreEvent, StoredState,
@@ -237,7 +237,7 @@ async fn a_cut_at_the_leader_of_a_mirror_makes_no_follower_count_for_more_than_i
         leader.mirror(MirrorInput::Event { leader_epoch: LeaderEpoch(0), event });
     };
     let fetched = |truncations: u64, log_end: i64| {
-        let compared = ComparedLog { leader_epoch: LeaderEpoch(0), truncations };
+        let compared = ComparedLog { leader_epoch: view.serving().leader_epoch, truncations };
         leader.follower_fetched(FollowerFetch {
             compared,
             replica: NodeId(2),
@@ -250,7 +250,7 @@ async fn a_cut_at_the_leader_of_a_mirror_makes_no_follower_count_for_more_than_i
     let copy = |range: std::ops::Range<i64>| {
         let from = Offset(range.start);
         let batches = from_the_source(0, range);
-        leader.mirror_append(LeaderEpoch(0), from, batches, SOURCE, PATIENCE)
+        leader.mirror_append(view.serving().leader_epoch, from, batches, SOURCE, PATIENCE)
     };
     let committed = async || {
         // The mailbox keeps its order: once this is answered, everything before has been handled.
@@ -265,6 +265,7 @@ async fn a_cut_at_the_leader_of_a_mirror_makes_no_follower_count_for_more_than_i
 
     // The source lost offsets 2 to 4 in an unclean election, and now has different records there.
     happens(FetchEvent::Diverged { epoch: LeaderEpoch(0), end_offset: Offset(2) }.into());
+    permit_truncation(&mut nodes, id).await;
     eventually("the log is cut", || view.log_end() == Offset(2)).await;
     // What was fetched above the cut would leave a gap. And once the log is longer than the
     // follower's again, that might not notice that it has other records.
@@ -281,6 +282,20 @@ async fn a_cut_at_the_leader_of_a_mirror_makes_no_follower_count_for_more_than_i
     assert_eq!(committed().await, 2);
     fetched(view.truncations(), 8);
     assert_eq!(committed().await, 8);
+}
+
+/// Does the controller's part of a truncation at offset 2, during which no consumer is served.
+async fn permit_truncation(nodes: &mut TestNodes, id: TopicIdPartition) {
+    let leader = nodes.node(1).partitions.get(&id).unwrap();
+    eventually("a truncation is pending", || leader.shared().is_truncating()).await;
+    let mut event = raft::MirrorEventKind::Truncation.event(id, TimestampMs(1));
+    event.offset = 2;
+    let request =
+        protocol::messages::RecordMirrorEventsRequest { broker_id: 1, events: vec![event] };
+    let decision = nodes.node(1).host.image().decide_record_mirror_events(&request);
+    nodes.agree(&decision.records);
+    elect(nodes, id, 1, 1).await;
+    eventually("consumers are served again", || !leader.shared().is_truncating()).await;
 }
 
 /// The source was compacted further than the mirror has copied. If it then loses records, only a
@@ -336,7 +351,7 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Nothing is awaited from here on, so that no other answer comes between these.
-        let shared = EpochEnd { epoch: leader_epoch, end_offset: Offset(2) };
+        let shared = CommonPrefix { end: Offset(2), is_proven: true };
         let row = StoredState {
             state: MirroringState::Preparing,
             leader_epoch,
@@ -346,6 +361,8 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
         let record = ControllerRecord {
             mirrored_before: true,
             nothing_mirrored: false,
+            stop_leader_epoch: LeaderEpoch::NONE,
+            is_same_mirror: true,
             stopped: false,
             last_mirror_epoch: LeaderEpoch::NONE,
             last_mirrored_offset: Offset::NONE,
@@ -354,7 +371,7 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
         let source = SourceFacts {
             leader_epoch,
             last_mirror_epoch: leader_epoch,
-            copied_end: None,
+            last_stop: None,
             mirroring_from_us: None,
             is_same_topic: true,
         };
@@ -363,14 +380,14 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
             StoreEvent::Read(Some(row)).into(),
             LogEvent::Facts(mirror::own_log::facts(&view)).into(),
             SourceEvent::Facts(source).into(),
-            SourceEvent::EpochEnd(Some(shared)).into(),
+            SourceEvent::Compared(shared).into(),
             stop.into(),
         ];
         for event in events.into_iter().take(if stops { 5 } else { 4 }) {
             leader.mirror(MirrorInput::Event { leader_epoch, event });
         }
+        permit_truncation(&mut nodes, at(topic_id, 0)).await;
         if stops {
-            tokio::time::sleep(Duration::from_millis(300)).await;
             assert_eq!(view.log_end(), Offset(5));
         } else {
             eventually("the log is cut", || view.log_end() == Offset(2)).await;

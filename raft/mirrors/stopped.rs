@@ -87,9 +87,15 @@ impl MetadataImage {
         if matches!(image.stop, StopState::Stopped(_)) {
             return Ok(Vec::new());
         }
+        // A start that never changed the log does not make the stop before it more recent.
+        let repeated = image.stop.last().filter(|last| {
+            last.was_mirrored()
+                && last.last_mirrored_offset.0 == stopped.last_mirrored_offset
+                && image.history.truncations.last().is_some_and(|at| at.offset == last.log_end)
+        });
         let stop = MirrorStop {
-            mirror: mirror.clone(),
-            leader_epoch: request,
+            mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
+            leader_epoch: repeated.map_or(request, |last| last.leader_epoch),
             last_mirror_epoch: LeaderEpoch(stopped.last_mirror_epoch),
             last_mirrored_offset: Offset(stopped.last_mirrored_offset),
             source_end: Offset(stopped.source_end),

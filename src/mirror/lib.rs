@@ -16,14 +16,13 @@
 //! STOPPED goes to the controller's log as well. A failed-over partition therefore never needs
 //! `__mirror_state` again: each new leader accepts writes immediately.
 //!
-//! **Where logs are cut.** A stop stores the last mirror epoch, the newest epoch in the copy. We
-//! have one if we copied this log earlier; the source has one if it copied ours. Everything in our
-//! log up to the end of the larger one was copied, but the source may have ended that epoch
-//! earlier, so it is asked where. A start keeps the log up to there, and cuts what follows. If
-//! there is no such epoch but the log was mirrored before, comparing epochs finds the common
-//! prefix. A log whose records are all deleted goes on at the same point. A cut below what
-//! compaction has read empties the log, which is then copied again. Before a cut, the offsets that
-//! groups committed above it are lowered: other records will take their place.
+//! **Where logs are cut.** A stop stores where the copy ended. The most recent stop, ours or the
+//! source's, limits what both logs have in common, whatever either has deleted since. Comparing
+//! the logs can lower that limit, and records that are not shown to be common count as local
+//! ([`truncation`]). A start truncates the log there; below its log start, the log is emptied and
+//! begins again there. A cut below what compaction has read empties the log, which is then copied
+//! again. Before a cut, the controller records it and raises the leader epoch, so that groups and
+//! connected consumers go back to it: other records will take those offsets.
 //!
 //! **Epochs of the same number.** Only within a cluster is an epoch unique. Two clusters that both
 //! had failovers can have written different records in epochs of the same number. So whoever finds

@@ -44,7 +44,7 @@ mod properties_tests;
 mod scripted_tests;
 mod stopping;
 
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, TimestampMs};
 
 use crate::retry::FailureRetries;
 use crate::states::{DesiredState, MirroringState};
@@ -333,22 +333,19 @@ impl PartitionMirror {
         }
     }
 
-    /// Whether the log is to be cut at `to` now. A cut is prepared first, which takes time, and
-    /// must not happen if the partition has moved on meanwhile.
+    /// While a truncation is due, the leader epoch that must be exceeded before it: ours, so that
+    /// consumers validate their positions, and at a start the source's, which orders the stops.
     #[must_use]
-    pub fn awaits_cut(&self, to: Offset) -> bool {
-        matches!(
-            self,
-            PartitionMirror::Preparing {
-                step: PreparingStep::Truncating { to: at, .. }
-                    | PreparingStep::StartingOver { to: at, .. },
-                ..
-            } | PartitionMirror::Mirroring {
-                step: MirroringStep::Truncating { to: at }
-                    | MirroringStep::Resetting { to: at, .. },
-                ..
-            } if *at == to
-        )
+    pub fn truncation_epoch(&self) -> Option<LeaderEpoch> {
+        let own = self.lead()?.leader_epoch;
+        if let PartitionMirror::Preparing { step, .. } = self
+            && let PreparingStep::Truncating { source_epoch, .. } = step
+        {
+            return Some(own.max(*source_epoch));
+        }
+        let PartitionMirror::Mirroring { step, .. } = self else { return None };
+        matches!(step, MirroringStep::Truncating { .. } | MirroringStep::CopyingAgain)
+            .then_some(own)
     }
 
     /// Whether a MIRRORING partition cuts its log, and must not grow until it fetches again.

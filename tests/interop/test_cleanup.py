@@ -482,8 +482,8 @@ def test_a_standby_without_records_remembers_where_its_copy_ended(two, unique):
 
 
 @pytest.mark.mirroring
-def test_a_hole_is_refused(two, unique):
-    """Starting again would keep neither what was deleted here nor what the source has there."""
+def test_start_below_the_log_start_leaves_no_hole(two, unique):
+    """The offsets that were deleted here hold other records at the source."""
     _, new = two
     topic = create(two[0], unique("orders"), partitions=1)
     produce(two[0], topic, 100)
@@ -492,7 +492,10 @@ def test_a_hole_is_refused(two, unique):
     admin = harness.admin(new.bootstrap)
     for done in admin.delete_records([TopicPartition(topic, 0, 120)]).values():
         done.result(20)
-    refused = new.mirrors().run("--start", "--mirror", "there", "--topics", topic,
-                                "--discard-local-records")
-    assert refused.returncode == 1 and "below the local log start 120" in refused.stderr, refused
-    produce(new, topic, 1, prefix="still writable ")
+    produce(two[0], topic, 100, prefix="late ")
+    refused = new.mirrors().run("--start", "--mirror", "there", "--topics", topic)
+    assert refused.returncode == 1 and "31 record" in refused.stderr, refused
+    new.mirrors().start("there", topic, discard=True)
+    new.mirrors().wait_state("there", topic, "MIRRORING", lag=0)
+    there = load.read_all(two[0].bootstrap, topic, 1)
+    assert load.read_all(new.bootstrap, topic, 1) == there[100:]

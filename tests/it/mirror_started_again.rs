@@ -172,7 +172,7 @@ impl Pair {
     }
 
     /// A lookup above the log's newest epoch, up to the leader's own, returns the log's newest
-    /// epoch and its end.
+    /// epoch and its end. For a consumer, a discarded epoch ends where the log was truncated.
     async fn assert_lookups(&self, local_epoch: LeaderEpoch, shared_end: i64) {
         let leader = self.destination.leader(self.id).await;
         let own = self.destination.seen(self.id).leader_epoch;
@@ -182,7 +182,8 @@ impl Pair {
         assert_eq!(self.end_of_epoch(leader, LeaderEpoch(own.0 + 1)).await, (-1, -1));
         let between = [LeaderEpoch(1), local_epoch, own];
         for epoch in BTreeSet::from(between) {
-            assert_eq!(self.end_of_epoch(leader, epoch).await, (0, end), "{epoch}");
+            let expected = if epoch == local_epoch { shared_end } else { end };
+            assert_eq!(self.end_of_epoch(leader, epoch).await, (0, expected), "{epoch}");
             let found = self.fetch_after(leader, epoch, shared_end + 1).await;
             let diverging = (found.diverging_epoch.epoch, found.diverging_epoch.end_offset);
             assert_eq!((found.error_code, diverging), (0, (0, end)), "{epoch}");

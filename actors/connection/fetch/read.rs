@@ -59,15 +59,18 @@ pub(super) async fn read_partition(
 ) -> Result<Read, ErrorCode> {
     let spec = &due.partition.spec;
     let ServingReplica { handle, view, serving } = found;
+    if options.replica.is_none() && handle.shared().is_truncating() {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     let truncations = view.truncations();
     let mut data = bounds(handle.shared().partition, &view);
     match start_of(&view, spec, options.replica.is_some()) {
-        FetchStart::Readable => {}
+        FetchStart::Readable if !leaves_hole(context, options, &handle, &view, spec) => {}
         FetchStart::Diverging(epoch, end) => {
             data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
             return Ok(Read { data, records_len: 0, urgent: true, has_more: true });
         }
-        FetchStart::OutOfRange => {
+        FetchStart::Readable | FetchStart::OutOfRange => {
             data.error_code = ErrorCode::OffsetOutOfRange.code();
             return Ok(Read { data, records_len: 0, urgent: true, has_more: true });
         }
@@ -121,6 +124,21 @@ pub(super) async fn read_partition(
         || options.replica.is_some()
             && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
     Ok(Read { data, records_len, urgent, has_more })
+}
+
+/// Whether a follower's empty log begins above this one, which a mirror may have restarted at a
+/// lower offset while the follower was away. The follower then has to begin at this log's start.
+fn leaves_hole(
+    context: &RequestContext,
+    options: &ReadOptions,
+    handle: &PartitionHandle,
+    view: &ReadView,
+    spec: &FetchSpec,
+) -> bool {
+    options.replica.is_some()
+        && spec.log_start == spec.offset
+        && spec.offset > view.log_start()
+        && may_differ(&context.broker.host.image(), handle.shared().id(), options.replica)
 }
 
 /// Where to begin reading: at the fetched offset, or at the last records below it that this log

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::epochs::EpochEnd;
 use mirror::retry::Backoff;
+use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicName};
 use storage::ReadView;
@@ -59,7 +59,7 @@ pub struct EpochQuestion {
     /// The log here.
     pub log: Arc<ReadView>,
     /// Receives the result.
-    pub reply: Reply<Option<EpochEnd>>,
+    pub reply: Reply<CommonPrefix>,
 }
 
 /// The surveys of the source.
@@ -384,7 +384,7 @@ impl MirrorState {
         let host = Arc::clone(&self.host);
         self.spawn(async move {
             // Whoever asked has given up by then, and asks again.
-            let asked = timeout(ANSWER_DEADLINE, source.common_epoch_end(&log, epoch)).await;
+            let asked = timeout(ANSWER_DEADLINE, source.common_prefix(&log, epoch)).await;
             let Ok(end) = asked else { return };
             let end = end.map_err(|failure| match failure {
                 // Only this broker is down; the retry finds the new leader.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use mirror::overlap::Overlap;
+use mirror::truncation::CommonPrefix;
 use net::Client;
 use protocol::ids::{LeaderEpoch, Offset};
 use storage::ReadView;
@@ -39,32 +40,37 @@ pub struct SourceLog {
 }
 
 impl SourceLog {
-    /// The largest epoch not above `epoch` in which the source has no other records than `log`,
-    /// and its end at the source. `None` if the source has no epoch this old.
+    /// Compares `log` with the source's, from `epoch` down. Where either has deleted the records,
+    /// the result is only a limit: a log places the end of a deleted epoch at its own start.
     ///
     /// # Errors
     /// The leader did not respond, has moved, or refused; or `log` cannot be read.
-    pub async fn common_epoch_end(
+    pub async fn common_prefix(
         &self,
         log: &Arc<ReadView>,
         mut epoch: LeaderEpoch,
-    ) -> Result<Option<EpochEnd>, Failure> {
-        let mut shared_end = None;
+    ) -> Result<CommonPrefix, Failure> {
+        let (start, mut end) = (log.log_start(), log.log_end());
         while epoch >= LeaderEpoch(0) {
-            let Some(found) = self.epoch_end(epoch).await? else { break };
-            let Some(offsets) = self.find_other_records(log, found).await? else {
-                return Ok(Some(found));
+            let deleted = EpochEnd { epoch, end_offset: start };
+            let ours = own_log::epoch_end(log, epoch).unwrap_or(deleted);
+            let theirs = self.epoch_end(ours.epoch).await?;
+            end = end.min(ours.end_offset).min(theirs.unwrap_or(ours).end_offset);
+            let Some(theirs) = theirs.filter(|_| end > start) else {
+                return Ok(CommonPrefix { end, is_proven: false });
             };
-            let SourcePartition { topic, partition, .. } = &self.partition;
-            tracing::info!(
-                %topic, %partition, epoch = %found.epoch, from = %offsets.start,
-                "the source has other records in a leader epoch of the same number"
-            );
-            shared_end = Some(offsets.start);
-            epoch = LeaderEpoch(found.epoch.0 - 1);
+            if theirs.epoch == ours.epoch
+                && let Some(offsets) =
+                    same_epochs::offsets_of(log, EpochEnd { end_offset: end, ..ours })
+            {
+                let differs = self.differs(log, offsets).await?;
+                if differs != Some(true) {
+                    return Ok(CommonPrefix { end, is_proven: differs.is_some() });
+                }
+            }
+            epoch = theirs.epoch.min(LeaderEpoch(ours.epoch.0 - 1));
         }
-        // All epochs in both logs are different ones.
-        Ok(shared_end.map(|end_offset| EpochEnd { epoch: LeaderEpoch::NONE, end_offset }))
+        Ok(CommonPrefix { end: Offset::ZERO, is_proven: true })
     }
 
     async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, Failure> {
@@ -72,35 +78,23 @@ impl SourceLog {
         source::epoch_end(client, partition, self.leader, epoch, self.deadline).await
     }
 
-    /// The offsets that `log` has of an epoch of the source, if its records there are others.
-    async fn find_other_records(
+    /// Whether the last record that both logs have at `offsets` is another one at the source.
+    /// `None` if the source has deleted them.
+    async fn differs(
         &self,
         log: &Arc<ReadView>,
-        theirs: EpochEnd,
-    ) -> Result<Option<Range<Offset>>, Failure> {
-        let ours = own_log::epoch_end(log, theirs.epoch);
-        let ours = ours.filter(|ours| ours.epoch == theirs.epoch);
-        let Some(offsets) = ours.and_then(|ours| same_epochs::offsets_of(log, ours)) else {
-            return Ok(None);
-        };
-        let common = offsets.start..offsets.end.min(theirs.end_offset);
-        // A copy of the source's epoch would not begin after its end.
-        let differs = common.is_empty() || self.differs(log, common).await?;
-        Ok(differs.then_some(offsets))
-    }
-
-    /// Whether the last record that both logs have at `offsets` is another one at the source.
-    async fn differs(&self, log: &Arc<ReadView>, offsets: Range<Offset>) -> Result<bool, Failure> {
+        offsets: Range<Offset>,
+    ) -> Result<Option<bool>, Failure> {
         let mut distance = 1;
         loop {
             let from = offsets.start.max(Offset(offsets.end.0.saturating_sub(distance)));
             let _permit = self.samples.acquire().await;
-            let Some(theirs) = self.sample(from).await? else { return Ok(false) };
+            let Some(theirs) = self.sample(from).await? else { return Ok(None) };
             let found = same_epochs::compare(log, theirs, offsets.clone()).await;
             match found.map_err(|error| Failure::other(error.to_string()))? {
-                Overlap::Same => return Ok(false),
-                Overlap::Different => return Ok(true),
-                Overlap::Nothing if from == offsets.start => return Ok(false),
+                Overlap::Same => return Ok(Some(false)),
+                Overlap::Different => return Ok(Some(true)),
+                Overlap::Nothing if from == offsets.start => return Ok(Some(false)),
                 Overlap::Nothing => distance = distance.saturating_mul(STEP),
             }
         }
@@ -114,7 +108,7 @@ impl SourceLog {
     /// agree. Only the last records that both still have there are compared.
     ///
     /// # Errors
-    /// As [`SourceLog::common_epoch_end`].
+    /// As [`SourceLog::common_prefix`].
     pub async fn contradicts(&self, log: &Arc<ReadView>) -> Result<bool, Failure> {
         let offsets = match self.epoch_end(log.last_epoch()).await {
             Ok(Some(theirs)) => own_log::epoch_end(log, theirs.epoch)
@@ -128,7 +122,7 @@ impl SourceLog {
             Err(failure) => return Err(failure),
         };
         match offsets.filter(|offsets| !offsets.is_empty()) {
-            Some(offsets) => self.differs(log, offsets).await,
+            Some(offsets) => Ok(self.differs(log, offsets).await? == Some(true)),
             None => Ok(false),
         }
     }

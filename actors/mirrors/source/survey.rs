@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use mirror::truncation::Stop;
 use mirror::{MirroringState, SourceError, SourceFacts};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicName};
@@ -61,7 +62,7 @@ pub struct SourceMirrors {
 struct SourceMirrorRow {
     last_mirror_epoch: LeaderEpoch,
     /// As in [`SourceFacts`].
-    copied_end: Option<Offset>,
+    last_stop: Option<Stop>,
     /// The mirror that is not STOPPED, if one is.
     active: Option<String>,
 }
@@ -241,7 +242,7 @@ impl Survey {
         Ok(SourceFacts {
             leader_epoch: leader.epoch,
             last_mirror_epoch: row.map_or(LeaderEpoch::NONE, |row| row.last_mirror_epoch),
-            copied_end: row.and_then(|row| row.copied_end),
+            last_stop: row.and_then(|row| row.last_stop),
             mirroring_from_us: row.and_then(|row| row.active.clone()),
             is_same_topic: matches!(
                 self.topics.get(&partition.topic),
@@ -367,14 +368,11 @@ impl SourceMirrors {
                     let at = (name.clone(), PartitionIndex(partition.partition_index));
                     let epoch = LeaderEpoch(partition.last_mirror_epoch);
                     let stopped = partition.state == MirroringState::Stopped.name();
-                    // A copy that lacked records, or was never compared, says nothing.
-                    let copied_end = partition.last_mirrored_offset + 1;
-                    let complete = stopped
-                        && epoch == LeaderEpoch::NONE
-                        && partition.source_offset == copied_end;
+                    let leader_epoch = LeaderEpoch(partition.stop_leader_epoch);
+                    let end = Offset(partition.last_mirrored_offset.saturating_add(1).max(0));
                     let row = SourceMirrorRow {
                         last_mirror_epoch: epoch,
-                        copied_end: complete.then_some(Offset(copied_end)),
+                        last_stop: (leader_epoch.0 >= 0).then_some(Stop { leader_epoch, end }),
                         active: (!stopped).then(|| mirror.mirror_name.clone()),
                     };
                     mirrors.merge(at, row);
@@ -387,7 +385,7 @@ impl SourceMirrors {
     fn merge(&mut self, at: (TopicName, PartitionIndex), other: SourceMirrorRow) {
         let row = self.rows.entry(at).or_insert_with(|| other.clone());
         row.last_mirror_epoch = row.last_mirror_epoch.max(other.last_mirror_epoch);
-        row.copied_end = row.copied_end.max(other.copied_end);
+        row.last_stop = row.last_stop.max(other.last_stop);
         row.active = row.active.take().or(other.active);
     }
 }

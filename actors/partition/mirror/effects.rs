@@ -27,16 +27,13 @@ impl MirrorRunner {
             MirrorEffect::Announce { from, to, reason } => self.announce(from, to, reason),
             MirrorEffect::ReadLog => self.read_log(),
             MirrorEffect::AskSource => self.ask_source(),
-            MirrorEffect::AskSourceEpochEnd { epoch } => self.ask_source_epoch_end(epoch),
+            MirrorEffect::CompareLogs { epoch } => self.compare_logs(epoch),
             MirrorEffect::FindEpochEnd { epoch } => {
                 let end = own_log::epoch_end(&self.lease.view, epoch);
                 return Some(LogEvent::EpochEnd(end).into());
             }
             MirrorEffect::CountLocalRecords { from } => self.count_local_records(from),
-            MirrorEffect::Truncate { to } => self.lower_offsets(LogChange::Truncate(to)),
-            MirrorEffect::Reset { start } if start < self.lease.view.log_end() => {
-                self.lower_offsets(LogChange::Reset(start));
-            }
+            MirrorEffect::Truncate { to } => return self.truncate(to),
             MirrorEffect::Reset { start } => self.cut(LogChange::Reset(start)),
             MirrorEffect::CopyAgain => self.copy_again(),
             MirrorEffect::ReportGap { from, to } => self.report_gap(from, to),
@@ -130,15 +127,6 @@ impl MirrorRunner {
             }
             (Err(error), _) => self.fail_step(&error.to_string()),
         }
-    }
-
-    fn copy_again(&self) {
-        tracing::warn!(
-            topic = %self.shared.topic, partition = %self.shared.partition,
-            mirror = %self.mirror, log_end = %self.lease.view.log_end(),
-            "the source has replaced records that its compaction had read: copying the log again"
-        );
-        self.cut(LogChange::Reset(Offset::ZERO));
     }
 
     fn report_gap(&self, from: Offset, to: Offset) {

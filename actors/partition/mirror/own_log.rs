@@ -91,6 +91,7 @@ fn local_records(
     from: Offset,
     until: Instant,
 ) -> Result<LocalRecords, storage::Error> {
+    let from = from.max(view.log_start());
     let (mut records, mut at) = (LocalRecords::default(), from);
     loop {
         let headers = view.headers(at)?;

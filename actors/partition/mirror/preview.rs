@@ -73,17 +73,14 @@ pub async fn preview(
     loop {
         let answer = match first_question(&effects)? {
             Question::Log => LogEvent::Facts(own_log::facts(&view)).into(),
-            Question::OwnEpochEnd(epoch) => {
-                LogEvent::EpochEnd(own_log::epoch_end(&view, epoch)).into()
-            }
             Question::Source => {
                 let facts = services.source_facts(&mirror, source.clone()).await;
                 note(&mut problem, facts.map_or_else(SourceEvent::Failed, SourceEvent::Facts))
             }
-            Question::SourceEpochEnd(epoch) => {
+            Question::CompareLogs(epoch) => {
                 let log = Arc::clone(&view);
-                let end = services.source_epoch_end(&mirror, source.clone(), epoch, log).await;
-                note(&mut problem, end.map_or_else(SourceEvent::Failed, SourceEvent::EpochEnd))
+                let end = services.compare_logs(&mirror, source.clone(), epoch, log).await;
+                note(&mut problem, end.map_or_else(SourceEvent::Failed, SourceEvent::Compared))
             }
             Question::Retry => {
                 let why = problem.take().unwrap_or_else(|| "the source does not answer".into());
@@ -104,9 +101,8 @@ pub async fn preview(
 /// What the machine wants to know next, or the end of the preview.
 enum Question {
     Log,
-    OwnEpochEnd(LeaderEpoch),
     Source,
-    SourceEpochEnd(LeaderEpoch),
+    CompareLogs(LeaderEpoch),
     /// It would wait and ask the source again.
     Retry,
     Cut(Offset),
@@ -118,9 +114,8 @@ fn first_question(effects: &[MirrorEffect]) -> Result<Question, Obstacle> {
         return Ok(match effect {
             MirrorEffect::CancelTimer => continue,
             MirrorEffect::ReadLog => Question::Log,
-            MirrorEffect::FindEpochEnd { epoch } => Question::OwnEpochEnd(*epoch),
             MirrorEffect::AskSource => Question::Source,
-            MirrorEffect::AskSourceEpochEnd { epoch } => Question::SourceEpochEnd(*epoch),
+            MirrorEffect::CompareLogs { epoch } => Question::CompareLogs(*epoch),
             MirrorEffect::SetTimer { .. } => Question::Retry,
             MirrorEffect::CountLocalRecords { from } => Question::Cut(*from),
             // Only FAILED is written before the comparison is complete.
@@ -129,9 +124,9 @@ fn first_question(effects: &[MirrorEffect]) -> Result<Question, Obstacle> {
                 return Err(Obstacle { reason, is_final: row.attempt < 0 });
             }
             // Nothing is left to cut: at most a log without records begins again.
-            MirrorEffect::AwaitFollowers { .. }
-            | MirrorEffect::Reset { .. }
-            | MirrorEffect::Truncate { .. } => Question::Nothing,
+            MirrorEffect::AwaitFollowers { .. } | MirrorEffect::Truncate { .. } => {
+                Question::Nothing
+            }
             other => return Err(format!("unexpected while preparing: {other}").into()),
         });
     }

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use mirror::{
     LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
 };
@@ -12,11 +11,8 @@ use tokio::time::Instant;
 
 use super::own_log::LocalRecords;
 use super::services::{StopRecord, StoreError};
-use super::{LogChange, MirrorInput, MirrorRunner, own_log};
+use super::{MirrorRunner, own_log};
 use crate::crash_point::crash_point_of;
-use crate::error::Error;
-use crate::partition::PartitionMsg;
-use crate::partition::leader::tell;
 use crate::runtimes::AbortOnDrop;
 
 impl MirrorRunner {
@@ -60,13 +56,13 @@ impl MirrorRunner {
         });
     }
 
-    pub(super) fn ask_source_epoch_end(&self, epoch: LeaderEpoch) {
+    pub(super) fn compare_logs(&self, epoch: LeaderEpoch) {
         let answer = self.answer();
         let partition = self.source_partition();
         let log = Arc::clone(&self.lease.view);
-        let end = self.services.source_epoch_end(&self.mirror, partition, epoch, log);
+        let end = self.services.compare_logs(&self.mirror, partition, epoch, log);
         self.spawn(async move {
-            answer(end.await.map_or_else(SourceEvent::Failed, SourceEvent::EpochEnd));
+            answer(end.await.map_or_else(SourceEvent::Failed, SourceEvent::Compared));
         });
     }
 
@@ -75,28 +71,6 @@ impl MirrorRunner {
         let reached = self.services.probe_source(&self.mirror);
         self.spawn(async move {
             answer(reached.await.map_or_else(SourceEvent::Failed, |()| SourceEvent::Reached));
-        });
-    }
-
-    fn lower_offsets_to(&self, end: Offset) -> BoxFuture<'static, Result<(), Error>> {
-        let epoch = self.lease.view.epoch_at(Offset(end.0 - 1)).unwrap_or(LeaderEpoch::NONE);
-        self.services.lower_offsets(self.source_partition(), end, epoch)
-    }
-
-    /// Lowers the offsets that groups committed above a cut, before the log is cut: if this node
-    /// dies in between, the next leader does both again.
-    pub(super) fn lower_offsets(&self, cut: LogChange) {
-        let answer = self.answer();
-        let (partition, generation) = (self.partition.clone(), self.generation);
-        let lowered = self.lower_offsets_to(cut.offset());
-        self.spawn(async move {
-            match lowered.await {
-                Ok(()) => {
-                    let input = MirrorInput::OffsetsLowered { generation, cut };
-                    tell(&partition, PartitionMsg::Mirror(input));
-                }
-                Err(error) => answer(MirrorEvent::StepFailed { reason: error.to_string() }),
-            }
         });
     }
 

@@ -3,10 +3,11 @@
 //! a deadline that the implementation sets.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use mirror::epochs::EpochEnd;
+use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use raft::MirrorName;
@@ -79,23 +80,23 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         partition: SourcePartition,
     ) -> BoxFuture<'static, Result<SourceFacts, SourceError>>;
 
-    /// The source's largest epoch that is not above `epoch`, and its end. Leaves out epochs in
-    /// which the source has other records than `log`.
-    fn source_epoch_end(
+    /// Compares `log` with the source's, from `epoch` down.
+    fn compare_logs(
         &self,
         mirror: &MirrorName,
         partition: SourcePartition,
         epoch: LeaderEpoch,
         log: Arc<ReadView>,
-    ) -> BoxFuture<'static, Result<Option<EpochEnd>, SourceError>>;
+    ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>>;
 
-    /// Lowers the offsets that groups committed above `to`, where the partition's log is about to
-    /// be cut. `epoch` is that of the record before it.
-    fn lower_offsets(
+    /// Has the controller record that the log is about to be truncated at `to`. `epoch` is that of
+    /// the record before it, and `discarded` has those of the records after it.
+    fn record_truncation(
         &self,
         partition: SourcePartition,
         to: Offset,
         epoch: LeaderEpoch,
+        discarded: RangeInclusive<LeaderEpoch>,
     ) -> BoxFuture<'static, Result<(), Error>>;
 
     /// Whether the source answers at all.

@@ -30,13 +30,12 @@ pub enum MirrorEffect {
     /// Ask the source for its leader epoch, its last mirror epoch for us, and whether it mirrors
     /// this partition from us. Answer: `SourceEvent::Facts` or `Failed`.
     AskSource,
-    /// Ask the source's leader where an epoch ends. Epochs in which it has other records than our
-    /// log are skipped. Answer: `SourceEvent::EpochEnd` or `Failed`.
-    AskSourceEpochEnd {
-        /// The requested epoch.
+    /// Compare our log with the source's. Answer: `SourceEvent::Compared` or `Failed`.
+    CompareLogs {
+        /// The newest epoch that they can have in common.
         epoch: LeaderEpoch,
     },
-    /// Do the same lookup in our own log. Answer: `LogEvent::EpochEnd`.
+    /// Find where an epoch ends in our own log. Answer: `LogEvent::EpochEnd`.
     FindEpochEnd {
         /// The requested epoch.
         epoch: LeaderEpoch,
@@ -47,7 +46,8 @@ pub enum MirrorEffect {
         /// The first offset that a truncation would remove.
         from: Offset,
     },
-    /// Truncate the log. Answer: `LogEvent::Truncated`.
+    /// Raise the leader epoch and truncate the log; below its start, it begins again there.
+    /// Answer: `LogEvent::Truncated`.
     Truncate {
         /// The first offset to remove.
         to: Offset,
@@ -137,8 +137,8 @@ impl fmt::Display for MirrorEffect {
             }
             MirrorEffect::ReadLog => f.write_str("read-log"),
             MirrorEffect::AskSource => f.write_str("ask-source"),
-            MirrorEffect::AskSourceEpochEnd { epoch } => {
-                write!(f, "ask-source-epoch-end epoch={epoch}")
+            MirrorEffect::CompareLogs { epoch } => {
+                write!(f, "compare-logs epoch={epoch}")
             }
             MirrorEffect::FindEpochEnd { epoch } => write!(f, "find-epoch-end epoch={epoch}"),
             MirrorEffect::CountLocalRecords { from } => {

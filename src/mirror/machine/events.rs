@@ -6,7 +6,7 @@ use crate::epochs::EpochEnd;
 use crate::retry::FailureRetries;
 use crate::states::DesiredState;
 use crate::stored::StoredState;
-use crate::truncation::LogFacts;
+use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 /// One event, grouped by origin.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +50,17 @@ pub struct ControllerRecord {
     pub last_mirrored_offset: Offset,
     /// Whether the partition fails rather than cut records that were written here.
     pub keeps_local_records: bool,
+    /// Our leader epoch at the latest recorded stop; `NONE` without one.
+    pub stop_leader_epoch: LeaderEpoch,
+    /// Whether that stop was in this mirror. Another one may have had another source.
+    pub is_same_mirror: bool,
+}
+
+impl ControllerRecord {
+    /// Whether a stop has recorded where the mirrored records end.
+    pub(crate) fn has_stop(&self) -> bool {
+        self.nothing_mirrored || self.last_mirror_epoch != LeaderEpoch::NONE
+    }
 }
 
 /// Changes of leadership, of the desired state and of the controller's record.
@@ -149,9 +160,8 @@ pub struct SourceFacts {
     pub last_mirror_epoch: LeaderEpoch,
     /// The source's mirror that copies this partition from us, if any: a loop.
     pub mirroring_from_us: Option<String>,
-    /// Where the source's copy of this log ended when it was stopped, if it had no epoch to name
-    /// but was complete: it was empty then. Everything from there on was written here later.
-    pub copied_end: Option<Offset>,
+    /// Where the source last stopped copying this log, if it reports that.
+    pub last_stop: Option<Stop>,
     /// Whether the source named the topic's id, and it is ours. Without ids, a topic created again
     /// looks like the old one.
     pub is_same_topic: bool,
@@ -233,8 +243,8 @@ pub enum SourceError {
 pub enum SourceEvent {
     /// Answer to `AskSource`.
     Facts(SourceFacts),
-    /// Answer to `AskSourceEpochEnd`; `None` if the source knows no epoch that old.
-    EpochEnd(Option<EpochEnd>),
+    /// Answer to `CompareLogs`.
+    Compared(CommonPrefix),
     /// A request to the source failed.
     Failed(SourceError),
     /// A broker of the source answered again; the answer to `ProbeSource`, or unprompted.
@@ -324,7 +334,7 @@ impl MirrorEvent {
             },
             MirrorEvent::Source(event) => match event {
                 SourceEvent::Facts(_) => "SourceFacts",
-                SourceEvent::EpochEnd(_) => "SourceEpochEnd",
+                SourceEvent::Compared(_) => "LogsCompared",
                 SourceEvent::Failed(_) => "SourceFailed",
                 SourceEvent::Reached => "SourceReached",
             },

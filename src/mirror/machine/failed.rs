@@ -247,7 +247,7 @@ pub(super) fn on_source(
             | Failure::TopicMissing { .. }
             | Failure::ForGood,
             SourceEvent::Facts(_)
-            | SourceEvent::EpochEnd(_)
+            | SourceEvent::Compared(_)
             | SourceEvent::Failed(_)
             | SourceEvent::Reached,
         ) => keep(PartitionMirror::Failed { context, failure }),

@@ -94,7 +94,7 @@ pub(super) fn on_source(
         (
             step,
             SourceEvent::Facts(_)
-            | SourceEvent::EpochEnd(_)
+            | SourceEvent::Compared(_)
             | SourceEvent::Failed(_)
             | SourceEvent::Reached,
         ) => keep(PartitionMirror::EpochFencing { context, step }),

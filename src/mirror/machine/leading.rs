@@ -403,11 +403,6 @@ fn enter(context: Box<Context>, then: Then, now: TimestampMs) -> Outcome {
     }
 }
 
-/// The newest last mirror epoch known on this side, from any mirror.
-pub(super) fn own_last_mirror_epoch(context: &Context) -> LeaderEpoch {
-    context.lead.record.last_mirror_epoch.max(context.row.last_mirror_epoch)
-}
-
 /// The first offset after the mirrored records, according to a stop.
 pub(super) fn after_mirrored(row: &StoredState) -> Offset {
     Offset((row.last_mirrored_offset.0 + 1).max(0))

@@ -12,7 +12,7 @@ use crate::epochs::{self, EpochEnd};
 use crate::retry::UNREACHABLE_LIMIT_MS;
 use crate::states::MirroringState;
 use crate::stored::StoredState;
-use crate::truncation::{self, LogFacts, STARTS_OVER};
+use crate::truncation::{LogFacts, STARTS_OVER};
 
 /// What MIRRORING does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -269,18 +269,14 @@ fn on_divergence(
 ) -> Outcome {
     // What is deleted here is deleted at the source too: the log may be emptied.
     let end_offset = found.map_or(log.start, |own| own.end_offset).min(answer.end_offset);
-    let shared = EpochEnd { epoch: answer.epoch, end_offset };
-    match truncation::point(log, Some(shared)) {
-        Ok(to) if to < log.end => truncate(context, attempt, to, log.start),
-        Ok(_) => {
-            let reason = format!(
-                "the source answered a diverging epoch {} ending at {}, which cuts nothing here",
-                answer.epoch, answer.end_offset
-            );
-            failed::on_error(context, attempt, &reason)
-        }
-        Err(truncation::BelowLogStart { .. }) => truncate(context, attempt, log.start, log.start),
+    if end_offset < log.end {
+        return truncate(context, attempt, end_offset, log.start);
     }
+    let reason = format!(
+        "the source answered a diverging epoch {} ending at {}, which cuts nothing here",
+        answer.epoch, answer.end_offset
+    );
+    failed::on_error(context, attempt, &reason)
 }
 
 /// Describes a cut in the next row, which is written once no follower holds more.
@@ -335,7 +331,7 @@ pub(super) fn on_source(
                 cancel_timer(unreachable_since),
             )
         }
-        SourceEvent::Facts(_) | SourceEvent::EpochEnd(_) => stay(context, step, attempt),
+        SourceEvent::Facts(_) | SourceEvent::Compared(_) => stay(context, step, attempt),
     }
 }
 

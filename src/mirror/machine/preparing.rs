@@ -3,7 +3,7 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
-use super::leading::{own_last_mirror_epoch, stop, write};
+use super::leading::{stop, write};
 use super::{
     Context, LogEvent, MirrorEffect, Outcome, PartitionMirror, SourceEvent, SourceFacts, Then,
     failed, keep,
@@ -11,7 +11,7 @@ use super::{
 use crate::epochs;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
-use crate::truncation::{self, Comparison, LogFacts, Plan, STARTS_OVER};
+use crate::truncation::{self, CommonPrefix, LogFacts, STARTS_OVER};
 
 /// What PREPARING waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,41 +23,16 @@ pub enum PreparingStep {
         /// Our log.
         log: LogFacts,
     },
-    /// The end of the last mirror epoch in our log.
-    FindingEnd {
+    /// The comparison of our log with the source's.
+    Comparing {
         /// Our log.
         log: LogFacts,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
-        /// The last mirror epoch.
+        /// What the most recent stop says.
+        limit: CommonPrefix,
+        /// The newest epoch to compare.
         epoch: LeaderEpoch,
-    },
-    /// The source's end of one of our epochs, in the search for the common prefix.
-    ComparingAtSource {
-        /// Our log.
-        log: LogFacts,
-        /// The source's leader epoch.
-        source_epoch: LeaderEpoch,
-        /// The epoch of ours that was requested.
-        epoch: LeaderEpoch,
-        /// Upper bound of the common prefix.
-        bound: Offset,
-        /// Whether everything below the bound was copied, from or to the source. Then only the
-        /// source's answer can shorten the prefix.
-        copied: bool,
-    },
-    /// Our end of the epoch that the source returned.
-    ComparingHere {
-        /// Our log.
-        log: LogFacts,
-        /// The source's leader epoch.
-        source_epoch: LeaderEpoch,
-        /// The epoch and end that the source returned.
-        answer: epochs::EpochEnd,
-        /// Upper bound of the common prefix.
-        bound: Offset,
-        /// As in `ComparingAtSource`.
-        copied: bool,
     },
     /// Whether a truncation would remove records that were written here.
     CountingLocalRecords {
@@ -69,13 +44,6 @@ pub enum PreparingStep {
     /// The truncation of the log.
     Truncating {
         /// The new log end.
-        to: Offset,
-        /// The source's leader epoch.
-        source_epoch: LeaderEpoch,
-    },
-    /// The log, all of whose records are deleted, to begin again at a lower offset.
-    StartingOver {
-        /// The new start and end.
         to: Offset,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
@@ -99,20 +67,13 @@ impl PreparingStep {
         match self {
             PreparingStep::ReadingLog => vec![MirrorEffect::ReadLog],
             PreparingStep::AskingSource { .. } => vec![MirrorEffect::AskSource],
-            PreparingStep::FindingEnd { epoch, .. } => {
-                vec![MirrorEffect::FindEpochEnd { epoch: *epoch }]
-            }
-            PreparingStep::ComparingAtSource { epoch, .. } => {
-                vec![MirrorEffect::AskSourceEpochEnd { epoch: *epoch }]
-            }
-            PreparingStep::ComparingHere { answer, .. } => {
-                vec![MirrorEffect::FindEpochEnd { epoch: answer.epoch }]
+            PreparingStep::Comparing { epoch, .. } => {
+                vec![MirrorEffect::CompareLogs { epoch: *epoch }]
             }
             PreparingStep::CountingLocalRecords { to, .. } => {
                 vec![MirrorEffect::CountLocalRecords { from: *to }]
             }
             PreparingStep::Truncating { to, .. } => vec![MirrorEffect::Truncate { to: *to }],
-            PreparingStep::StartingOver { to, .. } => vec![MirrorEffect::Reset { start: *to }],
             PreparingStep::AwaitingFollowers { end, .. } => {
                 vec![MirrorEffect::AwaitFollowers { end: *end }]
             }
@@ -136,15 +97,11 @@ fn stay(context: Box<Context>, step: PreparingStep) -> Outcome {
 /// Handles a stop. A running truncation finishes first, so that its records are counted.
 pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> Outcome {
     match step {
-        PreparingStep::Truncating { .. } | PreparingStep::StartingOver { .. } => {
-            stay(context, step)
-        }
+        PreparingStep::Truncating { .. } => stay(context, step),
         PreparingStep::AwaitingFollowers { end, cut, .. } => stop_after_cut(context, end, cut),
         PreparingStep::ReadingLog
         | PreparingStep::AskingSource { .. }
-        | PreparingStep::FindingEnd { .. }
-        | PreparingStep::ComparingAtSource { .. }
-        | PreparingStep::ComparingHere { .. }
+        | PreparingStep::Comparing { .. }
         | PreparingStep::CountingLocalRecords { .. } => stop(context),
     }
 }
@@ -159,31 +116,12 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
         (PreparingStep::ReadingLog, LogEvent::Facts(log)) => {
             go(context, PreparingStep::AskingSource { log })
         }
-        (PreparingStep::FindingEnd { log, source_epoch, epoch }, LogEvent::EpochEnd(found)) => {
-            // The last mirror epoch may have gone on here, or at the source, after the last record
-            // that was copied.
-            let found = found.filter(|found| found.end_offset > log.start);
-            let (epoch, bound) = found.map_or_else(
-                // All its records are deleted here: what is left is local.
-                || (epoch, own_end(&context, epoch).map_or(log.start, |end| end.min(log.start))),
-                |found| (found.epoch, found.end_offset.min(log.end)),
-            );
-            let copied = true;
-            let step =
-                PreparingStep::ComparingAtSource { log, source_epoch, epoch, bound, copied };
-            go(context, step)
-        }
-        (
-            PreparingStep::ComparingHere { log, source_epoch, answer, bound, copied },
-            LogEvent::EpochEnd(found),
-        ) => compare(context, log, source_epoch, (answer, found), bound, copied),
         (
             PreparingStep::CountingLocalRecords { to, source_epoch },
             LogEvent::LocalRecords { records, is_minimum },
         ) => on_local_records(context, to, source_epoch, records, is_minimum),
         (
-            PreparingStep::Truncating { source_epoch, .. }
-            | PreparingStep::StartingOver { source_epoch, .. },
+            PreparingStep::Truncating { source_epoch, .. },
             LogEvent::Truncated { log_end, records_cut, starts_over },
         ) => {
             if context.lead.desired == DesiredState::Stopped {
@@ -204,35 +142,6 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             | LogEvent::Truncated { .. }
             | LogEvent::FollowersAligned,
         ) => stay(context, step),
-    }
-}
-
-/// Compares the ends of one epoch: the source's answer and what our log has for it.
-fn compare(
-    context: Box<Context>,
-    log: LogFacts,
-    source_epoch: LeaderEpoch,
-    (answer, found): (epochs::EpochEnd, Option<epochs::EpochEnd>),
-    bound: Offset,
-    copied: bool,
-) -> Outcome {
-    match truncation::compare(answer, found, bound) {
-        Comparison::Agree { point } => {
-            let found = Some(epochs::EpochEnd { epoch: answer.epoch, end_offset: point });
-            cut(context, &log, source_epoch, truncation::point(&log, found))
-        }
-        Comparison::AskAgain { epoch, bound } => {
-            let step =
-                PreparingStep::ComparingAtSource { log, source_epoch, epoch, bound, copied };
-            go(context, step)
-        }
-        Comparison::Nothing if copied => {
-            // What is deleted here was the same once: the log may be emptied, but not refused.
-            let end_offset = answer.end_offset.min(bound).min(log.start);
-            let found = Some(epochs::EpochEnd { epoch: answer.epoch, end_offset });
-            cut(context, &log, source_epoch, truncation::point(&log, found))
-        }
-        Comparison::Nothing => cut(context, &log, source_epoch, truncation::point(&log, None)),
     }
 }
 
@@ -266,27 +175,11 @@ pub(super) fn on_source(
             on_facts(context, log, facts)
         }
         (
-            PreparingStep::ComparingAtSource { log, source_epoch, bound, copied, .. },
-            SourceEvent::EpochEnd(answer),
-        ) => match answer {
-            _ if log.is_empty() => {
-                let end = answer.map_or(bound, |answer| answer.end_offset.min(bound));
-                let shared = epochs::EpochEnd { epoch: LeaderEpoch::NONE, end_offset: end };
-                cut(context, &log, source_epoch, truncation::point(&log, Some(shared)))
-            }
-            Some(answer) => {
-                let step =
-                    PreparingStep::ComparingHere { log, source_epoch, answer, bound, copied };
-                go(context, step)
-            }
-            None if copied => {
-                let found = Some(epochs::EpochEnd { epoch: LeaderEpoch::NONE, end_offset: bound });
-                cut(context, &log, source_epoch, truncation::point(&log, found))
-            }
-            None => cut(context, &log, source_epoch, truncation::point(&log, None)),
-        },
+            PreparingStep::Comparing { log, source_epoch, limit, .. },
+            SourceEvent::Compared(found),
+        ) => cut(context, &log, source_epoch, truncation::point(limit, found)),
         (
-            step @ (PreparingStep::AskingSource { .. } | PreparingStep::ComparingAtSource { .. }),
+            step @ (PreparingStep::AskingSource { .. } | PreparingStep::Comparing { .. }),
             SourceEvent::Failed(error),
         ) => {
             let attempt = context.row.attempt;
@@ -301,7 +194,7 @@ pub(super) fn on_source(
         (
             step,
             SourceEvent::Facts(_)
-            | SourceEvent::EpochEnd(_)
+            | SourceEvent::Compared(_)
             | SourceEvent::Failed(_)
             | SourceEvent::Reached,
         ) => stay(context, step),
@@ -318,38 +211,14 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         return failed::on_error(context, attempt, &reason);
     }
     let source_epoch = facts.leader_epoch;
-    let own = own_last_mirror_epoch(&context);
-    let record = context.lead.record;
-    // The source's copy of this log was empty when it stopped, so it has no epoch to name, only
-    // its end. That counts if it came later than our own last stop.
-    let is_later = |end: &Offset| end.0 > record.last_mirrored_offset.0 + 1;
-    if let Some(end_offset) = facts.copied_end
-        && log.end > Offset::ZERO
-        && (!record.mirrored_before || is_later(&end_offset))
-    {
-        let shared = epochs::EpochEnd { epoch: LeaderEpoch::NONE, end_offset };
-        return cut(context, &log, source_epoch, truncation::point(&log, Some(shared)));
-    }
-    match truncation::plan(&log, own, facts.last_mirror_epoch, &record) {
-        Plan::Keep => keep_all(context, log.end, source_epoch),
-        Plan::EndAtSource { epoch } => {
-            let bound = own_end(&context, epoch).map_or(log.end, |end| end.min(log.end));
-            compare_at_source(context, log, source_epoch, epoch, bound)
+    match truncation::limit(&log, &context.lead.record, &facts) {
+        Some((limit, LeaderEpoch::NONE)) => {
+            cut(context, &log, source_epoch, truncation::point(limit, limit))
         }
-        Plan::StartOver => cut(context, &log, source_epoch, truncation::point(&log, None)),
-        Plan::EndOf { epoch } => {
-            go(context, PreparingStep::FindingEnd { log, source_epoch, epoch })
+        Some((limit, epoch)) => {
+            go(context, PreparingStep::Comparing { log, source_epoch, limit, epoch })
         }
-        Plan::CommonPrefix { epoch } => {
-            let bound = log.end;
-            compare_at_source(context, log, source_epoch, epoch, bound)
-        }
-        Plan::CutLocal => {
-            let end_offset = Offset(record.last_mirrored_offset.0 + 1);
-            let kept = epochs::EpochEnd { epoch: LeaderEpoch::NONE, end_offset };
-            cut(context, &log, source_epoch, truncation::point(&log, Some(kept)))
-        }
-        Plan::Refuse => {
+        None => {
             let reason = format!(
                 "the topic here holds {} records that never came from a mirror; save those you \
                  need, delete the topic and start it again, or mirror another one",
@@ -360,46 +229,15 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
     }
 }
 
-/// Where the records of our own last mirror epoch ended here when it was stopped: the source may
-/// have gone on in it.
-fn own_end(context: &Context, epoch: LeaderEpoch) -> Option<Offset> {
-    let record = &context.lead.record;
-    let is_own = epoch == record.last_mirror_epoch && record.last_mirrored_offset >= Offset::ZERO;
-    is_own.then_some(Offset(record.last_mirrored_offset.0 + 1))
-}
-
-fn compare_at_source(
-    context: Box<Context>,
-    log: LogFacts,
-    source_epoch: LeaderEpoch,
-    epoch: LeaderEpoch,
-    bound: Offset,
-) -> Outcome {
-    let copied = false;
-    go(context, PreparingStep::ComparingAtSource { log, source_epoch, epoch, bound, copied })
-}
-
-fn cut(
-    context: Box<Context>,
-    log: &LogFacts,
-    source_epoch: LeaderEpoch,
-    point: Result<Offset, truncation::BelowLogStart>,
-) -> Outcome {
-    match point {
-        Ok(to) if to < log.start => go(context, PreparingStep::StartingOver { to, source_epoch }),
-        Ok(to) if to < log.end && context.lead.record.keeps_local_records => {
-            go(context, PreparingStep::CountingLocalRecords { to, source_epoch })
-        }
-        Ok(to) if to < log.end => go(context, PreparingStep::Truncating { to, source_epoch }),
-        Ok(_) => keep_all(context, log.end, source_epoch),
-        Err(error) => failed::for_good(context, error.to_string()),
-    }
-}
-
-/// The log has nothing that the source lacks.
-fn keep_all(context: Box<Context>, end: Offset, source_epoch: LeaderEpoch) -> Outcome {
-    let (cut, starts_over) = (0, false);
-    go(context, PreparingStep::AwaitingFollowers { end, cut, starts_over, source_epoch })
+fn cut(context: Box<Context>, log: &LogFacts, source_epoch: LeaderEpoch, to: Offset) -> Outcome {
+    let step = if to >= log.end {
+        PreparingStep::AwaitingFollowers { end: log.end, cut: 0, starts_over: false, source_epoch }
+    } else if context.lead.record.keeps_local_records && !log.is_empty() {
+        PreparingStep::CountingLocalRecords { to, source_epoch }
+    } else {
+        PreparingStep::Truncating { to, source_epoch }
+    };
+    go(context, step)
 }
 
 fn finish(

@@ -1,5 +1,7 @@
 //! What a preview of a start finds out without changing anything.
 
+use protocol::ids::Offset;
+
 use super::*;
 use crate::truncation::LogFacts;
 
@@ -8,6 +10,8 @@ fn a_log_that_was_never_a_copy_ends_with_the_reason() {
     let record = ControllerRecord {
         mirrored_before: false,
         nothing_mirrored: false,
+        stop_leader_epoch: LeaderEpoch::NONE,
+        is_same_mirror: true,
         stopped: false,
         last_mirror_epoch: LeaderEpoch::NONE,
         last_mirrored_offset: Offset::NONE,
@@ -22,7 +26,7 @@ fn a_log_that_was_never_a_copy_ends_with_the_reason() {
     let facts = SourceFacts {
         leader_epoch: LeaderEpoch(1),
         last_mirror_epoch: LeaderEpoch::NONE,
-        copied_end: None,
+        last_stop: None,
         mirroring_from_us: None,
         is_same_topic: true,
     };

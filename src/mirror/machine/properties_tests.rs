@@ -10,7 +10,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use super::*;
 use crate::epochs::EpochEnd;
-use crate::truncation::LogFacts;
+use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 fn epoch() -> impl Strategy<Value = LeaderEpoch> {
     (-1..40_i32).prop_map(LeaderEpoch)
@@ -55,6 +55,8 @@ fn record() -> impl Strategy<Value = ControllerRecord> {
             ControllerRecord {
                 mirrored_before,
                 nothing_mirrored,
+                stop_leader_epoch: LeaderEpoch::NONE,
+                is_same_mirror: true,
                 stopped,
                 last_mirror_epoch,
                 last_mirrored_offset,
@@ -101,12 +103,13 @@ fn source() -> impl Strategy<Value = SourceEvent> {
             SourceEvent::Facts(SourceFacts {
                 leader_epoch: leader,
                 last_mirror_epoch: lme,
-                copied_end: (lme == LeaderEpoch::NONE).then_some(Offset(3)),
+                last_stop: looping.then_some(Stop { leader_epoch: leader, end: Offset(3) }),
                 mirroring_from_us: (looping && leader.0 % 4 == 0).then(|| "back".into()),
                 is_same_topic: leader.0 % 3 != 0,
             })
         }),
-        2 => end().prop_map(SourceEvent::EpochEnd),
+        2 => (offset(), any::<bool>())
+            .prop_map(|(end, is_proven)| SourceEvent::Compared(CommonPrefix { end, is_proven })),
         3 => error().prop_map(SourceEvent::Failed),
         1 => Just(SourceEvent::Reached),
     ]
@@ -213,6 +216,8 @@ fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
         record: ControllerRecord {
             mirrored_before: true,
             nothing_mirrored: false,
+            stop_leader_epoch: LeaderEpoch::NONE,
+            is_same_mirror: true,
             stopped: false,
             last_mirror_epoch: epoch,
             last_mirrored_offset: log.end,
@@ -234,7 +239,7 @@ fn fit(
     let facts = SourceFacts {
         leader_epoch: epoch,
         last_mirror_epoch: log.newest_epoch,
-        copied_end: None,
+        last_stop: None,
         mirroring_from_us: None,
         is_same_topic: true,
     };
@@ -246,14 +251,10 @@ fn fit(
         PartitionMirror::Preparing { step, .. } => match step {
             PreparingStep::ReadingLog => LogEvent::Facts(log).into(),
             PreparingStep::AskingSource { .. } => SourceEvent::Facts(facts).into(),
-            PreparingStep::FindingEnd { .. } | PreparingStep::ComparingHere { .. } => {
-                LogEvent::EpochEnd(end).into()
+            PreparingStep::Comparing { .. } => {
+                SourceEvent::Compared(CommonPrefix { end: log.end, is_proven: true }).into()
             }
-            PreparingStep::ComparingAtSource { .. } => SourceEvent::EpochEnd(end).into(),
             PreparingStep::Truncating { .. } => truncated.into(),
-            PreparingStep::StartingOver { to, .. } => {
-                LogEvent::Truncated { log_end: *to, records_cut: 0, starts_over: false }.into()
-            }
             PreparingStep::CountingLocalRecords { .. } => {
                 LogEvent::LocalRecords { records: 0, is_minimum: false }.into()
             }
@@ -488,9 +489,8 @@ fn a_stop_forgets_a_cut_that_has_not_happened() {
     for event in events {
         (machine, _) = next(&machine, event, TimestampMs(0)).unwrap();
     }
-    assert!(machine.awaits_cut(Offset(6)), "{machine:?}");
-    assert!(!machine.awaits_cut(Offset(5)));
+    assert_eq!(machine.truncation_epoch(), Some(LeaderEpoch(12)), "{machine:?}");
     let stop = LeadershipEvent::ControllerChanged { desired, record };
     (machine, _) = next(&machine, stop.into(), TimestampMs(0)).unwrap();
-    assert!(!machine.awaits_cut(Offset(6)), "{machine:?}");
+    assert_eq!(machine.truncation_epoch(), None, "{machine:?}");
 }

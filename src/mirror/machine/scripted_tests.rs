@@ -10,7 +10,7 @@ use super::*;
 use crate::GOLDEN;
 use crate::epochs::EpochEnd;
 use crate::retry::Backoff;
-use crate::truncation::LogFacts;
+use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 /// A command's words: `name key=value flag`.
 struct Words<'a> {
@@ -66,6 +66,8 @@ impl<'a> Words<'a> {
         ControllerRecord {
             mirrored_before: self.has("mirrored-before"),
             nothing_mirrored: self.has("nothing-mirrored"),
+            stop_leader_epoch: self.epoch("stop-epoch"),
+            is_same_mirror: !self.has("other-mirror"),
             stopped: self.has("stopped"),
             last_mirror_epoch: self.epoch("lme"),
             last_mirrored_offset: Offset(self.number("last", -1)),
@@ -231,12 +233,19 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
         "source" => SourceEvent::Facts(SourceFacts {
             leader_epoch: words.epoch("epoch"),
             last_mirror_epoch: words.epoch("lme"),
-            copied_end: words.values.contains_key("copied").then(|| words.offset("copied")),
+            last_stop: words.values.contains_key("copied").then(|| Stop {
+                leader_epoch: words.epoch("stop-epoch"),
+                end: words.offset("copied"),
+            }),
             mirroring_from_us: words.values.get("loop").map(|name| (*name).to_owned()),
             is_same_topic: !words.has("without-id"),
         })
         .into(),
-        "source-epoch-end" => SourceEvent::EpochEnd(words.end()).into(),
+        "compared" => SourceEvent::Compared(CommonPrefix {
+            end: words.offset("end"),
+            is_proven: !words.has("unproven"),
+        })
+        .into(),
         "source-failed" => SourceEvent::Failed(words.source_error()).into(),
         "reached" => SourceEvent::Reached.into(),
         "fetched" => FetchEvent::Succeeded.into(),

@@ -164,9 +164,8 @@ fn store_stop_point(context: Box<Context>, log: LogFacts, now: TimestampMs) -> O
 /// earlier stop no record is known to be a copy, unless the mirror itself created the topic.
 fn stop_point(context: &Context, log: &LogFacts) -> (LeaderEpoch, Offset) {
     let record = context.lead.record;
-    let stopped_before = record.nothing_mirrored || record.last_mirror_epoch != LeaderEpoch::NONE;
     let is_local = context.row.stops_uncompared() && log.newest_epoch > record.last_mirror_epoch;
-    if is_local && stopped_before {
+    if is_local && record.has_stop() {
         (record.last_mirror_epoch, record.last_mirrored_offset)
     } else if is_local && !record.mirrored_before {
         (LeaderEpoch::NONE, NEVER_COMPARED)

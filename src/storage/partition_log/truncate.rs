@@ -42,13 +42,7 @@ impl PartitionLog {
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
         let cut = self.find_cut(to)?;
-        let span = u64::try_from(end.since(cut.log_end)).unwrap_or(0);
-        let counted = match self.bytes_after(&cut) <= COUNTED_BYTES_MAX {
-            true => self.count_records(&cut).ok(),
-            false => None,
-        };
-        // A damaged tail must not prevent the truncation.
-        let records_cut = counted.unwrap_or(span);
+        let records_cut = self.records_after(&cut);
         self.changed = true;
         let mut log_end = cut.log_end;
         let committed = match follows {
@@ -122,6 +116,13 @@ impl PartitionLog {
         Ok(cut)
     }
 
+    /// The number of records that a cut removes, or of offsets if the tail is long or damaged.
+    fn records_after(&self, cut: &Cut) -> u64 {
+        let is_short = self.bytes_after(cut) <= COUNTED_BYTES_MAX;
+        let counted = is_short.then(|| self.count_records(cut).ok()).flatten();
+        counted.unwrap_or(u64::try_from(self.next_offset.since(cut.log_end)).unwrap_or(0))
+    }
+
     fn bytes_after(&self, cut: &Cut) -> u64 {
         let segments = self.view.segments();
         let bytes: u64 = segments[cut.segment..].iter().map(|segment| segment.bytes()).sum();
@@ -137,7 +138,10 @@ impl PartitionLog {
             let mut scan = Scan::headers(segment, &self.files, from, end, ReadMode::MayBlock);
             while let Some(found) = scan.next()? {
                 if !found.header.is_control() {
-                    records += u64::try_from(found.header.record_count).unwrap_or(0);
+                    // The log may start inside the batch.
+                    let offsets = found.header.next_offset().0 - cut.log_end.0;
+                    records +=
+                        u64::try_from(offsets.min(found.header.record_count.into())).unwrap_or(0);
                 }
             }
             from = 0;
@@ -212,13 +216,13 @@ impl PartitionLog {
         }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        let cut = self.next_offset.since(self.view.log_start());
+        let all = Cut { segment: 0, position: 0, log_end: self.view.log_start() };
+        let records_cut = self.records_after(&all);
         self.changed = true;
         self.note_lost(self.next_offset, start, follows);
         let applied = self.apply_reset(start);
         self.or_close(applied)?;
         self.check_in_debug();
-        let records_cut = u64::try_from(cut).unwrap_or(0);
         Ok(Truncated { log_end: start, records_cut, starts_over: false })
     }
 

@@ -23,7 +23,8 @@ use protocol::messages::{
 use super::model::key_of;
 use super::site::{Site, TOPIC, accepted, records_of, retry};
 
-const GROUP: &str = "g";
+/// The group whose offsets are mirrored.
+pub const GROUP: &str = "g";
 
 /// An idempotent producer's state for one partition.
 #[derive(Default)]

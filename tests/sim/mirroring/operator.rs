@@ -18,6 +18,7 @@ use protocol::messages::{
     StopMirrorTopicsResponse,
 };
 
+use super::clients::GROUP;
 use super::site::{Site, TOPIC, accepted, retry};
 
 const MIRROR: &str = "m";
@@ -38,10 +39,22 @@ impl Site {
     pub async fn create_mirror(&self, source: &Site) {
         let latency = Duration::from_millis(1 + self.cluster.random.next_u64() % 20);
         self.cluster.to_source.lead_to(&source.cluster.running, latency);
-        let (name, value) = ("bootstrap.servers".to_owned(), Some(source.bootstrap.join(",")));
+        let servers = source.bootstrap.join(",");
+        // Compiling the default patterns would take a third of a run.
+        let config = [
+            ("bootstrap.servers", servers.as_str()),
+            ("mirror.topics.exclude", ""),
+            ("mirror.topic.properties.exclude", ""),
+            ("mirror.groups.include", GROUP),
+            ("mirror.groups.exclude", ""),
+        ];
+        let config = config.map(|(name, value)| CreatableMirrorConfig {
+            name: name.to_owned(),
+            value: Some(value.to_owned()),
+        });
         let request = CreateMirrorRequest {
             mirror_name: MIRROR.to_owned(),
-            config: vec![CreatableMirrorConfig { name, value }],
+            config: config.into(),
             ..Default::default()
         };
         let response: CreateMirrorResponse = self.call_any(request).await.unwrap();

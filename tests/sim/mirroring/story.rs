@@ -83,7 +83,7 @@ impl Story {
             Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &settings, trace)).await)
         };
         // The second cluster's default must never apply to the topic.
-        let sites = [site(0, RETENTION_MS).await, site(1, RETENTION_MS).await];
+        let sites = [site(0, RETENTION_MS).await, site(1, 1).await];
         let (random, is_compacted) = (Entropy::seeded(seed), seed.is_multiple_of(5));
         let configs = [
             ("cleanup.policy", if is_compacted { "compact" } else { "delete" }),

@@ -1,0 +1,96 @@
+//! Truncates a leader's log so that no consumer skips the records that replace the old ones.
+//!
+//! The controller records the truncation, and then raises the leader epoch, which makes consumers
+//! validate their positions (KIP-320). In the new epoch the state machine repeats its effect, and
+//! the log is truncated. Consumers are not served meanwhile: they would validate against the old
+//! log. If this node dies in between, the next leader takes all steps again.
+
+use std::sync::Arc;
+
+use mirror::{LogEvent, MirrorEvent};
+use protocol::ids::{LeaderEpoch, Offset};
+
+use super::{LogChange, MirrorRunner};
+use crate::runtimes::AbortOnDrop;
+
+/// A truncation from its announcement until the log has changed.
+#[derive(Debug)]
+pub(super) struct PendingTruncation {
+    /// The leader epoch to exceed.
+    epoch: LeaderEpoch,
+    /// The number of the last recorded truncation before this one.
+    previous: i32,
+    _requests: AbortOnDrop,
+    _blocks_consumers: Arc<()>,
+}
+
+impl MirrorRunner {
+    /// Takes the next step of a truncation. Returns its result if a stop has overtaken it.
+    pub(super) fn truncate(&mut self, to: Offset) -> Option<MirrorEvent> {
+        if !self.prepare_truncation(Some(to)) {
+            return None;
+        }
+        let view = &self.lease.view;
+        if self.machine.is_to_stop() {
+            let log_end = view.log_end();
+            return Some(
+                LogEvent::Truncated { log_end, records_cut: 0, starts_over: false }.into(),
+            );
+        }
+        self.cut(if to < view.log_start() {
+            LogChange::Reset(to)
+        } else {
+            LogChange::Truncate(to)
+        });
+        None
+    }
+
+    /// Like [`MirrorRunner::truncate`], but the same records come back: groups keep their offsets.
+    pub(super) fn copy_again(&mut self) {
+        if self.prepare_truncation(None) {
+            tracing::warn!(
+                topic = %self.shared.topic, partition = %self.shared.partition,
+                mirror = %self.mirror, log_end = %self.lease.view.log_end(),
+                "the source has replaced records that its compaction had read: copying the log \
+                 again"
+            );
+            self.cut(LogChange::Reset(Offset::ZERO));
+        }
+    }
+
+    /// Whether the controller has raised the epoch and recorded `to`, if any. If not, requests it.
+    fn prepare_truncation(&mut self, to: Option<Offset>) -> bool {
+        let (image, id) = (self.host.image(), self.shared.id());
+        let last = image.topics.partition(id).map_or(0, |found| found.history.last_truncation());
+        if let Some(pending) = &self.truncation
+            && self.leader_epoch > pending.epoch
+            && (to.is_none() || last > pending.previous)
+        {
+            self.shared.mirror_totals.epoch_bumps.add(1);
+            return true;
+        }
+        let (view, blocks_consumers) = (&self.lease.view, self.shared.begin_truncation());
+        let recorded = to.map(|to| {
+            let before = view.epoch_at(Offset(to.0 - 1)).unwrap_or(LeaderEpoch::NONE);
+            let discarded =
+                view.epoch_at(to).unwrap_or(LeaderEpoch(0))..=view.newest_epoch_end().0;
+            self.services.record_truncation(self.source_partition(), to, before, discarded)
+        });
+        let epoch = self.machine.truncation_epoch().unwrap_or(self.leader_epoch);
+        let (raised, answer) = (self.services.bump_leader_epoch(id, epoch), self.answer());
+        let requests = self.host.runtimes.spawn_data(async move {
+            for request in recorded.into_iter().chain([raised]) {
+                if let Err(error) = request.await {
+                    return answer(MirrorEvent::StepFailed { reason: error.to_string() });
+                }
+            }
+        });
+        self.truncation = Some(PendingTruncation {
+            epoch,
+            previous: last,
+            _requests: AbortOnDrop::new(requests),
+            _blocks_consumers: blocks_consumers,
+        });
+        false
+    }
+}
