@@ -148,6 +148,8 @@ impl Surveys {
 
     /// Ends the running survey. Its questions wait for the next one.
     pub(super) fn abandon(&mut self) {
+        // A survey that was scheduled behind it has no timer, and would block all later ones.
+        self.next_at = None;
         self.number += 1;
         if let Some(running) = self.running.take() {
             self.waiting.extend(running.questions);
