@@ -75,7 +75,8 @@ make sure that they have ended. Groups in mirror.groups.exclude do not count.
 --verify compares what both clusters have of each partition, batch by batch. Its
 columns are the equal offsets, those that one side has already deleted
 (EXPIRED), and the number of records that compaction has removed on one side.
-A copy that is only behind counts as equal, unless you add --complete.
+A copy that is only behind is EQUAL, and one that lacks the source's oldest
+offsets is PARTIAL. With --complete, both count as different.
 
 After --delete, the source can no longer mirror the topics back and discard only
 what differs, because the mirror knew up to where both are equal. A source that

@@ -192,6 +192,13 @@ fn report(verified: &[Verified], failures: Vec<String>, terminal: Option<usize>)
                 differences.push_str(&paragraph(&line, terminal));
                 "DIFFERENT"
             }
+            (Ok(_), None) if found.starts_later => {
+                let offsets = ranges(found.not_copied.as_slice());
+                outcome.notes.push(format!(
+                    "{topic}-{partition} lacks offsets {offsets}, which the source still has."
+                ));
+                "PARTIAL"
+            }
             (Ok(_), None) if found.equal.is_empty() => "EMPTY",
             (Ok(_), None) => "EQUAL",
         };
@@ -268,6 +275,16 @@ fn ranges(ranges: &[Range<i64>]) -> String {
 mod tests {
     use super::*;
     use crate::cli::mirrors::render::row;
+
+    #[test]
+    fn copy_that_starts_after_its_source_is_not_equal() {
+        let (equal, not_copied) = (std::iter::once(140..200).collect(), Some(100..140));
+        let findings =
+            Ok(Findings { equal, not_copied, starts_later: true, ..Default::default() });
+        let outcome = report(&[Verified { row: row("orders", 0, 0), findings }], Vec::new(), None);
+        assert_eq!(outcome.json["partitions"][0]["result"], "PARTIAL");
+        assert!(outcome.notes[0].contains("lacks offsets 100-139"));
+    }
 
     #[test]
     fn the_report_has_a_row_per_partition() {

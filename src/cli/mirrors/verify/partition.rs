@@ -47,6 +47,8 @@ pub struct Findings {
     pub compacted_is_minimum: bool,
     /// The first offsets that the source has outside of the copy's bounds.
     pub not_copied: Option<Range<i64>>,
+    /// Whether those lie below the copy's log start, so that they will never be copied.
+    pub starts_later: bool,
     /// Offsets after the end of the copy.
     pub behind: i64,
     /// The first difference. Nothing after it was compared.
@@ -109,6 +111,7 @@ impl Pair {
                     findings.behind = (source_end - end_here.max(starts.0)).max(0);
                     let outside =
                         [starts.0..starts.1.min(source_end), end_here.max(starts.0)..source_end];
+                    findings.starts_later = !outside[0].is_empty();
                     findings.not_copied = outside.into_iter().find(|range| !range.is_empty());
                     return Ok(findings);
                 }
