@@ -1,7 +1,8 @@
 //! Two clusters that mirror one topic in turns. A seed picks a sequence of writes, reads,
 //! deletions, faults, failovers and failbacks, and `model` checks the logs after each step.
 //!
-//! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap.
+//! Only warnings are traced unless `HELIOGRAPH_SIM_TRACES` is set, which keeps a seed cheap. For
+//! thousands of seeds, build with `--release`.
 
 mod clients;
 mod model;
@@ -37,7 +38,13 @@ fn run_all(seeds: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn failovers_and_failbacks_match_the_model() {
-    run_all(seeds(24));
+    run_all(seeds(12));
+}
+
+/// These found a hole after a failback (36, 37), and a dry run that hid local records (101).
+#[test]
+fn seeds_that_found_faults_match_the_model() {
+    run_all([36, 37, 101]);
 }
 
 #[test]

@@ -163,8 +163,8 @@ impl Site {
         .await;
     }
 
-    /// The group's offset; 0 without one.
-    pub async fn committed(&self, partition: i32) -> i64 {
+    /// The group's offset, if it has one.
+    pub async fn committed(&self, partition: i32) -> Option<i64> {
         retry("the group's offset", async || {
             let group_id = GROUP.to_owned();
             let group = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
@@ -174,7 +174,7 @@ impl Site {
             accepted(response.groups[0].error_code)?;
             let mut offsets = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
             let found = offsets.find(|found| found.partition_index == partition);
-            Ok(found.map_or(0, |found| found.committed_offset))
+            Ok(found.map(|found| found.committed_offset))
         })
         .await
     }

@@ -206,7 +206,7 @@ impl Story {
     /// Reads from the group's offset to the end, and commits. On the standby that is a drill.
     async fn consume_as_group(&mut self, site: usize, partition: usize) {
         let Partition { index, model, processed, rehearsed, .. } = &mut self.partitions[partition];
-        let from = self.sites[site].committed(*index).await;
+        let from = self.sites[site].committed(*index).await.unwrap_or(0);
         let (_, log) = self.sites[site].leader(*index).await;
         let end = log.log_end().0;
         self.trace.note(&format!("site {site}: the group reads t-{index} from {from} to {end}"));
@@ -371,13 +371,16 @@ impl Story {
                     compare(&original, &log, self.is_compacted)?;
                     model.check(standby, &records(&log), log.log_end().0)?;
                 }
+                let Some(offset) = offset else { return Ok(()) };
                 let start = copy.leader(*index).await.1.log_start().0;
-                let copied = copy.committed(*index).await;
+                let copied = copy.committed(*index).await.ok_or("the group has no offset")?;
                 let is_equal = copied.max(start) == offset.max(start);
                 if is_equal { Ok(()) } else { Err(format!("group at {copied}, not {offset}")) }
             })
             .await;
-            rehearsed.clear();
+            if offset.is_some() {
+                rehearsed.clear();
+            }
             ends.push(source.leader(*index).await.1.log_end().0);
         }
         let is_true = |row: &Row| {
