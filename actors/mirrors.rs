@@ -16,6 +16,7 @@ mod offset_changes;
 pub mod shared;
 pub mod shared_budget;
 pub mod source;
+pub mod start_parts;
 pub mod sync;
 pub mod sync_status;
 pub mod throttled;

@@ -177,7 +177,7 @@ fn decide_request(
                 configs: &configs,
                 seed: inputs.seed,
             };
-            answer(key, image.decide_start_mirror_topics(request, args))
+            answer(key, image.decide_start_as(authority, request, args))
         }
         Request::StopMirrorTopics(request) => {
             answer(key, image.decide_stop_mirror_topics(request))

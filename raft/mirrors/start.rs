@@ -29,7 +29,7 @@ use crate::records::{
     Listing, MetadataRecord, MirrorDesired, MirrorPartitionStarted, MirrorTopicListing,
     MirrorTopicState, PartitionChange, ResourceKind,
 };
-use crate::topics::{NewTopic, check_room, is_internal};
+use crate::topics::{Authority, NewTopic, check_room, is_internal};
 
 /// Input for a Start besides its request.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +52,38 @@ struct StartedTopic {
 }
 
 impl MetadataImage {
+    /// Decides a client's start as it stands. Topics that a mirror has discovered start only if
+    /// they are still new and still match its patterns: an operator may have stopped a pattern, or
+    /// created a topic, since the mirror compared them. The others get no result.
+    ///
+    /// # Errors
+    /// As [`MetadataImage::decide_start_mirror_topics`].
+    pub fn decide_start_as(
+        &self,
+        authority: Authority,
+        request: &StartMirrorTopicsRequest,
+        args: StartArgs<'_>,
+    ) -> Result<Decision<StartMirrorTopicsResponse>, Error> {
+        if authority == Authority::Client {
+            return self.decide_start_mirror_topics(request, args);
+        }
+        let mirror = self.existing_mirror(&request.mirror_name)?;
+        let config = self.mirror_config(&mirror)?;
+        let include = Patterns::new(&config.topics_include)?;
+        let exclude = Patterns::new(&config.topics_exclude)?;
+        let mut request = request.clone();
+        request.topics.retain(|StartMirrorTopic { topic_name: name, .. }| {
+            include.matches(name)
+                && !exclude.matches(name)
+                && self.topics.by_name(name).is_none()
+                && self.mirrors.listing(&mirror, name) != Some(Listing::Excluded)
+        });
+        // With the mirror's own patterns, no topic counts as started by name.
+        request.include_patterns = config.topics_include;
+        request.include_patterns.retain(|pattern| !config.topics_exclude.contains(pattern));
+        self.decide_start_mirror_topics(&request, args)
+    }
+
     /// Starts topics in a mirror and stores the patterns of the request; one result per topic.
     ///
     /// # Errors

@@ -540,7 +540,7 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= known".to_owned()])
 }
 
-/// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE]`.
+/// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE] [as=mirror]`.
 fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let topics = args.words[1..].iter().map(|word| {
         let mut parts = word.split(':');
@@ -565,14 +565,14 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         settings.insert(parts[1].to_owned(), parts[2].to_owned());
     }
     let topic_ids = script.fresh_ids(request.topics.len());
-    let args = StartArgs {
+    let start = StartArgs {
         replication_factor: (args.text("rf") != Some("unset"))
             .then(|| args.get("rf").unwrap_or(2)),
         topic_ids: &topic_ids,
         configs: &configs,
         seed: 0,
     };
-    let decision = script.image.decide_start_mirror_topics(&request, args);
+    let decision = script.image.decide_start_as(authority(args), &request, start);
     finish(script, decision, |response| {
         let result = |t: &start_mirror_topics_response::MirrorTopicResult| {
             outcome(&t.name, t.error_code, t.error_message.as_deref())

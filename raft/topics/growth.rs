@@ -17,12 +17,12 @@ use crate::error::Error;
 use crate::image::{MetadataImage, TopicImage};
 use crate::records::{MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop};
 
-/// On whose behalf partitions are added.
+/// On whose behalf topics are changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Authority {
     /// A client: refused on a mirror topic that is not stopped.
     Client,
-    /// The mirror that feeds the topic: its source has more partitions.
+    /// The mirror that feeds the topic: its source has changed.
     Mirror,
 }
 

@@ -116,6 +116,8 @@ async fn reference_client_gets_the_responses_it_expects() {
 async fn failover_to_a_reference_cluster_and_back_discards_nothing_unasked() {
     let (mut ours, mut theirs) = clusters(3).await;
     let servers = Disguise::start(&theirs, Implementation::Reference).await.bootstrap();
+    assert!(tool(&servers, "--start --topics orders", 1).await.contains("UNKNOWN_MIRROR"));
+    assert!(tool(&servers, "--describe", 1).await.contains("UNKNOWN_MIRROR"));
     theirs.create_mirror(&ours.cluster.bootstrap()).await;
     tool(&servers, "--start --topics orders --wait", 0).await;
     wait_for_copy(&theirs).await;

@@ -19,7 +19,7 @@ use protocol::messages::forward_request::TopicConfigs;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::{StartMirrorTopicsRequest, StartMirrorTopicsResponse};
-use raft::{MetadataImage, MirrorDesired, NEW_PARTITIONS_MAX};
+use raft::{MetadataImage, MirrorDesired};
 use tokio::time::Instant;
 
 use self::settings::StartSettings;
@@ -30,6 +30,7 @@ use crate::error::Error;
 use crate::mirrors::MirrorHandle;
 use crate::mirrors::source::loops;
 use crate::mirrors::source::survey::TopicListing;
+use crate::mirrors::start_parts::parts;
 
 /// Deadline for each of the two requests to the source.
 const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
@@ -37,9 +38,6 @@ const SOURCE_DEADLINE: Duration = Duration::from_secs(20);
 /// How long to wait for the mirror's actor, and how often to check.
 const HANDLE_DEADLINE: Duration = Duration::from_secs(5);
 const HANDLE_PAUSE: Duration = Duration::from_millis(10);
-
-/// Maximum topics per request to the controller.
-const TOPICS_MAX: usize = 1_000;
 
 /// Why the whole request or one topic is refused.
 #[derive(Debug, Clone)]
@@ -141,34 +139,6 @@ async fn run(
     retry::everywhere(context, to_retry).await;
     response.topics.extend(prepared.refused);
     Ok(response)
-}
-
-/// Splits a request into parts that the controller can decide at once, so that other requests get
-/// their turn in between. A topic too large even for that starts with fewer partitions; its mirror
-/// adds the rest, as it does for partitions added at the source.
-fn parts(
-    mut request: StartMirrorTopicsRequest,
-    image: &MetadataImage,
-) -> Vec<StartMirrorTopicsRequest> {
-    let topics = std::mem::take(&mut request.topics);
-    let mut parts = Vec::new();
-    let (mut part, mut partitions) = (request.clone(), 0);
-    for mut topic in topics {
-        let current = image.topics.by_name(&topic.topic_name).map_or(0, |t| t.partition_count());
-        topic.num_partitions =
-            topic.num_partitions.min(current.saturating_add(NEW_PARTITIONS_MAX));
-        let changed = i64::from(topic.num_partitions.max(current));
-        let full = part.topics.len() == TOPICS_MAX
-            || partitions + changed > i64::from(NEW_PARTITIONS_MAX);
-        if full && !part.topics.is_empty() {
-            parts.push(std::mem::replace(&mut part, request.clone()));
-            partitions = 0;
-        }
-        partitions += changed;
-        part.topics.push(topic);
-    }
-    parts.push(part);
-    parts
 }
 
 async fn forward(
@@ -463,31 +433,6 @@ mod tests {
         add_matching(&mut topics, &listing, &patterns);
         let names: Vec<&str> = topics.iter().map(|topic| topic.topic_name.as_str()).collect();
         assert_eq!(names, ["orders", "orders-eu"]);
-    }
-
-    #[test]
-    fn a_large_start_is_cut_into_parts() {
-        let topic = |partitions: i32, name: String| StartMirrorTopic {
-            topic_name: name,
-            num_partitions: partitions,
-            ..StartMirrorTopic::default()
-        };
-        let sizes = [6_000, 4_000, 1, 50_000, 7].into_iter().chain([1; 1_500]).zip(0..);
-        let topics = sizes.map(|(size, n)| topic(size, format!("t{n}"))).collect();
-        let request = StartMirrorTopicsRequest { topics, ..request(&["t.*"], &[]) };
-        let parts = parts(request, &MetadataImage::default());
-        let shapes = parts.iter().map(|part| {
-            assert_eq!(part.include_patterns, ["t.*"]);
-            (part.topics.len(), part.topics.iter().map(|topic| topic.num_partitions).sum::<i32>())
-        });
-        let expected = [(2, 10_000), (1, 1), (1, 10_000), (1_000, 1_006), (501, 501)];
-        assert_eq!(shapes.collect::<Vec<_>>(), expected);
-        assert_eq!(parts[3].topics[0].topic_name, "t4");
-    }
-
-    #[test]
-    fn patterns_alone_are_one_part() {
-        assert_eq!(parts(request(&["t.*"], &[]), &MetadataImage::default()).len(), 1);
     }
 
     #[test]

@@ -1,25 +1,30 @@
 //! Starts topics that appeared at the source and match the mirror's patterns, and stops those that
-//! are excluded now. Owns which ones; the commands are those of an operator.
+//! are excluded now. The controller checks new topics again, in case an operator was faster.
 //!
 //! A topic that exists here is never taken over: it may have records of its own, and clients.
 
-use std::collections::BTreeSet;
-
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
-use protocol::api::{Request, Response};
+use protocol::ids::TopicName;
+use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
     StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse,
 };
-use raft::{Listing, MetadataImage};
+use raft::{ExplicitSettings, Listing, MetadataImage};
 
-use super::{SyncContext, expect, join_errors, refusal};
+use super::settings::{effective, to_copy};
+use super::{
+    CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect, explain, join_errors, refusal,
+    send_to_controller,
+};
+use crate::controller_client::{self, Forwarding};
 use crate::mirrors::source::survey::{Survey, TopicListing};
+use crate::mirrors::source::{self, TopicSettings};
+use crate::mirrors::start_parts::parts;
 use crate::mirrors::unmirrored;
-use crate::peers::Plane;
 
 pub(super) async fn sync(
     context: &SyncContext,
@@ -28,7 +33,7 @@ pub(super) async fn sync(
 ) -> Result<(), String> {
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)
         .map_err(|error| error.to_string())?;
-    let started = start(context, config, &patterns, &survey.listing()).await;
+    let started = start(context, &patterns, &survey.listing()).await;
     let stopped = stop(context, &patterns).await;
     let errors = [started, stopped].map(|result| result.unwrap_or_else(|error| vec![error]));
     join_errors(errors.concat())
@@ -36,31 +41,68 @@ pub(super) async fn sync(
 
 async fn start(
     context: &SyncContext,
-    config: &MirrorConfig,
     patterns: &TopicPatterns,
-    source: &TopicListing,
+    listing: &TopicListing,
 ) -> Result<Vec<String>, String> {
     let image = context.host.image();
-    let new = unmirrored::new_topics(source, &image, context.mirror(), patterns);
+    let new = unmirrored::new_topics(listing, &image, context.mirror(), patterns);
     if new.is_empty() {
         return Ok(Vec::new());
     }
     tracing::info!(mirror = context.mirror(), topics = new.len(), "new topics at the source");
-    let topics = new.into_iter().map(|(name, listed)| StartMirrorTopic {
-        topic_id: listed.topic_id.0,
-        topic_name: name.to_string(),
-        num_partitions: listed.partitions,
-    });
-    // With its patterns, the request marks none of the topics as started by name.
-    let excluded: BTreeSet<&String> = config.topics_exclude.iter().collect();
-    let include = config.topics_include.iter().filter(|pattern| !excluded.contains(pattern));
-    let request = StartMirrorTopicsRequest {
-        mirror_name: context.mirror().to_owned(),
-        topics: topics.collect(),
-        include_patterns: include.cloned().collect(),
-        ..StartMirrorTopicsRequest::default()
+    let names = new.iter().map(|(name, _)| (*name).clone()).collect();
+    let found = source::topic_configs(context.client.clone(), names, SOURCE_DEADLINE).await;
+    let found = found.map_err(explain)?;
+    let (mut topics, mut errors) = (Vec::new(), Vec::new());
+    for (name, listed) in new {
+        match found.get(name) {
+            Some(Ok(_)) => topics.push(StartMirrorTopic {
+                topic_id: listed.topic_id.0,
+                topic_name: name.to_string(),
+                num_partitions: listed.partitions,
+            }),
+            Some(Err(error)) => errors.push(format!("{name}: {error}")),
+            None => errors.push(format!("{name}: the source did not report its settings")),
+        }
+    }
+    let mirror_name = context.mirror().to_owned();
+    let request = StartMirrorTopicsRequest { mirror_name, topics, ..Default::default() };
+    for part in parts(request, &image) {
+        errors.extend(create(context, part, &found).await?);
+    }
+    Ok(errors)
+}
+
+/// Has the controller create topics with the settings that they have at the source.
+async fn create(
+    context: &SyncContext,
+    request: StartMirrorTopicsRequest,
+    settings: &TopicSettings,
+) -> Result<Vec<String>, String> {
+    let host = &context.host;
+    let defaults = effective(&ExplicitSettings::new(), host.settings().broker());
+    let topic_configs = request
+        .topics
+        .iter()
+        .filter_map(|topic| {
+            let theirs =
+                settings.get(&TopicName::from(topic.topic_name.as_str()))?.as_ref().ok()?;
+            let configs = to_copy(theirs, &defaults).into_iter();
+            let configs = configs.map(|(name, value)| TopicConfig { name, value }).collect();
+            Some(TopicConfigs { topic: topic.topic_name.clone(), configs })
+        })
+        .collect();
+    let forwarding = Forwarding { for_mirror: true, topic_configs, ..Forwarding::default() };
+    let answer: StartMirrorTopicsResponse =
+        expect(controller_client::forward(host, forwarding, &request.into()).await)?;
+    // The next steps of this sync include the new topics.
+    let is_seen = |image: &MetadataImage| {
+        answer
+            .topics
+            .iter()
+            .all(|one| one.error_code != 0 || image.topics.by_name(&one.name).is_some())
     };
-    let answer: StartMirrorTopicsResponse = command(context, request.into()).await?;
+    host.wait_for_image(CALL_DEADLINE, is_seen).await;
     let results = answer.topics.iter();
     let refused = results
         .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))
@@ -84,7 +126,14 @@ async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<Str
     let mirror_name = context.mirror().to_owned();
     let request =
         StopMirrorTopicsRequest { mirror_name, topics, ..StopMirrorTopicsRequest::default() };
-    let answer: StopMirrorTopicsResponse = command(context, request.into()).await?;
+    let answer: StopMirrorTopicsResponse = send_to_controller(context, request).await?;
+    // The next steps of this sync must leave the stopped topics alone.
+    let is_seen = |image: &MetadataImage| {
+        let stopped = answer.topics.iter().filter(|one| one.error_code == 0);
+        let mut topics = stopped.filter_map(|one| image.topics.by_name(&one.name));
+        !topics.any(|topic| topic.is_active_in(context.mirror()))
+    };
+    context.host.wait_for_image(CALL_DEADLINE, is_seen).await;
     let results = answer.topics.iter();
     let refused = results
         .filter_map(|one| refusal(&one.name, one.error_code, one.error_message.as_ref()))
@@ -96,15 +145,6 @@ fn is_explicit(image: &MetadataImage, mirror: &str, topic: &str) -> bool {
     image.mirrors.listing(mirror, topic) == Some(Listing::Explicit)
 }
 
-/// Sends a command to this broker, which handles it like an operator's.
-async fn command<R: TryFrom<Response, Error = protocol::Error>>(
-    context: &SyncContext,
-    request: Request,
-) -> Result<R, String> {
-    let link = context.host.peers.link(context.host.node_id(), Plane::Data);
-    expect(link.call(request, context.host.config.network.request_timeout).await)
-}
-
 /// The errors of single topics, unless the whole command was refused.
 fn errors(
     code: i16,
@@ -112,7 +152,7 @@ fn errors(
     refused: Vec<String>,
 ) -> Result<Vec<String>, String> {
     match code {
-        _ if code == 0 || !refused.is_empty() => Ok(refused),
+        0 => Ok(refused),
         code => Err(message.unwrap_or_else(|| format!("error {code}"))),
     }
 }

@@ -9,9 +9,11 @@ use mirror::MirroringState;
 use mirror::patterns::{PatternSet, TopicPatterns};
 use net::{Client, Dialect};
 use protocol::api::{Request, Response};
-use protocol::error_code::ErrorCode;
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
-use protocol::messages::{MetadataRequest, MetadataResponse, StopMirrorTopicsRequest};
+use protocol::messages::{
+    ListMirrorsRequest, MetadataRequest, MetadataResponse, StopMirrorTopicsRequest,
+};
 
 use super::Arguments;
 use super::admin::{MirrorAdmin, TopicRequest};
@@ -58,7 +60,7 @@ pub async fn send(
     }
     if let Request::DescribeMirrors(describe) = &mut request {
         if is_foreign {
-            return client.describe_mirrors(describe.mirror_names.clone(), deadline).await;
+            return describe_foreign(client, describe.mirror_names.clone(), deadline).await;
         }
         describe.whole_cluster = true;
     }
@@ -69,6 +71,27 @@ pub async fn send(
         return Ok(Response::refusal(request.api_key(), code, &why));
     }
     cluster::send_to_a_broker(client, request, deadline).await.map(without_summary)
+}
+
+/// KIP-1279 describes an unknown mirror like an empty one, so only the list tells them apart.
+async fn describe_foreign(
+    client: &Client,
+    names: Vec<String>,
+    deadline: Duration,
+) -> Result<Response, net::Error> {
+    let mut response = client.describe_mirrors(names, deadline).await?;
+    if let Response::DescribeMirrors(described) = &mut response
+        && let [mirror] = &mut described.mirrors[..]
+        && mirror.error_code == 0
+        && mirror.topics.is_empty()
+        && let Response::ListMirrors(list) =
+            client.call_any(ListMirrorsRequest::default(), deadline).await?
+        && list.error_code == 0
+        && !list.mirrors.iter().any(|listed| listed.mirror_name == mirror.mirror_name)
+    {
+        mirror.error_code = MirrorErrorCode::UnknownMirror.code();
+    }
+    Ok(response)
 }
 
 /// Whether a broker that skips our tags would do more than the request allows.
