@@ -56,6 +56,12 @@ Examples:
 
 source.properties needs at least bootstrap.servers, the source's addresses.
 
+Patterns are Java's regular expressions without look-around and back-references.
+A started pattern discovers new topics until --stop is given the same pattern.
+
+On another implementation of KIP-1279, --dry-run, --export and --drain are
+refused, and a topic that exists starts only with --discard-local-records.
+
 --start never discards a record unasked: if a topic has records that the source
 does not have, nothing is started. --export writes a line of JSON for each of
 them, with headers, key and value in base64; the topic takes no writes from then

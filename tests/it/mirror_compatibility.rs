@@ -16,8 +16,11 @@ use crate::disguise::{Disguise, Implementation};
 use crate::fixture::{Fixture, eventually};
 use crate::mirror_commands::{MIRROR, MIRROR_CONFIG, Start, pause, resume, start, stop};
 
-const SETTINGS: [(&str, &str); 2] =
-    [("mirror.topic.num.partitions", "3"), ("default.replication.factor", "1")];
+const SETTINGS: [(&str, &str); 3] = [
+    ("mirror.topic.num.partitions", "3"),
+    ("default.replication.factor", "1"),
+    ("mirror.metadata.refresh.interval.ms", "1000"),
+];
 
 /// A source with a record in each of the three partitions of `orders`, and an empty destination.
 async fn clusters(nodes: usize) -> (Fixture, Fixture) {
@@ -123,6 +126,8 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_unasked() {
     wait_for_copy(&theirs).await;
     let refusal = tool(&servers, "--stop --topics orders --dry-run", 1).await;
     assert!(refusal.contains("--dry-run works only with Heliograph"), "{refusal}");
+    let refusal = tool(&servers, "--stop --topics orders --drain", 1).await;
+    assert!(refusal.contains("--drain works only"), "{refusal}");
     let table = tool(&servers, "--describe", 0).await;
     assert_eq!(table.matches("MIRRORING").count(), 3, "{table}");
 
@@ -166,6 +171,28 @@ async fn kafka_that_reuses_the_mirroring_keys_is_an_ordinary_source() {
     let refusal = tool(&kafka.bootstrap(), "--describe", 1).await;
     assert!(refusal.contains("UNSUPPORTED_VERSION"), "{refusal}");
     assert_eq!(*kafka.undecodable.lock().unwrap(), []);
+    here.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stopped_pattern_discovers_no_more_topics() {
+    let (mut source, mut here) = clusters(1).await;
+    let servers = here.cluster.bootstrap();
+    here.create_mirror(&format!("PLAINTEXT://{}", source.cluster.bootstrap())).await;
+    tool(&servers, r"--start --topics ord.*,new-\d{1,3},unused.*", 0).await;
+    let preview = tool(&servers, "--stop --topics unused.* --dry-run", 0).await;
+    assert!(
+        preview.contains("would be removed from mirror.topics.include: unused.*"),
+        "{preview}"
+    );
+    let stopped = tool(&servers, "--stop --topics ord.*", 0).await;
+    assert!(stopped.contains(r"until stopped: new-\d{1,3},unused.*"), "{stopped}");
+
+    source.create("orders-2", 1, 1).await;
+    source.create("new-1", 1, 1).await;
+    here.wait_for_mirror_state("new-1", 0, "MIRRORING").await;
+    assert!(here.any().host.image().topics.by_name("orders-2").is_none());
     here.cluster.stop().await;
     source.cluster.stop().await;
 }

@@ -1,6 +1,7 @@
 //! `--stop`: makes topics writable, waits until they are, and reports what they lack. A recorded
 //! stop continues without this tool.
 
+mod discovery;
 mod drain;
 mod report;
 mod source;
@@ -16,7 +17,7 @@ use super::admin::{Description, MirrorAdmin, TopicOutcome, TopicRequest};
 use super::plan::StopMode;
 use super::render::PartitionRow;
 use super::wait::{self, WaitStatus};
-use super::{Outcome, change_outcome, succeeded};
+use super::{Outcome, succeeded};
 use crate::cli::columns::{paragraph, terminal_width};
 
 /// How long to wait without `--wait`.
@@ -43,9 +44,10 @@ pub async fn run(
         // It has just been watched, and the clients are waiting.
         window = Duration::ZERO;
     }
+    let included = discovery::included(admin, request.mirror).await;
     let outcomes = admin.stop(request).await?;
     let names = succeeded(&outcomes);
-    let mut outcome = change_outcome("Stopped mirroring", request.mirror, &outcomes);
+    let mut outcome = discovery::outcome(request, &outcomes, included, "are");
     if names.is_empty() {
         return Ok(outcome);
     }
@@ -79,10 +81,12 @@ pub async fn run(
 
 async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {
     let outcomes = preview(admin, request).await?;
-    let failures = change_outcome("", request.mirror, &outcomes).failures;
+    let included = discovery::included(admin, request.mirror).await;
+    let Outcome { failures, notes, .. } =
+        discovery::outcome(request, &outcomes, included, "would be");
     let (names, running) = (succeeded(&outcomes), running(&outcomes));
     if names.is_empty() {
-        return Ok(Outcome { failures, ..Outcome::default() });
+        return Ok(Outcome { failures, notes, ..Outcome::default() });
     }
     let source = source::observe(admin, request, &running, WRITE_WINDOW).await;
     let mut description = admin.describe_all(Some(request.mirror)).await?;
@@ -94,7 +98,7 @@ async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outc
     let terminal = terminal_width();
     Ok(Outcome {
         output: lines.map(|line| paragraph(&line, terminal)).collect(),
-        notes: report.warnings(),
+        notes: [notes, report.warnings()].concat(),
         json: report.json(),
         failures,
         ..Outcome::default()
