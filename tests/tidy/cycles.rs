@@ -1,4 +1,4 @@
-//! Limits the size of import cycles in `actors/`: files in a cycle can only be understood together.
+//! Limits the size of import cycles in `actors/`: their files can only be understood together.
 //!
 //! A file's use of the modules that enclose it does not count, because large actors are split into
 //! a parent with the state and children with its methods.
