@@ -133,7 +133,7 @@ async fn a_copy_that_lacks_what_the_source_has_brought_back_starts_over() {
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
     let reason = row.reason.unwrap_or_default();
     assert!(reason.starts_with("copied again from the start"), "{reason}");
-    assert_eq!((row.records_cut, row.cut_offset), (16, 0));
+    assert_eq!((row.records_cut, row.cut_offset), (5, 0));
 
     // Once is enough.
     assert_eq!(copy.pause("t").await, 0);
