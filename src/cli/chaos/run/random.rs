@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use control::Status;
 use net::Jitter;
 
-use self::FaultKind::{Crash, Cut, Disk, Freeze, Inject, Kill, Panic, Pause, Restart, Slow, Stop};
+use self::FaultKind::{Kill, Panic};
 use super::plan::Step;
 
 const HOLD_MS_MIN: u32 = 100;
@@ -30,40 +30,37 @@ pub enum FaultKind {
     Inject,
 }
 
-/// A kind of fault, and variants of which a round takes one. A variant lists commands; `wait` lets
-/// half of the hold pass, and `hold` all of it. `$A` and `$B` are different brokers, `$N` is any
-/// node, `$V` a voter, `$M` a mirror and `$ACTOR` one of [`ACTORS`].
-type Scenario = (FaultKind, &'static [&'static str]);
-
-const SCENARIOS: &[Scenario] = &[
-    (Kill, &["kill node/$A/partition/*; wait; kill node/controller/controller"]),
-    (Kill, &["kill node/$A/$ACTOR", "kill node/*/$ACTOR"]),
-    (Kill, &["kill node/*/mirror-fetcher/*", "kill node/$A/mirrors"]),
-    (Panic, &["panic node/$A/$ACTOR; hold", "panic node/$V/controller; hold"]),
-    (Pause, &["pause node/$A/$ACTOR; hold"]),
-    (Crash, &["crash $N; hold", "crash controller; hold", "crash $A", "crash all"]),
+/// A round takes one variant of a scenario. A variant lists commands; `wait` lets half of the hold
+/// pass, and `hold` all of it. `$A` and `$B` are different brokers, `$N` is any node, `$V` a
+/// voter, `$M` a mirror and `$ACTOR` one of [`ACTORS`].
+const SCENARIOS: &[&[&str]] = &[
+    &["kill node/$A/partition/*; wait; kill node/controller/controller"],
+    &["kill node/$A/$ACTOR", "kill node/*/$ACTOR"],
+    &["kill node/*/mirror-fetcher/*", "kill node/$A/mirrors"],
+    &["panic node/$A/$ACTOR; hold", "panic node/$V/controller; hold"],
+    &["pause node/$A/$ACTOR; hold"],
+    &["crash $N; hold", "crash controller; hold", "crash $A", "crash all"],
     // A replica that is far behind returns just when a leader is needed.
-    (Crash, &["crash $A; hold; crash $B; start $A; hold"]),
-    (Stop, &["stop $N; wait"]),
-    (Restart, &["restart $N", "restart controller"]),
-    (Freeze, &["freeze $N; hold", "freeze controller; hold"]),
+    &["crash $A; hold; crash $B; start $A; hold"],
+    // A live broker has dropped out of the ISR, and must not be elected.
+    &["pause node/$A/replica-fetcher/*; hold; wait; crash $B; hold"],
+    &["stop $N; wait"],
+    &["restart $N", "restart controller"],
+    &["freeze $N; hold", "freeze controller; hold"],
     // Clients still reach a leader that is being replaced, and that must acknowledge nothing.
-    (Cut, &["cut $A all; hold", "cut $A all --reset; hold"]),
-    (Cut, &["cut $A $B; hold", "cut $N all --one-way; hold", "cut $A $B --one-way; hold"]),
-    (Cut, &["cut $A clients; wait", "cut $A clients --reset; wait"]),
-    (Cut, &["cut mirror:$M source; hold", "cut mirror:$M source --reset; hold"]),
-    (Slow, &["slow $N all; wait", "slow $A clients; wait", "slow mirror:$M source; wait"]),
-    (Disk, &["disk $A full; wait", "disk $A failing; wait", "disk $A slow --delay 20ms; wait"]),
+    &["cut $A all; hold", "cut $A all --reset; hold"],
+    &["cut $A $B; hold", "cut $N all --one-way; hold", "cut $A $B --one-way; hold"],
+    &["cut $A clients; wait", "cut $A clients --reset; wait"],
+    &["cut mirror:$M source; hold", "cut mirror:$M source --reset; hold"],
+    &["slow $N all; wait", "slow $A clients; wait", "slow mirror:$M source; wait"],
+    &["disk $A full; wait", "disk $A failing; wait", "disk $A slow --delay 20ms; wait"],
     // Producers repeat batches that are already in the log.
-    (Inject, &["inject Produce --lose-response --share 0.2; wait"]),
-    (
-        Inject,
-        &[
-            "inject Produce --error NOT_LEADER_OR_FOLLOWER --share 0.3; wait",
-            "inject Produce --delay 300ms --share 0.3; wait",
-            "inject Fetch --close --share 0.3; wait",
-        ],
-    ),
+    &["inject Produce --lose-response --share 0.2; wait"],
+    &[
+        "inject Produce --error NOT_LEADER_OR_FOLLOWER --share 0.3; wait",
+        "inject Produce --delay 300ms --share 0.3; wait",
+        "inject Fetch --close --share 0.3; wait",
+    ],
 ];
 
 const ACTORS: [&str; 7] = [
@@ -141,11 +138,15 @@ impl<'a> Generator<'a> {
             (" all", self.nodes.len() > 1),
             ("mirror", !self.mirrors.is_empty()),
         ];
-        let possible = |text: &&str| needs.iter().all(|(word, met)| *met || !text.contains(word));
+        let possible = |text: &&str| {
+            let words = text.split("; ").filter_map(|command| command.split(' ').next());
+            let mut kinds = words.filter_map(|word| FaultKind::from_str(word, false).ok());
+            kinds.all(|kind| self.allows(kind))
+                && needs.iter().all(|(word, met)| *met || !text.contains(word))
+        };
         SCENARIOS
             .iter()
-            .filter(|(kind, _)| self.allows(*kind))
-            .map(|(_, variants)| variants.iter().copied().filter(possible).collect::<Vec<_>>())
+            .map(|variants| variants.iter().copied().filter(possible).collect::<Vec<_>>())
             .filter(|variants| !variants.is_empty())
             .collect()
     }
@@ -233,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_single_node_is_cut_only_from_its_clients() {
-        for Step { text, .. } in minute(1, 1, &[Cut]) {
+        for Step { text, .. } in minute(1, 1, &[FaultKind::Cut]) {
             assert!(text.starts_with("cut 1 clients") || text == "undo --all", "{text}");
         }
     }
