@@ -58,9 +58,10 @@ setup_examples() (
     npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
     cp package-lock.json node_modules/.installed
   fi
-  # Fills Go's caches, so that the test neither downloads nor compiles its client.
+  # Fills Go's caches, so that the test neither downloads nor compiles its client. Without
+  # optimisation that is quicker; test_examples.py must use the same flags.
   cd ../go
-  CGO_ENABLED=0 go test -vet=off -c -o /dev/null
+  CGO_ENABLED=0 go test -vet=off -gcflags='all=-N -l' -c -o /dev/null
 )
 
 setup_rust

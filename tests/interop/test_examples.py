@@ -13,7 +13,7 @@ pytestmark = pytest.mark.mirroring
 COMMANDS = {
     "python": [sys.executable, "-m", "pytest", "--noconftest", "-p", "no:cacheprovider"],
     "java": harness.java_command("LostResponseTest.java"),
-    "go": ["go", "test", "-vet=off"],
+    "go": ["go", "test", "-vet=off", "-gcflags=all=-N -l"],
     "javascript": ["node", "--test", "outage.test.mjs"],
 }
 
