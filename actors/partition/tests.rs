@@ -325,6 +325,9 @@ async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
         let appended =
             second.mirror_append(LeaderEpoch(1), Offset(11), batches, source, PATIENCE).await;
         assert_eq!(appended.is_ok(), is_kept, "{appended:?}");
+        // A log is emptied only in a new leader epoch.
+        eventually("the leader has decided", || is_kept || second.shared().is_truncating()).await;
+        elect(&mut nodes, id, 2, 2).await;
         let expected = Offset(if is_kept { 21 } else { 0 });
         eventually("the log is kept or emptied", || view.log_end() == expected).await;
     }

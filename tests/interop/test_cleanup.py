@@ -499,3 +499,26 @@ def test_start_below_the_log_start_leaves_no_hole(two, unique):
     new.mirrors().wait_state("there", topic, "MIRRORING", lag=0)
     there = load.read_all(two[0].bootstrap, topic, 1)
     assert load.read_all(new.bootstrap, topic, 1) == there[100:]
+
+
+@pytest.mark.mirroring
+def test_connected_consumer_reads_the_records_that_replace_discarded_ones(two, unique):
+    old, new = two
+    topic = create(old, unique("orders"), partitions=1)
+    produce(old, topic, 100)
+    fail_over(new, topic)
+    produce(new, topic, 50, prefix="drill ")
+    produce(old, topic, 100, prefix="real ")
+    client, seen = consumer(new, unique("connected"), **{"auto.offset.reset": "latest"}), set()
+    client.assign([TopicPartition(topic, 0, 0)])
+
+    def has_read(prefix, count):
+        seen.update(one.key() for one in client.consume(500, 0.2) if not one.error())
+        return sum(key.startswith(prefix) for key in seen) == count
+
+    try:
+        harness.eventually(lambda: has_read(b"drill ", 50), 30, "the local records")
+        new.mirrors().start("there", topic, discard=True)
+        harness.eventually(lambda: has_read(b"real ", 100), 30, "all of the source's records")
+    finally:
+        client.close()
