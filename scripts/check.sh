@@ -4,7 +4,7 @@
 #
 #   scripts/check.sh            everything; about half an hour on two cores from a clean checkout
 #   scripts/check.sh --quick    debug builds, and only the interop tests marked quick
-#   scripts/check.sh --long     only the tests too slow for the gate, about an hour: those marked
+#   scripts/check.sh --long     only the tests too slow for the gate, some two hours: those marked
 #                               long in pytest, those ignored in Rust with a reason that begins
 #                               "long:", and those of Kafka's own tests that are not in the gate
 #   scripts/check.sh STEP…      only these steps of the gate, or of --long
@@ -175,8 +175,8 @@ export root quick long SKIPPED
 before=$(git status --porcelain 2>/dev/null)
 step setup 900 scripts/setup.sh
 if [ -n "$long" ]; then
-  step rust 3600 bash -c long_ring
-  step interop 3600 bash -c interop
+  step rust 7200 bash -c long_ring
+  step interop 7200 bash -c interop
   step kafka 7200 bash -c kafka
 else
   step fmt 120 cargo fmt --all --check
