@@ -5,6 +5,8 @@
 //! cluster's nodes. Their versions are negotiated like all others, but ApiVersions lists them only
 //! for callers that give [`SOFTWARE_NAME`] as their name.
 
+#![allow(clippy::too_many_lines, reason = "generated matches have one arm for each API")]
+
 pub use crate::header::{RequestHeader, ResponseHeader};
 
 use crate::error::Error;

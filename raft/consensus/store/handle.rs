@@ -41,6 +41,7 @@ pub(crate) struct StoreHandle {
     abort: Abort,
 }
 
+#[expect(clippy::large_enum_variant, reason = "there is one for each store")]
 enum Access {
     Thread(mpsc::Sender<Command>),
     InPlace(Mutex<InPlace>),
