@@ -182,7 +182,7 @@ pub async fn survey(
 /// them: they may be so new that some brokers do not know them yet.
 ///
 /// # Errors
-/// As [`survey`].
+/// As [`survey()`].
 pub async fn survey_for_start(
     client: Client,
     topics: Option<Vec<TopicName>>,
