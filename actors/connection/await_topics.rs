@@ -2,6 +2,7 @@
 //! partitions holds its response until all brokers know them and their leaders serve them, so that
 //! the client's next request succeeds. The wait is bounded, and never fails the creation.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -64,12 +65,17 @@ async fn wait_for(host: &Host, broker: NodeId, topics: &[AwaitedTopic]) {
 
 /// Handles an AwaitTopics request.
 pub async fn await_topics(broker: &Broker, request: &AwaitTopicsRequest) -> AwaitTopicsResponse {
+    // Each partition is checked once, however often the request names its topic.
+    let mut counts = BTreeMap::new();
+    for topic in &request.topics {
+        let count = counts.entry(TopicId(topic.topic_id)).or_insert(0);
+        *count = topic.partition_count.max(*count);
+    }
     let served = async {
         let mut pauses = retry_pauses();
-        for topic in &request.topics {
-            for index in 0..topic.partition_count {
-                let partition = PartitionIndex(index);
-                let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
+        for (topic_id, count) in counts {
+            for index in 0..count {
+                let id = TopicIdPartition { topic_id, partition: PartitionIndex(index) };
                 while !is_ready(broker, id).await {
                     tokio::time::sleep(pauses()).await;
                 }

@@ -6,6 +6,7 @@ import uuid
 import batches
 import harness
 import pytest
+import servers
 import wire
 from confluent_kafka.admin import NewTopic
 
@@ -76,3 +77,13 @@ def test_a_client_does_not_pass_for_a_follower(topic):
             assert error == 0, "the real followers no longer count"
         unknown = wire.fetch_as_follower(connection, 2, HIGHEST, uuid.uuid4(), 0, 0)
         assert unknown == (0, TOPIC_AUTHORIZATION_FAILED)
+
+
+def test_awaiting_a_topic_many_times_checks_it_once():
+    """Where brokers and clients share a listener, anyone can send this."""
+    with servers.Cluster([servers.COMBINED]) as cluster:
+        harness.create_topic(cluster, "wide", 1000)
+        with wire.Connection(cluster.bootstrap) as connection:
+            entry = wire.topic_id(connection, "wide").bytes + struct.pack(">i", 1000) + wire.TAGS
+            body = wire.compact_array([entry] * 300_000) + wire.TAGS
+            harness.eventually(lambda: connection.ask(wire.AWAIT_TOPICS, 0, body)[0].int16() == 0)
