@@ -49,9 +49,8 @@ impl TemporaryDir {
 /// This user's temporary directories in `parent` whose owner is in the given state.
 pub fn list(parent: &Path, state: Owner) -> io::Result<Vec<PathBuf>> {
     let user = rustix::process::geteuid().as_raw();
-    let entries = fs::read_dir(parent)?.flatten();
-    let ours = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(PREFIX));
-    Ok(ours.map(|entry| entry.path()).filter(|path| owner(path, user) == Some(state)).collect())
+    let paths = fs::read_dir(parent)?.flatten().map(|entry| entry.path());
+    Ok(paths.filter(|path| has_prefix(path) && owner(path, user) == Some(state)).collect())
 }
 
 /// Removes the directories that killed processes of this user have left in `parent`.
@@ -64,13 +63,17 @@ pub fn remove_abandoned(parent: &Path) {
     }
 }
 
-/// Exempts an abandoned directory from removal, because the user has named it as one to keep.
+/// Exempts an abandoned directory from removal, because the user has named it, or a directory in
+/// it, as one to keep.
 pub fn adopt(path: &Path) -> io::Result<()> {
-    let path = path.canonicalize()?;
-    match owner(&path, rustix::process::geteuid().as_raw()) {
-        Some(Owner::Gone) => fs::remove_file(lock_path(&path)),
-        Some(Owner::Running) | None => Ok(()),
-    }
+    let (path, user) = (path.canonicalize()?, rustix::process::geteuid().as_raw());
+    path.ancestors()
+        .filter(|path| has_prefix(path) && owner(path, user) == Some(Owner::Gone))
+        .try_for_each(|path| fs::remove_file(lock_path(path)))
+}
+
+fn has_prefix(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX))
 }
 
 /// The lock file goes last, so that the next start continues an interrupted removal.
@@ -133,6 +136,16 @@ mod tests {
             assert!(kept.join("node-1/data").exists(), "{}", kept.display());
         }
         assert_eq!(list(parent, Owner::Running).unwrap(), [running.path()]);
+    }
+
+    #[test]
+    fn adoption_covers_enclosing_directories_and_spares_foreign_lock_files() {
+        let parent = tempfile::tempdir().unwrap();
+        let kept = abandoned(parent.path()).join("node-1");
+        fs::write(lock_path(&kept), "the user's").unwrap();
+        adopt(&kept).unwrap();
+        remove_abandoned(parent.path());
+        assert!(lock_path(&kept).exists());
     }
 
     #[test]
