@@ -33,7 +33,7 @@ pub struct Chaos {
 }
 
 impl Chaos {
-    /// Must be called on the runtime of the cluster's actor.
+    /// Must be called on the runtime of the cluster's actor, once all nodes are described.
     pub fn new(cluster: ClusterHandle) -> Chaos {
         Chaos { nodes: Arc::new(Nodes::new(cluster.clone())), cluster }
     }
@@ -109,6 +109,13 @@ impl Chaos {
     /// [`ErrorKind::NoMatch`] if there is none.
     pub async fn resolve(&self, node: &NodeRef) -> Result<Vec<NodeId>, Error> {
         resolve::in_cluster(&self.cluster, node).await
+    }
+
+    /// Prepares a shutdown: once this returns, no command starts, stops or freezes a node.
+    pub async fn close(&self) {
+        // A start in progress may be waiting for its disk.
+        disks::end_delays(&self.cluster);
+        self.nodes.close().await;
     }
 
     async fn undo_all(&self, timeout_ms: Option<u32>) -> Result<Vec<String>, Error> {

@@ -117,6 +117,8 @@ struct Entry {
     /// It ended too often and has not run since.
     offline: bool,
     history: RestartHistory,
+    /// [`Branch::resets`] when it last ended.
+    resets: u64,
 }
 
 impl<K: Debug> Debug for Children<K> {
@@ -233,6 +235,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
             start,
             offline: false,
             history: RestartHistory::default(),
+            resets: 0,
         });
         entry.start = start;
         entry.incarnation = Arc::clone(&incarnation);
@@ -290,6 +293,10 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         let now = self.began.elapsed();
         let entry = self.entries.get_mut(&key)?;
         entry.cell = None;
+        let resets = self.branch.resets();
+        if std::mem::replace(&mut entry.resets, resets) != resets {
+            (entry.history, entry.offline) = (RestartHistory::default(), false);
+        }
         let mut verdict =
             supervision::on_child_ended((self.policy_of)(&key), &ending, &mut entry.history, now);
         if entry.offline && matches!(verdict, Verdict::Restart(_)) {

@@ -278,8 +278,9 @@ impl DevCluster {
         futures_util::future::join_all(ids.map(|id| self.cluster.crash_node(id))).await;
     }
 
-    /// Stops all nodes cleanly.
+    /// Stops all nodes cleanly. Chaos commands cannot start them again.
     pub async fn stop(&mut self) {
+        self.chaos.close().await;
         self.brokers.clear();
         self.cluster.stop_nodes(&self.cluster.node_ids(), StopScope::Cluster).await;
     }

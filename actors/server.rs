@@ -50,6 +50,7 @@ const DESCRIBE_DEADLINE: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Server {
     cluster: ClusterHandle,
+    chaos: Chaos,
     _http: HttpPorts,
 }
 
@@ -84,7 +85,8 @@ impl Server {
             });
         }
         cluster.start_nodes(&cluster.node_ids()).await?;
-        Ok(Server { _http: HttpPorts::open(&Chaos::new(cluster.clone())).await?, cluster })
+        let chaos = Chaos::new(cluster.clone());
+        Ok(Server { _http: HttpPorts::open(&chaos).await?, chaos, cluster })
     }
 
     /// The nodes that run, whatever their roles.
@@ -142,6 +144,7 @@ impl Server {
 
     /// Stops the nodes cleanly. If the cluster has nodes elsewhere, those take over first.
     pub async fn stop(&self) {
+        self.chaos.close().await;
         let ids = self.cluster.node_ids();
         self.cluster.stop_nodes(&ids, self.cluster.stop_scope(&ids)).await;
     }

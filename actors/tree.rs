@@ -6,6 +6,7 @@ pub mod supervised;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,6 +25,7 @@ pub struct ActorTree {
     started: Instant,
     actors: Mutex<BTreeMap<Arc<str>, Arc<Incarnation>>>,
     backoffs_ended: Arc<Notify>,
+    resets: AtomicU64,
 }
 
 /// The place in a tree where one supervisor lists its children.
@@ -39,6 +41,7 @@ impl Default for ActorTree {
             started: Instant::now(),
             actors: Mutex::default(),
             backoffs_ended: Arc::default(),
+            resets: AtomicU64::new(0),
         }
     }
 }
@@ -82,7 +85,9 @@ impl ActorTree {
     }
 
     /// Restarts at once the actors that wait for their restart: the cause of their end is gone.
+    /// Earlier failures no longer count towards backoffs and restart limits.
     pub fn end_backoffs(&self) {
+        self.resets.fetch_add(1, Ordering::Relaxed);
         self.backoffs_ended.notify_waiters();
     }
 
@@ -97,6 +102,11 @@ impl Branch {
     pub fn backoff(&self, pause: Duration) -> impl Future<Output = ()> + use<> {
         let ended = Arc::clone(&self.tree.backoffs_ended).notified_owned();
         async move { tokio::time::timeout(pause, ended).await.unwrap_or_default() }
+    }
+
+    /// The number of calls of [`ActorTree::end_backoffs`] so far.
+    pub fn resets(&self) -> u64 {
+        self.tree.resets.load(Ordering::Relaxed)
     }
 
     /// Lists an actor that is about to start, in place of its predecessor.

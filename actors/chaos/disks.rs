@@ -8,7 +8,8 @@ use crate::cluster::ClusterHandle;
 
 const DEFAULT_DELAY_MS: u32 = 100;
 
-/// Replaces the fault of the nodes' disks, and returns the paths of those nodes.
+/// Replaces the fault of the nodes' disks, and returns the paths of those nodes. A repair hits
+/// only faulty disks: `leader:orders-0` may stand for another node by then.
 pub async fn apply(
     cluster: &ClusterHandle,
     node: &NodeRef,
@@ -29,12 +30,28 @@ pub async fn apply(
     if ids.is_empty() {
         return Err(ErrorKind::NoMatch.because("a node that is only a controller has no logs"));
     }
+    let injected = &cluster.neighbours().injected;
+    ids.retain(|id| fault.is_some() || injected.disk(*id).get().is_some());
+    if ids.is_empty() {
+        let why = format!("no faulty disk matches '{node}': the status lists the faults");
+        return Err(ErrorKind::NoMatch.because(why));
+    }
     for id in &ids {
-        cluster.neighbours().injected.disk(*id).set(fault);
+        injected.disk(*id).set(fault);
         if let (None, Some(node)) = (fault, members[id].broker()) {
             // Partitions that went offline would wait for half a minute.
             node.host.tree.end_backoffs();
         }
     }
     Ok(ids.iter().map(|id| format!("node/{id}")).collect())
+}
+
+/// Repairs the disks that are slow.
+pub fn end_delays(cluster: &ClusterHandle) {
+    for id in cluster.node_ids() {
+        let disk = cluster.neighbours().injected.disk(id);
+        if matches!(disk.get(), Some(Fault::Slow(_))) {
+            disk.set(None);
+        }
+    }
 }

@@ -1,13 +1,15 @@
-//! Crashes, stops, starts and freezes the nodes of this process, one command at a time.
+//! Crashes, stops, starts and freezes the nodes of this process: each by one command at a time.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use control::{Error, ErrorKind, NodeInfo, NodeRef, NodeState};
 use futures_util::future::join_all;
 use protocol::ids::NodeId;
 use tokio::runtime::Handle;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::resolve;
 use crate::cluster::{self, ClusterHandle, Member};
@@ -43,14 +45,33 @@ impl NodeAction {
 pub struct Nodes {
     cluster: ClusterHandle,
     runtime: Handle,
-    /// Whoever holds it may change nodes: a start must not overtake the stop before it.
-    turn: Arc<Mutex<()>>,
+    /// Whoever holds a node's turn may change it: a start must not overtake the stop before it.
+    turns: BTreeMap<NodeId, Arc<Mutex<()>>>,
+    is_closed: AtomicBool,
 }
 
 impl Nodes {
     /// Its actions will run on the current runtime.
     pub fn new(cluster: ClusterHandle) -> Nodes {
-        Nodes { cluster, runtime: Handle::current(), turn: Arc::default() }
+        let turns = cluster.node_ids().into_iter().map(|id| (id, Arc::default())).collect();
+        Nodes { cluster, runtime: Handle::current(), turns, is_closed: AtomicBool::new(false) }
+    }
+
+    /// Refuses further changes, and waits for those in progress.
+    pub async fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        drop(self.take_turns(&self.cluster.node_ids()).await);
+    }
+
+    /// Always in the order of the ids, so that two commands cannot deadlock.
+    async fn take_turns(&self, ids: &[NodeId]) -> Vec<OwnedMutexGuard<()>> {
+        let mut taken = Vec::new();
+        for (id, turn) in &self.turns {
+            if ids.contains(id) {
+                taken.push(Arc::clone(turn).lock_owned().await);
+            }
+        }
+        taken
     }
 
     /// Applies `action`, and returns the paths of the nodes that it changed.
@@ -100,12 +121,15 @@ impl Nodes {
         action: NodeAction,
         mut ids: Vec<NodeId>,
     ) -> Result<Vec<NodeId>, Error> {
-        let turn = Arc::clone(&self.turn).lock_owned().await;
+        let turns = self.take_turns(&ids).await;
+        if self.is_closed.load(Ordering::Relaxed) {
+            return Err(ErrorKind::Failed.because("the cluster is shutting down"));
+        }
         let (cluster, members) = (self.cluster.clone(), self.cluster.members());
         ids.retain(|id| action.applies_to(state_of(&members[id])));
         // In a task, so that a caller that gives up leaves no node half stopped.
         let changing = self.runtime.spawn(async move {
-            let _turn = turn;
+            let _turns = turns;
             if matches!(action, NodeAction::Stop | NodeAction::Restart) {
                 cluster.stop_nodes(&ids, cluster.stop_scope(&ids)).await;
             }

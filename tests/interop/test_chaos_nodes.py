@@ -1,6 +1,7 @@
 """Nodes that crash, stop and freeze on command, and the undo that brings everything back."""
 
 import select
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -93,6 +94,43 @@ def test_undo_returns_once_every_replica_is_in_sync(cluster, unique):
     assert len(cluster.chaos("undo-all")) == 4
     assert_recovered(cluster.bootstrap)
     assert cluster.chaos("undo-all") == []
+
+
+def test_panics_before_an_undo_do_not_count_towards_restart_limits(cluster):
+    for _ in range(7):
+        cluster.chaos("panic", actors="node/4/mirrors")
+        assert cluster.chaos("undo-all") == []
+
+
+def test_a_repair_hits_only_faulty_disks(cluster):
+    cluster.chaos("disk", node=4, fault="slow")
+    with pytest.raises(harness.ChaosError, match="no-match: no faulty disk"):
+        cluster.chaos("disk", node=1, fault="ok")
+    assert cluster.chaos("disk", node="all", fault="ok") == ["node/4"]
+
+
+@pytest.fixture
+def restarting():
+    """A cluster whose node 3 waits for its disk in the middle of a restart."""
+    with ThreadPoolExecutor() as pool, harness.Heliograph() as cluster:
+        cluster.chaos("disk", node=3, fault="slow", delay_ms=3_600_000)
+        pool.submit(cluster.chaos, "restart", node=3)
+        harness.eventually(lambda: nodes(cluster, "state")[3] == "down"
+                           and not has_stopped_cleanly(cluster, 3))
+        yield cluster
+
+
+def has_stopped_cleanly(cluster, node):
+    return (cluster.data() / f"node-{node}" / "data" / ".kafka_cleanshutdown").exists()
+
+
+def test_a_restart_in_progress_does_not_block_other_nodes(restarting):
+    assert restarting.chaos("crash", node=2) == ["node/2"]
+
+
+def test_a_shutdown_includes_a_node_that_is_restarting(restarting):
+    assert restarting.process.stop() == 0
+    assert has_stopped_cleanly(restarting, 3)
 
 
 @pytest.mark.parametrize("command, node, message", [
