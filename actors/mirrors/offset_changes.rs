@@ -25,6 +25,10 @@ struct PartitionOffsets {
     rewinds_new_groups: bool,
     /// Each group's offset, and when it was last seen.
     groups: BTreeMap<String, (i64, TimestampMs)>,
+    /// Whether the current copy is the first one since the start.
+    is_first: bool,
+    /// The groups whose members kept that copy from rewinding them, and their offsets here then.
+    deferred: BTreeMap<String, i64>,
 }
 
 impl OffsetChanges {
@@ -35,6 +39,8 @@ impl OffsetChanges {
                 stopped_at,
                 rewinds_new_groups: is_first,
                 groups: BTreeMap::new(),
+                is_first,
+                deferred: BTreeMap::new(),
             };
             self.partitions.insert(id, new);
         }
@@ -45,6 +51,27 @@ impl OffsetChanges {
         self.partitions.get(&id).is_some_and(|known| {
             known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| *last != offset)
         })
+    }
+
+    /// Members kept a group at the offset `here`. After a drill their sessions may simply not have
+    /// expired yet, so a start's rewind stays due, unless they go on consuming.
+    pub(super) fn defer(&mut self, id: TopicIdPartition, group: &str, here: i64) {
+        if let Some(known) = self.partitions.get_mut(&id).filter(|known| known.is_first) {
+            known.deferred.entry(group.to_owned()).or_insert(here);
+        }
+    }
+
+    /// Whether a deferred rewind applies to a group that is at the offset `here`.
+    pub(super) fn is_deferred(&self, id: TopicIdPartition, group: &str, here: i64) -> bool {
+        let then = self.partitions.get(&id).and_then(|known| known.deferred.get(group));
+        then.is_some_and(|then| here <= *then)
+    }
+
+    /// A group's offset was copied, or needs no copy.
+    pub(super) fn end_deferral(&mut self, id: TopicIdPartition, group: &str) {
+        if let Some(known) = self.partitions.get_mut(&id) {
+            known.deferred.remove(group);
+        }
     }
 
     /// An offset was copied, or left alone on purpose.
@@ -63,7 +90,7 @@ impl OffsetChanges {
     /// All offsets of these partitions were noted, so any other one is new at the source.
     pub(super) fn complete(&mut self, ids: &BTreeSet<TopicIdPartition>, now: TimestampMs) {
         for (_, known) in self.partitions.iter_mut().filter(|(id, _)| ids.contains(id)) {
-            known.rewinds_new_groups = true;
+            (known.rewinds_new_groups, known.is_first) = (true, false);
             known.groups.retain(|_, (_, seen_at)| now.0 - seen_at.0 < MEMORY_MS);
         }
     }
@@ -81,6 +108,17 @@ mod tests {
 
     const ID: TopicIdPartition =
         TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
+
+    #[test]
+    fn only_a_start_defers_a_rewind_and_only_until_the_group_advances() {
+        let mut changes = OffsetChanges::default();
+        changes.begin(ID, TimestampMs(1), true);
+        changes.defer(ID, "drill", 10);
+        changes.complete(&BTreeSet::from([ID]), TimestampMs(2));
+        changes.defer(ID, "moved", 10);
+        assert!(changes.is_deferred(ID, "drill", 10));
+        assert!(!changes.is_deferred(ID, "drill", 11) && !changes.is_deferred(ID, "moved", 10));
+    }
 
     #[test]
     fn offsets_rewind_after_a_start_or_a_change_but_not_after_a_takeover() {

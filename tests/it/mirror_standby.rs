@@ -5,9 +5,11 @@ use actors::peers::LinkMode;
 use protocol::ids::NodeId;
 use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::{
     DescribeMirrorsRequest, DescribeMirrorsResponse, InitProducerIdRequest,
-    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse,
+    InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse,
 };
 
 use crate::fixture::{Fixture, PATIENCE, eventually, over_local_links};
@@ -17,6 +19,7 @@ over_local_links! {
     retention_defaults_of_the_source_outlast_a_failover,
     clusters_hand_out_different_producer_ids,
     start_after_a_drill_rewinds_groups_once,
+    group_of_a_drill_is_rewound_once_its_members_are_gone,
     truncation_lowers_only_earlier_commits,
     streams_groups_are_copied_and_other_types_named,
 }
@@ -103,6 +106,22 @@ async fn write_ten(cluster: &Fixture) {
     }
 }
 
+/// Adds the static member `one` to a group.
+async fn join(cluster: &Fixture, group: &str, protocol_type: &str) {
+    let protocol = JoinGroupRequestProtocol { name: "any".to_owned(), ..Default::default() };
+    let request = JoinGroupRequest {
+        group_id: group.to_owned(),
+        group_instance_id: Some("one".to_owned()),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: protocol_type.to_owned(),
+        protocols: vec![protocol],
+        ..JoinGroupRequest::default()
+    };
+    let joined: JoinGroupResponse = cluster.ask(1, request).await;
+    assert_eq!(joined.error_code, 0, "{joined:?}");
+}
+
 async fn retention_defaults_of_the_source_outlast_a_failover(links: LinkMode) {
     let defaults = [("log.retention.ms", "-1"), ("log.message.timestamp.type", "LogAppendTime")];
     let pair = Pair::start(links, &defaults).await;
@@ -161,6 +180,27 @@ async fn start_after_a_drill_rewinds_groups_once(links: LinkMode) {
     pair.stop().await;
 }
 
+async fn group_of_a_drill_is_rewound_once_its_members_are_gone(links: LinkMode) {
+    let pair = Pair::start(links, &[]).await;
+    pair.source.commit("billing", "t", 3).await;
+    pair.fail_over().await;
+    pair.standby.commit("billing", "t", 10).await;
+    join(&pair.standby, "billing", "consumer").await;
+    pair.mirror(10).await;
+    assert_eq!(pair.copied("billing").await, 10);
+
+    let member =
+        MemberIdentity { group_instance_id: Some("one".to_owned()), ..Default::default() };
+    let (group_id, members) = ("billing".to_owned(), vec![member]);
+    let request = LeaveGroupRequest { group_id, members, ..Default::default() };
+    let left: LeaveGroupResponse = pair.standby.ask(1, request).await;
+    assert_eq!(left.members[0].error_code, 0, "{left:?}");
+    assert_eq!(pair.copied("billing").await, 3);
+    pair.standby.commit("billing", "t", 8).await;
+    assert_eq!(pair.copied("billing").await, 8, "only once");
+    pair.stop().await;
+}
+
 async fn truncation_lowers_only_earlier_commits(links: LinkMode) {
     let mut pair = Pair::start(links, &[]).await;
     pair.fail_over().await;
@@ -181,18 +221,7 @@ async fn streams_groups_are_copied_and_other_types_named(links: LinkMode) {
     standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.include", Some("none")).await;
     for (group, protocol_type) in [("counter", "streams"), ("queue", "share")] {
         source.commit(group, "t", 7).await;
-        let protocol = JoinGroupRequestProtocol { name: "any".to_owned(), ..Default::default() };
-        let request = JoinGroupRequest {
-            group_id: group.to_owned(),
-            group_instance_id: Some("one".to_owned()),
-            session_timeout_ms: 60_000,
-            rebalance_timeout_ms: 60_000,
-            protocol_type: protocol_type.to_owned(),
-            protocols: vec![protocol],
-            ..JoinGroupRequest::default()
-        };
-        let joined: JoinGroupResponse = source.ask(1, request).await;
-        assert_eq!(joined.error_code, 0, "{joined:?}");
+        join(source, group, protocol_type).await;
     }
     let mirror = standby.any().mirrors.get(MIRROR).unwrap();
     assert_eq!(mirror.copy_offsets(PATIENCE).await, Ok(None));

@@ -101,6 +101,10 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
                 !failed.contains(group) && located.offsets.contains_key(&(*id, found.offset));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
                 changes.note(*id, group, found.offset, now);
+                match known[group].get(id).filter(|here| is_in_use && **here > found.offset) {
+                    Some(here) => changes.defer(*id, group, *here),
+                    None => changes.end_deferral(*id, group),
+                }
                 committed.topics.extend((!is_in_use).then_some(id.topic_id));
             } else {
                 committed.incomplete.insert(*id);
@@ -120,7 +124,10 @@ fn due_offsets(
     let due = groups.iter().filter_map(|(group, offsets)| {
         let (known, mut offsets) = (known.get(group)?, offsets.clone());
         offsets.retain(|id, found| match known.get(id) {
-            Some(here) if found.offset < *here => changes.may_rewind(*id, group, found.offset),
+            Some(here) if found.offset < *here => {
+                changes.may_rewind(*id, group, found.offset)
+                    || changes.is_deferred(*id, group, *here)
+            }
             here => here != Some(&found.offset),
         });
         Some((group.clone(), offsets))
