@@ -224,3 +224,24 @@ async fn pause_beyond_delete_retention_is_a_standing_problem() {
     copy.cluster.stop().await;
     source.cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn long_pause_is_reported_while_it_lasts_and_at_a_stop() {
+    let (mut source, mut copy) = begin("still-paused").await;
+    source.set(TOPIC_CONFIG, "t", "delete.retention.ms", Some("5000")).await;
+    assert_eq!(copy.resume("t").await, 0);
+    eventually("the setting is copied, and a fetch recorded", async || {
+        copy.setting("t", "delete.retention.ms").is_some()
+            && copy.seen(copy.id("t", 0)).history.fetched_at != TimestampMs::NONE
+    })
+    .await;
+    assert_eq!(copy.pause("t").await, 0);
+    let has_problem =
+        async || copy.described_topic("t").await.problems.concat().contains("out of touch");
+    eventually("the problem is reported", &has_problem).await;
+    copy.stop_mirroring("t").await;
+    copy.wait_for_mirror_state("t", 0, "STOPPED").await;
+    assert!(has_problem().await);
+    copy.cluster.stop().await;
+    source.cluster.stop().await;
+}

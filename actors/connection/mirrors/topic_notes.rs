@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use protocol::ids::TimestampMs;
 use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
-use raft::{ExplicitSettings, MetadataImage};
+use raft::{ExplicitSettings, MetadataImage, TopicImage};
 
 use crate::host::Host;
 use crate::mirrors::shared::MirrorShared;
@@ -13,6 +14,13 @@ use crate::mirrors::sync::settings::{differences, effective};
 const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source for longer than \
     its delete.retention.ms, so it may keep deleted keys and serve aborted records as committed; \
     to copy it again, delete it here and start it again";
+
+const STILL_OUT_OF_TOUCH: &str = "it is compacted and has been out of touch with the source for \
+    longer than its delete.retention.ms, so it may keep deleted keys, and serve aborted records \
+    as committed if copying continues";
+
+/// The recorded time of a fetch can be this old without any interruption.
+const FETCH_AGE_MAX_MS: i64 = 5_000;
 
 /// Topics without their partitions, by name. Those with nothing to report are left out.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -43,8 +51,14 @@ impl TopicNotes {
                 }
                 None => {}
             }
+            let config = settings.topic(&topic.name);
             if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
                 problems.push(OUT_OF_TOUCH.to_owned());
+            } else if config.cleanup_policy.compact
+                && interruption_ms(topic, host.clock.wall_time())
+                    > config.delete_retention_ms.max(FETCH_AGE_MAX_MS)
+            {
+                problems.push(STILL_OUT_OF_TOUCH.to_owned());
             }
             notes.add(&topic.name, status.offsets_copied_at.map_or(-1, |at| at.0), problems);
         }
@@ -77,4 +91,18 @@ impl TopicNotes {
     pub(super) fn into_topics(self) -> Vec<DescribedMirrorTopic> {
         self.0.into_values().collect()
     }
+}
+
+/// For how long some partition of a compacted topic has not been fetched, until now or its stop.
+fn interruption_ms(topic: &TopicImage, now: TimestampMs) -> i64 {
+    let interruptions = topic.partitions.values().filter_map(|partition| {
+        let (fetched_at, stopped_at) =
+            (partition.history.fetched_at, partition.history.stopped_at);
+        if topic.mirror_role(partition).is_read_only() {
+            (fetched_at > stopped_at).then_some(now.0 - fetched_at.0)
+        } else {
+            (fetched_at != TimestampMs::NONE).then_some(stopped_at.0 - fetched_at.0)
+        }
+    });
+    interruptions.max().unwrap_or(0)
 }
