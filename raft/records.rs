@@ -397,6 +397,8 @@ pub struct MirrorPartitionStopped {
 pub struct MirrorStop {
     /// The mirror it belonged to.
     pub mirror: MirrorName,
+    /// The id of the cluster that it was copied from, if known.
+    pub source_cluster_id: Option<String>,
     /// The leader epoch of the leader that reported it; [`LeaderEpoch::NONE`] for a partition that
     /// was added to a stopped topic and counts as stopped without ever having been mirrored.
     pub leader_epoch: LeaderEpoch,
@@ -485,6 +487,8 @@ pub struct Truncation {
     pub first_discarded_epoch: LeaderEpoch,
     /// The highest one.
     pub last_discarded_epoch: LeaderEpoch,
+    /// The wall time at which the leader announced it; `NONE` for a stop.
+    pub time: TimestampMs,
 }
 
 /// How discovery treats a topic name, before it applies any pattern.

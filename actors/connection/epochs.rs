@@ -3,7 +3,7 @@
 
 use mirror::epochs::mirrored_lookup;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicIdPartition};
 use protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
@@ -14,6 +14,10 @@ use storage::ReadView;
 
 use super::context::RequestContext;
 use super::serving_replica::{AllowedReplicas, serving_replica};
+
+/// How long after a truncation connected consumers may take to validate their positions: the
+/// default of `max.poll.interval.ms`.
+const VALIDATION_PERIOD_MS: i64 = 300_000;
 
 /// Handles an OffsetForLeaderEpoch request.
 pub fn offset_for_leader_epoch(
@@ -54,10 +58,18 @@ fn find(
     }
     let (view, epoch) = (&leader.view, LeaderEpoch(requested.leader_epoch));
     let mut found = end_offset_for_epoch(view, epoch);
-    let truncations = image.topics.partition(id).map_or(&[][..], |at| &at.history.truncations[..]);
-    if let Some(offset) = discarded_at(truncations, epoch)
-        && found.is_none_or(|(held, _)| held != epoch)
-    {
+    let truncations = match image.topics.partition(id).map(|partition| &partition.history) {
+        Some(history) if found.is_none_or(|(held, _)| held != epoch) => &history.truncations[..],
+        // Both clusters may have written in this epoch, and a consumer cannot say whose records it
+        // has read. At first it goes back: that may repeat records, but skips none. Mirrors name
+        // no current epoch, and compare the records themselves.
+        Some(history) if current != LeaderEpoch::NONE => {
+            let now = context.broker.host.clock.wall_time();
+            history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS))
+        }
+        Some(_) | None => &[],
+    };
+    if let Some(offset) = discarded_at(truncations, epoch) {
         let end = offset.max(view.log_start()).min(found.map_or(view.log_end(), |(_, end)| end));
         found = Some((view.epoch_at(Offset(end.0 - 1)).unwrap_or(epoch), end));
     }

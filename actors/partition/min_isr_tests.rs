@@ -67,6 +67,7 @@ async fn high_watermark_advances_to_the_end_of_a_failover_and_no_further() {
     write_three_with_acks_1(&nodes, id).await;
     let stop = MirrorStop {
         mirror: "m".into(),
+        source_cluster_id: None,
         leader_epoch: LeaderEpoch(0),
         last_mirror_epoch: LeaderEpoch(0),
         last_mirrored_offset: Offset(0),

@@ -168,7 +168,7 @@ impl MirrorRunner {
         incarnation: MirrorIncarnation,
         leader_epoch: LeaderEpoch,
     ) -> Option<Self> {
-        let (mirror, desired, record) = mirroring_of(role)?;
+        let (mirror, desired, record) = mirroring_of(&partition.host, role)?;
         Some(MirrorRunner {
             host: Arc::clone(&partition.host),
             services: Arc::clone(&partition.mirror_services),
@@ -364,7 +364,7 @@ impl MirrorRunner {
             self.leader_epoch = leader_epoch;
             self.feed(partition, LeadershipEvent::LeaderEpochRaised { leader_epoch });
         }
-        let Some((_, desired, record)) = mirroring_of(role) else {
+        let Some((_, desired, record)) = mirroring_of(&self.host, role) else {
             return;
         };
         if (desired, record) != (self.desired, self.record) {
@@ -404,7 +404,7 @@ impl PartitionState {
     ) {
         if let Some(mut runner) = self.mirror.take() {
             let same_mirror =
-                mirroring_of(role).is_some_and(|(mirror, ..)| mirror == runner.mirror);
+                mirroring_of(&self.host, role).is_some_and(|(mirror, ..)| mirror == runner.mirror);
             if same_mirror && incarnation == runner.incarnation {
                 runner.on_role_changed(self, role, leader_epoch);
                 self.mirror = Some(runner);
@@ -439,7 +439,10 @@ impl PartitionState {
 }
 
 /// What the image demands of a mirror partition; `None` for an ordinary one.
-fn mirroring_of(role: &MirrorRole) -> Option<(MirrorName, DesiredState, ControllerRecord)> {
+fn mirroring_of(
+    host: &Host,
+    role: &MirrorRole,
+) -> Option<(MirrorName, DesiredState, ControllerRecord)> {
     match role {
         MirrorRole::Ordinary { .. } => None,
         MirrorRole::Mirroring { mirror, desired, adopted, keeps_local_records, last_stop } => {
@@ -448,8 +451,12 @@ fn mirroring_of(role: &MirrorRole) -> Option<(MirrorName, DesiredState, Controll
             let mirrored_before = stop.is_some() || (last_stop.is_none() && !adopted);
             let keeps_local_records = *keeps_local_records;
             let record = record_of(stop, mirrored_before, false);
-            let is_same_mirror = stop.is_some_and(|stop| stop.mirror == *mirror);
-            let record = ControllerRecord { keeps_local_records, is_same_mirror, ..record };
+            let is_same_source =
+                stop.is_some_and(|stop| match stop.source_cluster_id.as_deref() {
+                    Some(id) => host.image().mirrors.source_cluster_id(mirror) == Some(id),
+                    None => stop.mirror == *mirror,
+                });
+            let record = ControllerRecord { keeps_local_records, is_same_source, ..record };
             let desired = match desired {
                 MirrorDesired::Active => DesiredState::Active,
                 MirrorDesired::Paused => DesiredState::Paused,
@@ -473,6 +480,6 @@ fn record_of(stop: Option<&MirrorStop>, mirrored_before: bool, stopped: bool) ->
         last_mirrored_offset: stop.map_or(Offset::NONE, |stop| stop.last_mirrored_offset),
         keeps_local_records: false,
         stop_leader_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.leader_epoch),
-        is_same_mirror: true,
+        is_same_source: true,
     }
 }

@@ -365,7 +365,7 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
             mirrored_before: true,
             nothing_mirrored: false,
             stop_leader_epoch: LeaderEpoch::NONE,
-            is_same_mirror: true,
+            is_same_source: true,
             stopped: false,
             last_mirror_epoch: LeaderEpoch::NONE,
             last_mirrored_offset: Offset::NONE,

@@ -61,6 +61,12 @@ impl MirrorHistory {
         later.min_by_key(|truncation| truncation.offset)
     }
 
+    /// The truncations after both the last stop and a wall time.
+    pub fn truncations_since(&self, time: TimestampMs) -> &[Truncation] {
+        let is_earlier = |one: &Truncation| one.time <= time.max(TimestampMs::NONE);
+        &self.truncations[self.truncations.iter().rposition(is_earlier).map_or(0, |at| at + 1)..]
+    }
+
     /// The history after a stop that left the log with this end.
     pub(super) fn after_stop(&self, log_end: Offset, now: TimestampMs) -> Self {
         let mut history = Self { stopped_at: now, has_copied_offsets: false, ..self.clone() };
@@ -99,6 +105,7 @@ impl MirrorHistory {
             leader_epoch: LeaderEpoch(event.leader_epoch),
             first_discarded_epoch: LeaderEpoch(event.first_discarded_epoch),
             last_discarded_epoch: LeaderEpoch(event.last_discarded_epoch),
+            time: TimestampMs(event.time_ms),
         });
         if self.truncations.len() > TRUNCATIONS_MAX {
             // A group that has been idle for so long may read records again, but skips none.
@@ -175,6 +182,16 @@ mod tests {
         let history = truncated_at([10, 50, 30, 70]);
         let limit = |number| history.lowest_truncation_after(number).map(|found| found.offset.0);
         assert_eq!([0, 1, 2, 3, 4].map(limit), [Some(10), Some(30), Some(30), Some(70), None]);
+    }
+
+    #[test]
+    fn truncations_are_recent_until_a_time_or_a_stop() {
+        let mut history = truncated_at([10]);
+        history.add_truncation(&PartitionEvent { offset: 9, time_ms: 50, ..Default::default() });
+        let count = |time| history.truncations_since(TimestampMs(time)).len();
+        assert_eq!([-9, 49, 50].map(count), [1, 1, 0]);
+        let stopped = history.after_stop(Offset(20), TimestampMs(60));
+        assert!(stopped.truncations_since(TimestampMs(0)).is_empty());
     }
 
     #[test]

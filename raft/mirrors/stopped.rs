@@ -93,8 +93,13 @@ impl MetadataImage {
                 && last.last_mirrored_offset.0 == stopped.last_mirrored_offset
                 && image.history.truncations.last().is_some_and(|at| at.offset == last.log_end)
         });
+        let source = match repeated {
+            Some(last) => last.source_cluster_id.as_deref(),
+            None => self.mirrors.source_cluster_id(mirror),
+        };
         let stop = MirrorStop {
             mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
+            source_cluster_id: source.map(str::to_owned),
             leader_epoch: repeated.map_or(request, |last| last.leader_epoch),
             last_mirror_epoch: LeaderEpoch(stopped.last_mirror_epoch),
             last_mirrored_offset: Offset(stopped.last_mirrored_offset),

@@ -77,6 +77,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             partition,
             stop: MirrorStop {
                 mirror: mirror.clone(),
+                source_cluster_id: Some("s".to_owned()),
                 leader_epoch: LeaderEpoch(21),
                 last_mirror_epoch: LeaderEpoch(6),
                 last_mirrored_offset: Offset(99),
@@ -108,6 +109,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                     leader_epoch: LeaderEpoch(4),
                     first_discarded_epoch: LeaderEpoch(5),
                     last_discarded_epoch: LeaderEpoch(6),
+                    time: TimestampMs(7),
                 }],
                 stopped_at: TimestampMs(8),
                 has_copied_offsets: true,

@@ -162,6 +162,7 @@ fn new_partition_records(
             partition: PartitionIndex(partition),
             stop: MirrorStop {
                 mirror: mirror.mirror.clone(),
+                source_cluster_id: None,
                 leader_epoch: LeaderEpoch::NONE,
                 last_mirror_epoch: LeaderEpoch::NONE,
                 last_mirrored_offset: Offset::NONE,

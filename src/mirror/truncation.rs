@@ -79,7 +79,7 @@ pub fn limit(
         }
         _ if record.has_stop() => {
             let end = Offset(record.last_mirrored_offset.0 + 1);
-            (end, record.is_same_mirror, record.last_mirror_epoch)
+            (end, record.is_same_source, record.last_mirror_epoch)
         }
         _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
         _ => return None,

@@ -4,14 +4,25 @@
 
 use actors::peers::LinkMode;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use protocol::messages::{
+    DeleteMirrorRequest, DeleteMirrorResponse, DeleteRecordsRequest, DeleteRecordsResponse,
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+};
 
 use crate::fixture::{Fixture, eventually, over_local_links};
-use crate::mirror_commands::Start;
+use crate::mirror_commands::{MIRROR, Start};
 
 over_local_links! {
     a_copy_changes_to_another_source,
     a_replica_was_down_while_its_log_was_replaced,
     a_copy_of_a_copy_was_paused_while_that_was_replaced,
+    a_replica_was_down_while_its_emptied_log_began_again_lower,
+    consumers_of_a_reused_epoch_go_back_until_the_next_stop,
+    a_stop_counts_for_its_source_whatever_the_mirror_is_called,
 }
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -58,6 +69,43 @@ impl Fixture {
         self.wait_for_mirror_state("t", 0, "STOPPED").await;
         self.write(name, count).await;
         self.last_epoch().await
+    }
+
+    /// Deletes all records on all replicas.
+    async fn empty_log(&self) {
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: -1 }];
+        let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 30_000 };
+        let leader = self.leader(self.id("t", 0)).await;
+        let response: DeleteRecordsResponse = self.ask(leader.0, request).await;
+        assert_eq!(response.topics[0].partitions[0].error_code, 0, "{response:?}");
+    }
+
+    /// Where an epoch ends for a consumer that validates its position.
+    async fn validated_end(&self, epoch: LeaderEpoch) -> i64 {
+        let mut end = -1;
+        eventually("the leader responds", async || {
+            let partitions = vec![OffsetForLeaderPartition {
+                partition: 0,
+                current_leader_epoch: self.seen(self.id("t", 0)).leader_epoch.0,
+                leader_epoch: epoch.0,
+            }];
+            let topics = vec![OffsetForLeaderTopic { topic: "t".to_owned(), partitions }];
+            let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+            let response: OffsetForLeaderEpochResponse = self.ask(1, request).await;
+            end = response.topics[0].partitions[0].end_offset;
+            end >= 0
+        })
+        .await;
+        end
+    }
+
+    /// Waits for the source's records after the shared ones.
+    async fn wait_for_new_records(&self, source: &Fixture) {
+        let id = self.id("t", 0);
+        let expected = source.read_from(id, SHARED).await;
+        self.wait_for_mirror_state("t", 0, "MIRRORING").await;
+        eventually("they are copied", async || self.read_from(id, SHARED).await == expected).await;
     }
 
     async fn wait_until_equal(&self, source: &Fixture) {
@@ -117,11 +165,23 @@ async fn a_copy_changes_to_another_source(links: LinkMode) {
 }
 
 async fn a_replica_was_down_while_its_log_was_replaced(links: LinkMode) {
+    replace_log_without_a_replica(links, false).await;
+}
+
+/// The replica has no record to compare, and its position lies within the new log.
+async fn a_replica_was_down_while_its_emptied_log_began_again_lower(links: LinkMode) {
+    replace_log_without_a_replica(links, true).await;
+}
+
+async fn replace_log_without_a_replica(links: LinkMode, is_emptied: bool) {
     let mut source = source(links).await;
     let mut here = copy_of(&source, "here", 3, links).await;
     let epoch = here.fail_over_and_write("local", 3).await;
     let nodes = [1, 2, 3].map(NodeId);
     here.wait_for_equal_segments(&nodes, "t", 0).await;
+    if is_emptied {
+        here.empty_log().await;
+    }
     source.write_in(epoch, "source", 20).await;
 
     let id = here.id("t", 0);
@@ -132,14 +192,17 @@ async fn a_replica_was_down_while_its_log_was_replaced(links: LinkMode) {
     here.reconnect().await;
     here.wait_for_isr(id, &up.iter().map(|node| node.0).collect::<Vec<_>>()).await;
     here.start_mirroring("t").await;
-    here.wait_until_equal(&source).await;
+    here.wait_for_new_records(&source).await;
 
     here.cluster.start_node(down[0]).await.unwrap();
     here.reconnect().await;
     here.wait_for_isr(id, &[1, 2, 3]).await;
     here.wait_for_equal_segments(&nodes, "t", 0).await;
     source.write("later", 1).await;
-    here.wait_until_equal(&source).await;
+    here.wait_for_new_records(&source).await;
+    if !is_emptied {
+        here.wait_until_equal(&source).await;
+    }
     here.wait_for_equal_segments(&nodes, "t", 0).await;
     here.cluster.stop().await;
     source.cluster.stop().await;
@@ -168,6 +231,46 @@ async fn a_copy_of_a_copy_was_paused_while_that_was_replaced(links: LinkMode) {
     let row = last.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!(row.cut_offset, SHARED, "{row:?}");
     for mut cluster in [last, middle, first] {
+        cluster.cluster.stop().await;
+    }
+}
+
+async fn consumers_of_a_reused_epoch_go_back_until_the_next_stop(links: LinkMode) {
+    let mut source = source(links).await;
+    let mut here = copy_of(&source, "here", 1, links).await;
+    let epoch = here.fail_over_and_write("local", 3).await;
+    source.write_in(epoch, "source", 10).await;
+    here.start_mirroring("t").await;
+    here.wait_until_equal(&source).await;
+    assert_eq!(here.validated_end(epoch).await, SHARED);
+    // The source's consumers move here, and must read nothing twice.
+    here.fail_over_and_write("later", 1).await;
+    assert_eq!(here.validated_end(epoch).await, SHARED + 10);
+    here.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+/// Both sources have deleted their records, so only the stop can show that ours are copies.
+async fn a_stop_counts_for_its_source_whatever_the_mirror_is_called(links: LinkMode) {
+    let first = source(links).await;
+    let other = copy_of(&first, "other", 1, links).await;
+    let here = copy_of(&first, "here", 1, links).await;
+    other.fail_over_and_write("other", 10).await;
+    first.write("first", 3).await;
+    here.wait_until_equal(&first).await;
+    here.fail_over_and_write("local", 1).await;
+    let request = DeleteMirrorRequest { mirror_name: MIRROR.to_owned() };
+    let deleted: DeleteMirrorResponse = here.ask(1, request).await;
+    assert_eq!(deleted.error_code, 0, "{deleted:?}");
+
+    for (mirror, source, local) in [("renamed", &first, 1), (MIRROR, &other, SHARED + 4)] {
+        source.empty_log().await;
+        here.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
+        let preview = Start { validate_only: true, ..Start::default() };
+        let found = here.start_as(mirror, "t", preview).await;
+        assert_eq!((found.error_code, found.records_to_cut), (0, local), "{mirror}: {found:?}");
+    }
+    for mut cluster in [here, other, first] {
         cluster.cluster.stop().await;
     }
 }

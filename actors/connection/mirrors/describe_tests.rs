@@ -9,6 +9,7 @@ use super::*;
 fn stop() -> Arc<MirrorStop> {
     Arc::new(MirrorStop {
         mirror: MirrorName::from("dr"),
+        source_cluster_id: None,
         leader_epoch: LeaderEpoch(9),
         last_mirror_epoch: LeaderEpoch(5),
         last_mirrored_offset: Offset(41),

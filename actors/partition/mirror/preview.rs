@@ -63,7 +63,7 @@ pub async fn preview(
     until: Instant,
 ) -> Result<Option<Cut>, Obstacle> {
     let PreviewedPartition { source, role, leader_epoch, view } = partition;
-    let Some((mirror, desired, record)) = mirroring_of(&role) else {
+    let Some((mirror, desired, record)) = mirroring_of(host, &role) else {
         return Ok(None);
     };
     let retries = FailureRetries::default();

@@ -52,8 +52,8 @@ pub struct ControllerRecord {
     pub keeps_local_records: bool,
     /// Our leader epoch at the latest recorded stop; `NONE` without one.
     pub stop_leader_epoch: LeaderEpoch,
-    /// Whether that stop was in this mirror. Another one may have had another source.
-    pub is_same_mirror: bool,
+    /// Whether that stop ended a copy from the cluster that is the source now.
+    pub is_same_source: bool,
 }
 
 impl ControllerRecord {

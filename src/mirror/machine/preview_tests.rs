@@ -11,7 +11,7 @@ fn a_log_that_was_never_a_copy_ends_with_the_reason() {
         mirrored_before: false,
         nothing_mirrored: false,
         stop_leader_epoch: LeaderEpoch::NONE,
-        is_same_mirror: true,
+        is_same_source: true,
         stopped: false,
         last_mirror_epoch: LeaderEpoch::NONE,
         last_mirrored_offset: Offset::NONE,

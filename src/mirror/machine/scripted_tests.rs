@@ -67,7 +67,7 @@ impl<'a> Words<'a> {
             mirrored_before: self.has("mirrored-before"),
             nothing_mirrored: self.has("nothing-mirrored"),
             stop_leader_epoch: self.epoch("stop-epoch"),
-            is_same_mirror: !self.has("other-mirror"),
+            is_same_source: !self.has("other-source"),
             stopped: self.has("stopped"),
             last_mirror_epoch: self.epoch("lme"),
             last_mirrored_offset: Offset(self.number("last", -1)),
