@@ -76,6 +76,8 @@ pub struct Consumer {
     pub position: Option<(i64, i32)>,
     /// The values that it has read.
     pub seen: BTreeSet<u64>,
+    /// Whether it has not polled since a stop on its site, or for many minutes.
+    pub is_late: bool,
     /// The leader epoch in which the position was last validated.
     leader_epoch: i32,
 }

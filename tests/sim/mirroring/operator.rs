@@ -5,7 +5,8 @@ use std::time::Duration;
 use protocol::error_code::ErrorCode;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::describe_mirrors_response::{DescribedMirrorPartition, SourceStatus};
 use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
 use protocol::messages::resume_mirror_topics_request::ResumeMirrorTopic;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
@@ -136,6 +137,22 @@ impl Site {
             }
         })
         .await
+    }
+
+    /// Asks where the source's partitions end, as the summary of a stop does.
+    pub async fn check_source(&self) -> SourceStatus {
+        let request = DescribeMirrorsRequest {
+            mirror_names: vec![MIRROR.to_owned()],
+            source_check: SourceCheck {
+                timeout_ms: 300,
+                topics: vec![TOPIC.to_owned()],
+                ..Default::default()
+            },
+            ..Default::default()
+        };
+        let response: DescribeMirrorsResponse =
+            retry("a check", async || self.call_any(request.clone()).await).await;
+        response.source
     }
 
     /// Deletes the records below `offset`.

@@ -9,6 +9,7 @@ use actors::clock::Clock;
 use actors::entropy::Entropy;
 use protocol::messages::describe_mirrors_response::DescribedMirrorPartition as Row;
 use storage::ReadView;
+use tokio::time::Instant;
 
 use super::clients::{Consumer, Producer};
 use super::model::Model;
@@ -22,6 +23,9 @@ const STEPS: usize = 30;
 
 /// Longer than any run: records expire only when the wall clock jumps.
 const RETENTION_MS: i64 = 1_800_000;
+
+/// The longest that a response of the source is under way.
+const TRANSIT: Duration = Duration::from_millis(100);
 
 const SETTINGS: [(&str, &str); 6] = [
     ("mirror.topic.num.partitions", "1"),
@@ -56,6 +60,8 @@ struct Partition {
     rehearsed: BTreeSet<u64>,
     /// The leader epochs in which each site has written.
     epochs: [BTreeSet<i32>; 2],
+    /// When writes were acknowledged since a site's last stop, and the log end after each.
+    acknowledged: [Vec<(Instant, i64)>; 2],
     /// The total that describe last showed.
     records_cut: [i64; 2],
 }
@@ -142,7 +148,12 @@ impl Story {
             }
             (3, _) if self.one_in(2) => self.expire().await,
             (4 | 5, _) => self.consume_as_group(writable, partition).await,
-            (6, _) => self.poll(site).await,
+            (6, Phase::Writable) => self.poll(site).await,
+            (6, Phase::Mirroring | Phase::Paused) => {
+                self.poll(site).await;
+                let rows = self.sites[1 - self.primary].wait_for("a description", |_| true).await;
+                self.check_figures(&rows).await;
+            }
             (7, _) => self.restart(site).await,
             (8, _) => self.toggle_node().await,
             (9..=11, Phase::Writable) => self.start().await,
@@ -167,11 +178,12 @@ impl Story {
         let values: Vec<u64> = (self.next_value..=self.next_value + self.below(4)).collect();
         self.next_value = values.last().unwrap() + 1;
         let is_local = self.one_in(4) || site != self.primary;
-        let Partition { index, model, producer, local_producers, .. } =
+        let Partition { index, model, producer, local_producers, acknowledged, .. } =
             &mut self.partitions[partition];
         let producer = if is_local { &mut local_producers[site] } else { producer };
         let first = producer.write(&self.sites[site], *index, &values).await;
         self.trace.note(&format!("site {site}: wrote {values:?} to t-{index} at {first}"));
+        acknowledged[site].push((Instant::now(), first + i64::try_from(values.len()).unwrap()));
         (first..).zip(values).for_each(|(offset, value)| model.write(site, offset, value));
     }
 
@@ -189,6 +201,7 @@ impl Story {
         self.trace.note("the retention passes");
         for site in 0..2 {
             self.sites[site].cluster.heal().await;
+            self.partitions.iter_mut().for_each(|one| one.consumers[site].is_late = true);
             for node in self.sites[site].brokers() {
                 if let Clock::Simulated { wall_offset_ms, .. } = &node.host.clock {
                     wall_offset_ms.fetch_add(RETENTION_MS, Ordering::Relaxed);
@@ -224,8 +237,10 @@ impl Story {
     async fn poll(&mut self, site: usize) {
         for Partition { index, model, consumers, epochs, .. } in &mut self.partitions {
             let consumer = &mut consumers[site];
-            // No broker can validate a position in an epoch in which both clusters have written.
-            consumer.position.take_if(|(_, epoch)| epochs.iter().all(|used| used.contains(epoch)));
+            // A position in an epoch in which both clusters have written must be validated soon.
+            if std::mem::take(&mut consumer.is_late) {
+                consumer.position.take_if(|(_, at)| epochs.iter().all(|used| used.contains(at)));
+            }
             let from = consumer.position;
             consumer.poll(&self.sites[site], *index).await;
             let to = consumer.position.map_or(0, |(offset, _)| offset);
@@ -277,11 +292,18 @@ impl Story {
             self.restart(standby).await;
         }
         let rows = self.sites[standby].wait_for("STOPPED", |row| row.state == "STOPPED").await;
+        self.check_figures(&rows).await;
         for (partition, row) in self.partitions.iter_mut().zip(rows) {
             let (index, end) = (partition.index, row.last_mirrored_offset + 1);
             self.trace.note(&format!("site {standby}: t-{index} stopped at {end}"));
             partition.model.stop(end, &self.sites[standby].records(index).await);
             partition.records_cut[standby] = row.records_cut;
+            partition.consumers[standby].is_late = true;
+            partition.acknowledged[standby].clear();
+        }
+        for found in self.sites[standby].check_source().await.partitions {
+            let end = self.sites[self.primary].leader(found.partition_index).await.1.log_end().0;
+            assert!([-1, end].contains(&found.high_watermark), "it ends at {end}: {found:?}");
         }
         self.phase = Phase::Writable;
     }
@@ -388,6 +410,32 @@ impl Story {
             (row.source_offset, row.destination_offset, row.lag) == (end, end, 0)
         };
         copy.wait_for("the offsets in describe", is_true).await;
+    }
+
+    /// Checks rows that the standby has just described: a lag is never too high, and the source's
+    /// end includes all that was written before the source was last heard.
+    async fn check_figures(&self, rows: &[Row]) {
+        let nodes = self.sites[1 - self.primary].brokers();
+        let wall_time = nodes.iter().map(|node| node.host.clock.wall_time().0).max().unwrap();
+        let now = Instant::now();
+        for (partition, row) in self.partitions.iter().zip(rows) {
+            let end = self.sites[self.primary].leader(partition.index).await.1.log_end().0;
+            let copied = match row.state.as_str() {
+                "STOPPED" => row.last_mirrored_offset + 1,
+                _ => row.destination_offset,
+            };
+            let is_possible = row.source_offset <= end && row.lag <= (end - copied).max(0);
+            assert!(is_possible, "the source ends at {end}: {row:?}");
+            if row.source_offset < 0 || row.source_heard_ms < 0 {
+                continue;
+            }
+            let age = Duration::from_millis(wall_time.abs_diff(row.source_heard_ms)) + TRANSIT;
+            let mut writes = partition.acknowledged[self.primary].iter();
+            let then = writes.rfind(|(at, _)| *at + age < now).map_or(0, |(_, end)| *end);
+            let is_complete =
+                row.source_offset >= then && (row.lag < 0 || copied + row.lag >= then);
+            assert!(is_complete, "the source had reached {then} when last heard: {row:?}");
+        }
     }
 
     async fn check_logs(&mut self) {
