@@ -16,6 +16,7 @@ use super::mirror::{EpochQuestion, MirrorMsg, UnfetchedPartition};
 use super::shared::MirrorShared;
 use super::source::TopicSettings;
 use super::source::survey::TopicListing;
+use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
 use crate::error::Error;
 use crate::mailbox::{self, NoReply};
@@ -153,12 +154,12 @@ impl MirrorHandle {
         }
     }
 
-    /// Copies the offsets that the source's groups have now, for all active topics. Returns a
-    /// sentence on the groups that were skipped, if any.
+    /// Copies the offsets that the source's groups have now, for all active topics. Returns
+    /// those that cannot be committed here yet.
     ///
     /// # Errors
     /// Why not all other offsets were copied. Only the mirror's coordinator copies any.
-    pub async fn copy_offsets(&self, deadline: Duration) -> Result<Option<String>, String> {
+    pub async fn copy_offsets(&self, deadline: Duration) -> Result<UncopiedOffsets, String> {
         let message = |reply| MirrorMsg::CopyOffsets { reply };
         match mailbox::ask(&self.actor, Some(deadline), message).await {
             Ok(result) => result,

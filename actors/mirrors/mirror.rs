@@ -33,6 +33,7 @@ use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
 use super::source::survey::{Survey, TopicListing};
 use super::source::{self, Failure, TopicSettings};
+use super::sync_status::UncopiedOffsets;
 use super::throttled_rate::ThrottledRate;
 use crate::children::ChildMsg;
 use crate::host::Host;
@@ -129,7 +130,7 @@ pub enum MirrorMsg {
     /// See [`super::handle::MirrorHandle::copy_offsets`].
     CopyOffsets {
         /// Receives the result.
-        reply: RpcReplyPort<Result<Option<String>, String>>,
+        reply: RpcReplyPort<Result<UncopiedOffsets, String>>,
     },
     /// Topics of this mirror were started: its syncs follow each other closely for a while.
     TopicsStarted,

@@ -23,6 +23,8 @@ use tokio::time::Instant;
 use super::shared::MirrorShared;
 use super::source::check_cluster;
 use super::source::survey::{Survey, TopicListing, metadata_request};
+use super::sync::join_errors;
+use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
 use crate::host::Host;
 
@@ -46,6 +48,8 @@ pub struct SourceChecker<'a> {
     pub client: Client,
     /// What has not been answered by then stays unknown.
     pub until: Instant,
+    /// What a copy of offsets for this check has left out, in all topics of the mirror.
+    pub uncopied: UncopiedOffsets,
 }
 
 impl SourceChecker<'_> {
@@ -69,6 +73,7 @@ impl SourceChecker<'_> {
             .filter(|topic| named.contains(&*topic.name) || patterns.matches(&topic.name))
             .map(|topic| (topic.name.clone(), topic.id))
             .collect();
+        status.errors.extend(copy_errors(&self.uncopied, &topics));
         // Without the source, its last listing is all there is.
         if let Some(inventory) = self.shared.inventory.load_full() {
             status.unmirrored_topics = self.unmirrored(&inventory, &patterns);
@@ -199,6 +204,27 @@ impl SourceChecker<'_> {
     }
 }
 
+/// Why offsets in these topics were not copied. The mirror's other topics do not matter.
+fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<String> {
+    let names: BTreeMap<&TopicId, &TopicName> =
+        topics.iter().map(|(name, id)| (id, name)).collect();
+    let partitions = uncopied.partitions.iter();
+    let partitions =
+        partitions.filter_map(|id| Some(format!("{}-{}", names.get(&id.topic_id)?, id.partition)));
+    let partitions = join_errors(partitions.collect()).err().map(|list| {
+        format!("partitions that get no offsets of groups until they are MIRRORING: {list}")
+    });
+    let groups: BTreeSet<&String> =
+        topics.values().filter_map(|id| uncopied.groups_in_use.get(id)).flatten().collect();
+    let groups = join_errors(groups.into_iter().cloned().collect()).err().map(|list| {
+        format!(
+            "groups whose offsets cannot be copied until their members on this cluster have left \
+             or timed out: {list}"
+        )
+    });
+    partitions.into_iter().chain(groups).collect()
+}
+
 fn list_offsets_request(led: &[SourcePartitionStatus], isolation_level: i8) -> ListOffsetsRequest {
     let latest = |partition: &SourcePartitionStatus| ListOffsetsPartition {
         partition_index: partition.partition_index,
@@ -217,4 +243,26 @@ fn typed<R: TryFrom<Response, Error = protocol::Error>>(
     response: Result<Response, net::Error>,
 ) -> Result<R, String> {
     R::try_from(response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::ids::{PartitionIndex, TopicIdPartition};
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn uncopied_offsets_count_only_in_the_checked_topics() {
+        let [failed, in_use, fine] = [1, 2, 3].map(|id| TopicId(Uuid::from_u128(id)));
+        let partition = TopicIdPartition { topic_id: failed, partition: PartitionIndex(0) };
+        let uncopied = UncopiedOffsets {
+            partitions: [partition].into(),
+            groups_in_use: [(in_use, ["billing".to_owned()].into())].into(),
+        };
+        let errors = |id| copy_errors(&uncopied, &[(TopicName::from("t"), id)].into()).concat();
+        assert!(errors(failed).ends_with("MIRRORING: t-0"));
+        assert!(errors(in_use).ends_with("timed out: billing"));
+        assert_eq!(errors(fine), "");
+    }
 }

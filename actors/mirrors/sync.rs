@@ -14,7 +14,7 @@ mod partitions;
 pub mod settings;
 mod topics;
 
-pub use offset_copy::{copy_offsets, copy_offsets_completely};
+pub use offset_copy::copy_offsets;
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -74,7 +74,7 @@ pub async fn run(context: SyncContext) {
     let copied = locate::copied_topics(&context).await;
     record(Step::Partitions, partitions::sync(&context, &survey, &copied).await.map(|()| None));
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
-    copy_offsets(&context).await;
+    drop(copy_offsets(&context).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
 }
 
@@ -123,7 +123,7 @@ fn refusal(name: &str, code: i16, message: Option<&String>) -> Option<String> {
 }
 
 /// One error for several items that failed.
-fn join_errors(errors: Vec<String>) -> Result<(), String> {
+pub(crate) fn join_errors(errors: Vec<String>) -> Result<(), String> {
     if errors.is_empty() {
         return Ok(());
     }

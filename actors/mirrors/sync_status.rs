@@ -1,12 +1,15 @@
 //! The steps of a mirror's periodic sync, and their results so far.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
-use protocol::ids::{TimestampMs, TopicId};
+use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::ExplicitSettings;
 
 use super::offset_changes::OffsetChanges;
+
+/// Stands for the time of a topic's last copy of offsets if that found no group to copy.
+pub const NO_GROUPS: TimestampMs = TimestampMs(-2);
 
 /// One kind of data that is kept in sync with the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,11 +61,22 @@ pub(super) type StepResult = Result<Option<String>, String>;
 /// The results for one topic. They remain after its stop.
 #[derive(Debug, Clone, Default)]
 pub struct TopicStatus {
-    /// The wall time at which the last complete copy of its committed offsets began. `None` if it
-    /// included no group.
+    /// The wall time at which the last complete copy of its committed offsets began, or
+    /// [`NO_GROUPS`].
     pub offsets_copied_at: Option<TimestampMs>,
+    /// The groups that the last copy left out because they have members here.
+    pub groups_in_use: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
     pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
+}
+
+/// The source's offsets that a copy could not commit here, although nothing failed.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct UncopiedOffsets {
+    /// Partitions that are not known to be copies of the source's.
+    pub partitions: BTreeSet<TopicIdPartition>,
+    /// Groups with members here, for each topic in which their offsets were to change.
+    pub groups_in_use: BTreeMap<TopicId, BTreeSet<String>>,
 }
 
 /// The results of all steps that have run.

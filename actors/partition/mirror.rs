@@ -117,6 +117,8 @@ pub struct MirrorReport {
     pub log_end: Offset,
     /// One past the last offset that consumers can read.
     pub high_watermark: Offset,
+    /// Why copying failed permanently. The leader remembers it beyond a stop.
+    pub failure: Option<String>,
 }
 
 /// Conditions in its own partition that the machine waits for, checked whenever something moves.
@@ -154,6 +156,8 @@ pub struct MirrorRunner {
     timer: u64,
     /// When this leader began to stop mirroring.
     stopping_since: Option<TimestampMs>,
+    /// See [`MirrorReport::failure`].
+    failure: Option<String>,
     /// The task that starts fetching as soon as the mirror's actor runs.
     fetching: Option<crate::runtimes::AbortOnDrop>,
     /// The task that has the stop recorded, and the leader epoch it does so in.
@@ -187,6 +191,7 @@ impl MirrorRunner {
             truncation: None,
             timer: 0,
             stopping_since: None,
+            failure: None,
             fetching: None,
             recording: None,
         })
@@ -241,6 +246,7 @@ impl MirrorRunner {
         MirrorReport {
             state: self.machine.state(),
             row: self.machine.row().cloned(),
+            failure: self.failure.clone(),
             high_watermark: self.lease.view.high_watermark(),
             log_end: self.lease.view.log_end(),
         }
@@ -259,6 +265,7 @@ impl MirrorRunner {
                         self.truncation = None;
                     }
                     self.time_failover();
+                    self.note_failure();
                     for effect in effects {
                         events.extend(self.execute(partition, effect));
                     }
@@ -269,6 +276,17 @@ impl MirrorRunner {
                     );
                 }
             }
+        }
+    }
+
+    /// A refused start does not count: nothing was being copied.
+    fn note_failure(&mut self) {
+        if !matches!(self.machine.state(), MirroringState::Stopping | MirroringState::Stopped) {
+            let failed = self.machine.row().filter(|row| {
+                (row.state, row.previous) == (MirroringState::Failed, MirroringState::Mirroring)
+                    && row.attempt < 0
+            });
+            self.failure = failed.and_then(|row| row.reason.clone());
         }
     }
 

@@ -77,6 +77,7 @@ have not grown for --quiet-period, are copied completely, and have no open
 transactions and no group members. Whatever is unknown counts as active. Then it
 copies the groups' offsets once more, and stops. It cannot see idle producers:
 make sure that they have ended. Groups in mirror.groups.exclude do not count.
+It also waits for groups whose members here prevent the copy of their offsets.
 
 --verify compares what both clusters have of each partition, batch by batch. Its
 columns are the equal offsets, those that one side has already deleted
@@ -225,6 +226,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Err(error) => {
             let message = format!("{error:#}");
             eprintln!("Error while executing mirror command : {}", printable(&message));
+            if arguments.json && !arguments.describe {
+                let json = Outcome { failures: vec![message], ..Outcome::default() }.into_json();
+                report(&success(json.output));
+            }
             ExitCode::FAILURE
         }
     }

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import harness
 import load
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from test_mirror import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
@@ -67,6 +67,10 @@ def read(consumer, keys, until):
             keys.append(int(message.key()))
 
 
+def commit(consumer, topic, offset):
+    consumer.commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+
+
 def wait_shown(process, text):
     def is_shown():
         assert text in process.log.read_text(), process.tail()
@@ -116,13 +120,47 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
         producer.produce(topic, key="0")
         assert producer.flush(30) == 0
         read(consumer, [], consumer.assignment)
+        commit(consumer, topic, 0)
         with mirrored.draining(tmp_path) as drain:
             wait_shown(drain, f"open transactions: {topic} 0\n- groups with members: {topic}")
             assert drain.interrupt() == 1 and "Nothing was stopped." in drain.tail()
     assert mirrored.states() == {"MIRRORING"}
     producer.commit_transaction(30)
-    [row] = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")["partitions"]
+    report = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")
+    assert f"need group.protocol=classic to run here: {topic}" in "".join(report["notes"])
+    [row] = report["partitions"]
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
+
+
+def test_drain_waits_for_members_here_that_block_the_copy(source, destination, unique, tmp_path):
+    mirrored = Mirrored(source, destination, unique("moved"))
+    topic, manual = mirrored.topic, {"enable.auto.commit": False}
+    with member(destination, topic, **manual) as here:
+        read(here, [], here.assignment)
+        with member(source, topic, **manual) as there:
+            read(there, [], there.assignment)
+            commit(there, topic, 90)
+        with mirrored.draining(tmp_path) as drain:
+            wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
+            notes = "".join(mirrored.json("--stop", "--dry-run")["notes"])
+            assert f"groups that had members here: {topic}" in notes
+            here.close()
+            assert drain.child.wait(60) == 0, drain.tail()
+    assert "had members here" not in drain.tail()
+    with member(destination, topic, **manual) as here:
+        assert here.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
+
+
+def test_stop_reports_misspelt_names_and_repetition(source, destination, unique):
+    mirrored = Mirrored(source, destination, unique("spelt"))
+    topic, cli = mirrored.topic, mirrored.cli
+    done = cli.run("--stop", "--mirror", "typo", "--topics", topic, "--json")
+    assert done.returncode == 1 and "UNKNOWN_MIRROR" in json.loads(done.stdout)["errors"][0]
+    for mode, state in ("--dry-run", "MIRRORING"), ("--drain", "MIRRORING"), ("--wait", "STOPPED"):
+        done = cli.run("--stop", mode, "--mirror", topic, "--topics", f"{topic},typo.*")
+        assert done.returncode == 1 and "Pattern 'typo.*' matches no topic" in done.stderr, done
+        assert mirrored.states() == {state}
+    assert f"These topics were stopped already: {topic}" in mirrored.json("--stop")["notes"]
 
 
 def test_without_the_source_a_drain_times_out_and_loss_is_a_minimum(destination, unique):

@@ -318,13 +318,13 @@ def test_stop_waits_and_sums_up(cli, source, unique):
     topic = create_topic(source, unique("summed"), 2)
     produce(source, topic, 100)
     cli.create("summing", source.bootstrap)
-    cli.start("summing", topic)
+    cli.must("--start", "--mirror", "summing", "--topics", topic, "--wait")
     before = cli.wait_state("summing", topic, "MIRRORING", partitions=2, lag=0)
     lines = cli.must("--stop", "--mirror", "summing", "--topics", topic, "--wait").splitlines()
     assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]
     assert lines[-2].startswith("The source is alive: it answered at 2"), lines
-    assert lines[-1] == f"No copy of consumer groups' offsets is on record for {topic}."
+    assert lines[-1] == f"The last sync found no offsets of consumer groups to copy in {topic}."
     for row, line in zip(before, lines[2:-2], strict=True):
         last = row["sourceOffset"] - 1
         assert line.split()[:3] == [topic, str(row["partition"]), str(last)], lines

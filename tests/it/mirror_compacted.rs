@@ -187,6 +187,10 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         assert!(row.reason.as_ref().unwrap().contains("restore from a backup"), "{row:?}");
         assert_eq!((row.attempt, row.records_cut), (-1, 0));
         assert_eq!(copy.log(NODE, "t"), before);
+        copy.stop_mirroring("t").await;
+        let row = copy.wait_for_mirror_state("t", 0, "STOPPED").await;
+        assert_eq!(row.attempt, -1, "{row:?}");
+        assert!(row.reason.unwrap().ends_with("restore from a backup"));
         copy.cluster.stop().await;
         source.cluster.stop().await;
     }

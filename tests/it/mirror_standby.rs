@@ -1,6 +1,7 @@
 //! What a standby needs besides the records, so that a failover loses nothing: the source's
 //! retention, producer ids of its own, and the offsets of the real groups.
 
+use actors::mirrors::sync_status::{NO_GROUPS, UncopiedOffsets};
 use actors::peers::LinkMode;
 use protocol::ids::NodeId;
 use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
@@ -86,7 +87,8 @@ impl Pair {
         let mirror = self.standby.any().mirrors.get(MIRROR).unwrap();
         let mut offset = -1;
         eventually("the offsets are copied", async || {
-            let is_copied = mirror.copy_offsets(PATIENCE).await.is_ok();
+            let is_copied =
+                mirror.copy_offsets(PATIENCE).await.is_ok_and(|left| left.partitions.is_empty());
             offset = self.standby.committed(group, "t").await.0;
             is_copied && offset >= 0
         })
@@ -224,9 +226,9 @@ async fn streams_groups_are_copied_and_other_types_named(links: LinkMode) {
         join(source, group, protocol_type).await;
     }
     let mirror = standby.any().mirrors.get(MIRROR).unwrap();
-    assert_eq!(mirror.copy_offsets(PATIENCE).await, Ok(None));
+    assert_eq!(mirror.copy_offsets(PATIENCE).await, Ok(UncopiedOffsets::default()));
     let copied_at = async || standby.described_topic("t").await.offsets_copied_ms;
-    assert_eq!(copied_at().await, -1, "no group is included");
+    assert_eq!(copied_at().await, NO_GROUPS.0, "no group is included");
 
     standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.include", None).await;
     standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.sync.interval.ms", Some("100")).await;

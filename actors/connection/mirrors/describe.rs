@@ -160,9 +160,15 @@ async fn report(
     };
     let report = ask(&partition).await?;
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
-    let MirrorReport { state, row, high_watermark, .. } = report;
+    let MirrorReport { state, row, high_watermark, failure, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
     described.high_watermark = high_watermark.0;
+    if let Some(failure) = failure.filter(|_| state == MirroringState::Stopped) {
+        // The advice that follows the cause no longer applies.
+        let cause = failure.split(';').next().unwrap_or_default();
+        described.reason = Some(format!("mirroring had failed before the stop: {cause}"));
+        described.attempt = -1;
+    }
     let clock = &broker.host.clock;
     let heard = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_heard(at));
     described.source_heard_ms = heard.map_or(-1, |at| clock.wall_time().0 - clock.now().0 + at.0);

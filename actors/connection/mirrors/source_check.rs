@@ -12,6 +12,7 @@ use crate::connection::context::RequestContext;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::leader_client;
 use crate::mirrors::source_check::SourceChecker;
+use crate::mirrors::sync_status::UncopiedOffsets;
 
 /// Upper limit for the timeout in a request.
 const TIMEOUT_MAX: Duration = Duration::from_secs(30);
@@ -49,13 +50,13 @@ async fn try_check(
     }
     let not_running = || format!("the mirror is not running on broker {}", host.node_id());
     let mirror = context.broker.mirrors.get(name.as_str()).ok_or_else(not_running)?;
-    if check.copy_offsets {
-        let copied = match coordinator == Some(host.node_id()) {
-            true => mirror.copy_offsets(timeout).await,
-            false => Err("the mirror has no coordinator".to_owned()),
-        };
-        copied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;
-    }
+    let uncopied = match (check.copy_offsets, coordinator == Some(host.node_id())) {
+        (false, _) => Ok(UncopiedOffsets::default()),
+        (true, true) => mirror.copy_offsets(timeout).await,
+        (true, false) => Err("the mirror has no coordinator".to_owned()),
+    };
+    let uncopied =
+        uncopied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;
     let client = mirror.source_client(timeout).await.ok_or_else(not_running)?;
-    Ok(SourceChecker { host, shared: mirror.shared(), client, until }.run(check).await)
+    Ok(SourceChecker { host, shared: mirror.shared(), client, until, uncopied }.run(check).await)
 }

@@ -9,6 +9,7 @@ use raft::{ExplicitSettings, MetadataImage, TopicImage};
 
 use crate::host::Host;
 use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::sync::join_errors;
 use crate::mirrors::sync::settings::{differences, effective};
 
 const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source for longer than \
@@ -35,6 +36,11 @@ impl TopicNotes {
         let mut notes = TopicNotes::default();
         for topic in image.mirror_topics(&mirror.name) {
             let (status, mut problems) = (mirror.syncs.topic(topic.id), Vec::new());
+            if let Err(groups) = join_errors(Vec::from_iter(status.groups_in_use)) {
+                problems.push(format!(
+                    "offsets were not copied for groups that had members here: {groups}"
+                ));
+            }
             match status.uncopied_settings {
                 Some(Ok(theirs)) => {
                     let explicit = image.configs.topic_settings(&topic.name);
@@ -47,7 +53,7 @@ impl TopicNotes {
                     }
                 }
                 Some(Err(error)) => {
-                    problems.push(format!("its settings at the source cannot be read: {error}"));
+                    problems.push(format!("the last attempt to copy settings failed: {error}"));
                 }
                 None => {}
             }
@@ -75,7 +81,7 @@ impl TopicNotes {
     }
 
     fn add(&mut self, topic: &str, offsets_copied_ms: i64, problems: Vec<String>) {
-        if offsets_copied_ms >= 0 || !problems.is_empty() {
+        if offsets_copied_ms != -1 || !problems.is_empty() {
             let (topic_name, partitions) = (topic.to_owned(), Vec::new());
             let note =
                 DescribedMirrorTopic { topic_name, partitions, offsets_copied_ms, problems };

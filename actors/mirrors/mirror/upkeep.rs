@@ -18,6 +18,7 @@ use crate::mailbox::{respond, send_after};
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::survey::Survey;
 use crate::mirrors::sync::{self, SyncContext};
+use crate::mirrors::sync_status::UncopiedOffsets;
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
 
@@ -209,11 +210,16 @@ impl MirrorState {
             && self.offset_copy.as_ref().is_none_or(|copy| copy.is_finished())
         {
             let context = self.sync_context();
-            self.offset_copy = Some(self.spawn(async move { sync::copy_offsets(&context).await }));
+            self.offset_copy = Some(self.spawn(async move {
+                drop(sync::copy_offsets(&context).await);
+            }));
         }
     }
 
-    pub(super) fn on_copy_offsets(&mut self, reply: RpcReplyPort<Result<Option<String>, String>>) {
+    pub(super) fn on_copy_offsets(
+        &mut self,
+        reply: RpcReplyPort<Result<UncopiedOffsets, String>>,
+    ) {
         if !self.is_coordinator() {
             return respond(reply, Err("another broker coordinates the mirror now".to_owned()));
         }
@@ -222,7 +228,7 @@ impl MirrorState {
             // Requests whose callers have given up must not pile up behind a slow source.
             drop(context.shared.offset_copies.acquire().await);
             if !reply.is_closed() {
-                respond(reply, sync::copy_offsets_completely(&context).await);
+                respond(reply, sync::copy_offsets(&context).await);
             }
         });
     }

@@ -122,7 +122,7 @@ fn subscription(mut metadata: Bytes) -> Option<Vec<String>> {
     Some(ConsumerProtocolSubscription::decode(&mut Reader::new(metadata), 0).ok()?.topics)
 }
 
-/// `None` if the group has nothing to do with the topics.
+/// `None` if the group has nothing to do with the topics. The sum of no offsets is -1.
 fn status(
     group: OffsetFetchResponseGroup,
     subscribed: Option<bool>,
@@ -139,6 +139,6 @@ fn status(
     (has_members || offset_sum.is_some()).then_some(SourceGroupStatus {
         group_id: group.group_id,
         has_members,
-        offset_sum: offset_sum.unwrap_or(0),
+        offset_sum: offset_sum.unwrap_or(-1),
     })
 }

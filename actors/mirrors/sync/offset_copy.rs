@@ -12,57 +12,39 @@ use super::offsets::{self, Committed};
 use super::{SOURCE_DEADLINE, SyncContext, explain, join_errors};
 use crate::mirrors::history;
 use crate::mirrors::source::check_cluster;
-use crate::mirrors::sync_status::{Step, StepResult};
+use crate::mirrors::sync_status::{NO_GROUPS, Step, StepResult, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
 type FirstCopies = BTreeMap<TopicIdPartition, TimestampMs>;
 
-/// What a successful copy left out.
-#[derive(Default)]
-struct Omissions {
-    /// Names the groups that were skipped on purpose.
-    groups: Option<String>,
-    /// Names the partitions that cannot take the source's offsets now.
-    partitions: Option<String>,
-}
-
-/// Copies the offsets. The result is in the mirror's status.
-pub async fn copy_offsets(context: &SyncContext) {
-    drop(copy_and_record(context).await);
-}
-
-/// Copies the offsets, and returns a sentence on the groups that were skipped, if any.
+/// Copies the offsets, and records the result in the mirror's status.
 ///
 /// # Errors
-/// Why an offset of another group was not copied.
-pub async fn copy_offsets_completely(context: &SyncContext) -> Result<Option<String>, String> {
-    let Omissions { groups, partitions } = copy_and_record(context).await?;
-    partitions.map_or(Ok(groups), Err)
-}
-
-async fn copy_and_record(context: &SyncContext) -> Result<Omissions, String> {
+/// Why some offsets could not be read or committed.
+pub async fn copy_offsets(context: &SyncContext) -> Result<UncopiedOffsets, String> {
     let _permit = context.shared.offset_copies.acquire().await;
     let (image, syncs) = (context.host.image(), &context.shared.syncs);
     if image.active_topics(context.mirror()).next().is_none() {
         // A success would be reported as the age of offsets that were never copied.
         syncs.skip(Step::Groups);
-        return Ok(Omissions::default());
+        return Ok(UncopiedOffsets::default());
     }
     let began_at = context.host.clock.wall_time();
     let copied = copy(context, &image, began_at).await;
     let result: StepResult = match &copied {
-        Ok(left_out) => Ok(join([left_out.groups.clone(), left_out.partitions.clone()])),
+        Ok((_, remarks)) => Ok(remarks.clone()),
         Err(error) => Err(error.clone()),
     };
     syncs.record(context.mirror(), Step::Groups, began_at, result);
-    copied
+    copied.map(|(uncopied, _)| uncopied)
 }
 
+/// Returns what is left to copy, and remarks for the operator.
 async fn copy(
     context: &SyncContext,
     image: &MetadataImage,
     began_at: TimestampMs,
-) -> Result<Omissions, String> {
+) -> Result<(UncopiedOffsets, Option<String>), String> {
     let (mut partitions, first_copies) = begin(context, image);
     let source = read(context, image).await?;
     let committed = offsets::commit(context, &source.offsets).await;
@@ -70,7 +52,7 @@ async fn copy(
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
-        note_times(context, image, &committed, began_at);
+        note_topics(context, image, &source, &committed, began_at);
         let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
         let events = done.map(|(id, stop)| MirrorEventKind::OffsetCopy.event(id, stop)).collect();
         history::report(Arc::clone(&context.host), events).await;
@@ -80,13 +62,14 @@ async fn copy(
         Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
     };
     let waiting = committed.incomplete.iter().filter_map(name).collect();
-    Ok(Omissions {
-        groups: join([
-            sentence("group(s) with members here keep their offsets", committed.in_use),
-            sentence("group(s) of other types are skipped", source.skipped),
-        ]),
-        partitions: sentence("partition(s) get no offsets until they are MIRRORING", waiting),
-    })
+    let remarks = join([
+        sentence("group(s) need group.protocol=classic to run here", source.not_classic),
+        sentence("group(s) of other types are skipped", source.skipped),
+        sentence("partition(s) get no offsets until they are MIRRORING", waiting),
+    ]);
+    let uncopied =
+        UncopiedOffsets { partitions: committed.incomplete, groups_in_use: committed.refused };
+    Ok((uncopied, remarks))
 }
 
 /// The partitions that take part, and those of them for which this is the first copy.
@@ -125,18 +108,24 @@ async fn read(context: &SyncContext, image: &MetadataImage) -> Result<SourceGrou
 }
 
 /// Topics whose copy was incomplete keep their earlier time.
-fn note_times(
+fn note_topics(
     context: &SyncContext,
     image: &MetadataImage,
+    source: &SourceGroups,
     committed: &Committed,
     began_at: TimestampMs,
 ) {
     let incomplete: BTreeSet<TopicId> =
         committed.incomplete.iter().map(|id| id.topic_id).collect();
+    let consumed: BTreeSet<TopicId> =
+        source.offsets.values().flatten().map(|(id, _)| id.topic_id).collect();
     let topics = image.active_topics(context.mirror()).map(|topic| topic.id);
     for id in topics.filter(|id| !incomplete.contains(id)) {
-        let time = committed.topics.contains(&id).then_some(began_at);
-        context.shared.syncs.edit_topic(id, |topic| topic.offsets_copied_at = time);
+        let time = if consumed.contains(&id) { began_at } else { NO_GROUPS };
+        context.shared.syncs.edit_topic(id, |topic| {
+            topic.offsets_copied_at = Some(time);
+            topic.groups_in_use = committed.refused.get(&id).cloned().unwrap_or_default();
+        });
     }
 }
 
@@ -145,6 +134,6 @@ fn sentence(text: &str, names: Vec<String>) -> Option<String> {
     join_errors(names).err().map(|names| format!("{count} {text}: {names}"))
 }
 
-fn join(sentences: [Option<String>; 2]) -> Option<String> {
+fn join(sentences: [Option<String>; 3]) -> Option<String> {
     sentences.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"))
 }

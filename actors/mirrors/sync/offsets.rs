@@ -50,11 +50,20 @@ pub(super) struct Committed {
     /// An error for each group or node that refused.
     pub(super) errors: Vec<String>,
     /// Groups with members here: only they may commit.
-    pub(super) in_use: Vec<String>,
-    /// Topics in which a group's offset is up to date now.
-    pub(super) topics: BTreeSet<TopicId>,
+    in_use: Vec<String>,
+    /// The same groups, by the topics in which their offsets were refused.
+    pub(super) refused: BTreeMap<TopicId, BTreeSet<String>>,
     /// Partitions in which an offset is still to be copied.
     pub(super) incomplete: BTreeSet<TopicIdPartition>,
+}
+
+impl Committed {
+    fn note_in_use(&mut self, group: &str, request: &OffsetCommitRequest) {
+        self.in_use.push(group.to_owned());
+        for topic in &request.topics {
+            self.refused.entry(TopicId(topic.topic_id)).or_default().insert(group.to_owned());
+        }
+    }
 }
 
 /// Commits what has changed.
@@ -81,10 +90,10 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
     let mut failed = BTreeSet::new();
     for part in commits.chunks(COMMITS_MAX) {
         let sent = part.iter().map(|(group, request)| send(context, group, request.clone()));
-        for ((group, _), sent) in part.iter().zip(join_all(sent).await) {
+        for ((group, request), sent) in part.iter().zip(join_all(sent).await) {
             match sent {
                 Ok(true) => {}
-                Ok(false) => committed.in_use.push((*group).clone()),
+                Ok(false) => committed.note_in_use(group, request),
                 Err(error) => {
                     committed.errors.push(error);
                     failed.insert(*group);
@@ -105,7 +114,6 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
                     Some(here) => changes.defer(*id, group, *here),
                     None => changes.end_deferral(*id, group),
                 }
-                committed.topics.extend((!is_in_use).then_some(id.topic_id));
             } else {
                 committed.incomplete.insert(*id);
             }

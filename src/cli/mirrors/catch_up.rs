@@ -44,7 +44,7 @@ pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Re
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     tokio::select! {
         // Best effort: the topics have already caught up.
-        warnings = copy_group_offsets(admin, mirror) => outcome.notes.extend(warnings),
+        warnings = copy_group_offsets(admin, mirror, &topics) => outcome.notes.extend(warnings),
         () = interrupt.received() => {}
     }
     outcome.output.push_str(&progress.summary(&rows, terminal_width()));
@@ -64,8 +64,9 @@ pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Re
 }
 
 /// Copies the offsets of groups once more, so that a failover finds them. Returns warnings.
-async fn copy_group_offsets(admin: &MirrorAdmin, mirror: &str) -> Vec<String> {
-    let request = TopicRequest { mirror, topics: &TopicArguments::default(), exclude: &[] };
+async fn copy_group_offsets(admin: &MirrorAdmin, mirror: &str, topics: &[String]) -> Vec<String> {
+    let topics = TopicArguments { literals: topics.to_vec(), patterns: Vec::new() };
+    let request = TopicRequest { mirror, topics: &topics, exclude: &[] };
     let check =
         SourceCheck { timeout_ms: OFFSETS_TIMEOUT_MS, copy_offsets: true, ..Default::default() };
     let errors = admin.check_source(&request, check).await.unwrap_or_default().errors;

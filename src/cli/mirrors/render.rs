@@ -42,7 +42,8 @@ pub struct PartitionRow {
     pub high_watermark: i64,
     /// When the source last confirmed its offset, in ms since 1970; -1 if unknown.
     pub source_heard_ms: i64,
-    /// The time that the groups' copied offsets in this topic date from; -1 if unknown.
+    /// The time that the groups' copied offsets in this topic date from; -1 if unknown, and -2 if
+    /// there were none to copy.
     pub offsets_copied_ms: i64,
     /// Problems of the topic, repeated in each of its rows.
     pub topic_problems: Vec<String>,

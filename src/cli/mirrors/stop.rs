@@ -15,6 +15,7 @@ use mirror::MirroringState;
 use self::report::Report;
 use super::admin::{Description, MirrorAdmin, TopicOutcome, TopicRequest};
 use super::plan::StopMode;
+use super::problems::some_of;
 use super::render::PartitionRow;
 use super::wait::{self, WaitStatus};
 use super::{Outcome, succeeded};
@@ -61,7 +62,12 @@ pub async fn run(
             return Ok(outcome);
         }
     };
-    let source = source::observe(admin, request, &running(&outcomes), window).await;
+    let running = running(&outcomes);
+    let earlier: Vec<&str> = names.iter().copied().filter(|it| !running.contains(it)).collect();
+    if !earlier.is_empty() {
+        outcome.notes.push(format!("These topics were stopped already: {}", some_of(&earlier)));
+    }
+    let source = source::observe(admin, request, &running, window).await;
     let report = Report::new(&description, &source);
     outcome.notes.extend(report.loss_warnings().into_iter().chain(report.warnings()));
     if mode == StopMode::Briefly {

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::mirrors::sync_status::NO_GROUPS;
 use protocol::messages::describe_mirrors_response::MirrorSync;
 use serde::Serialize;
 
@@ -61,16 +62,23 @@ pub fn lines(mirrors: &MirrorSyncs) -> Vec<String> {
 /// How old the copied offsets of groups are, by topic: consumers read again here what they
 /// committed later.
 pub fn offset_copies(rows: &[PartitionRow]) -> Vec<String> {
-    let mut topics: BTreeMap<Option<String>, BTreeSet<&str>> = BTreeMap::new();
+    let mut topics: BTreeMap<i64, BTreeSet<&str>> = BTreeMap::new();
     for row in rows {
-        let time = (row.offsets_copied_ms >= 0).then(|| utc(row.offsets_copied_ms));
-        topics.entry(time).or_default().insert(&row.topic);
+        let time = row.offsets_copied_ms;
+        let whole_seconds = if time < 0 { time } else { time - time % 1_000 };
+        topics.entry(whole_seconds).or_default().insert(&row.topic);
     }
     let lines = topics.into_iter().map(|(time, topics)| {
         let topics = some_of(&Vec::from_iter(topics));
         match time {
-            Some(time) => format!("The offsets of consumer groups in {topics} are as of {time}."),
-            None => format!("No copy of consumer groups' offsets is on record for {topics}."),
+            0.. => format!("The offsets of consumer groups in {topics} are as of {}.", utc(time)),
+            _ if time == NO_GROUPS.0 => {
+                format!("The last sync found no offsets of consumer groups to copy in {topics}.")
+            }
+            _ => format!(
+                "No copy of consumer groups' offsets is on record for {topics}. A restart clears \
+                 that record, but not the offsets."
+            ),
         }
     });
     lines.collect()
@@ -97,10 +105,13 @@ mod tests {
     #[test]
     fn each_topic_has_its_own_time_of_copied_offsets() {
         let copied = PartitionRow { offsets_copied_ms: 1_798_059_845_000, ..row("a", 0, 0) };
+        let unread = PartitionRow { offsets_copied_ms: NO_GROUPS.0, ..row("c", 0, 0) };
         assert_eq!(
-            offset_copies(&[copied, row("b", 0, 0)]),
+            offset_copies(&[copied, row("b", 0, 0), unread]),
             [
-                "No copy of consumer groups' offsets is on record for b.",
+                "The last sync found no offsets of consumer groups to copy in c.",
+                "No copy of consumer groups' offsets is on record for b. A restart clears that \
+                 record, but not the offsets.",
                 "The offsets of consumer groups in a are as of 2026-12-23T21:04:05Z."
             ]
         );

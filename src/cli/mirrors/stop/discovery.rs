@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use config::schema::split_list;
-use mirror::patterns::is_literal;
+use mirror::patterns::{PatternSet, is_literal};
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
@@ -38,7 +38,8 @@ pub async fn included(admin: &MirrorAdmin, mirror: &str) -> Option<Vec<String>> 
 }
 
 /// The result of a stop, given the patterns `included` before it, which `are` or `would be`
-/// removed. Removing a pattern is a success even if it has no topics yet.
+/// removed. Removing a pattern is a success even if it has no topics yet; any other pattern
+/// without topics is probably misspelt.
 pub fn outcome(
     request: &TopicRequest<'_>,
     topics: &[TopicOutcome],
@@ -58,10 +59,23 @@ pub fn outcome(
             outcome.failures.clear();
         }
     }
+    // Otherwise the outcome already says that nothing matches.
+    if !topics.is_empty() || !removed.is_empty() {
+        let others = request.topics.patterns.iter().filter(|pattern| !removed.contains(pattern));
+        outcome.failures.extend(others.filter(|pattern| matches_none(pattern, topics)).map(
+            |pattern| {
+                format!("Pattern '{pattern}' matches no topic of mirror {}.", request.mirror)
+            },
+        ));
+    }
     if !kept.is_empty() {
         let kept = kept.join(",");
         notes.push(format!("These patterns go on discovering topics until stopped: {kept}"));
     }
     let wrapped = notes.iter().map(|note| paragraph(note, terminal_width()).trim_end().to_owned());
     Outcome { notes: wrapped.collect(), ..outcome }
+}
+
+fn matches_none(pattern: &str, topics: &[TopicOutcome]) -> bool {
+    PatternSet::new(&[pattern]).is_ok_and(|set| !topics.iter().any(|it| set.matches(&it.topic)))
 }

@@ -9,11 +9,11 @@ use mirror::MirroringState;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
 
+use super::discovery;
 use super::source::ends;
 use crate::cli::columns::{paragraph, terminal_width};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::mirrors::admin::{MirrorAdmin, Refusal, TopicRequest};
-use crate::cli::mirrors::change_outcome;
 use crate::cli::mirrors::problems::{Places, places, some_of};
 use crate::cli::mirrors::render::PartitionRow;
 use crate::cli::mirrors::selection::{Scope, select};
@@ -40,10 +40,12 @@ pub async fn wait(
     let mut active = vec!["the first response".to_owned()];
     let draining = async {
         let outcomes = super::preview(admin, request).await?;
-        let mut failures = change_outcome("", request.mirror, &outcomes).failures;
+        let included = discovery::included(admin, request.mirror).await;
+        let mut failures = discovery::outcome(request, &outcomes, included, "would be").failures;
         if !failures.is_empty() {
             failures.push("Nothing was stopped.".to_owned());
-        } else if !super::running(&outcomes).is_empty() {
+        } else if outcomes.is_empty() || !super::running(&outcomes).is_empty() {
+            // A pattern without topics here may be about to discover some.
             poll(admin, request, quiet_period, &mut active).await?;
         }
         anyhow::Ok(failures)
@@ -65,7 +67,7 @@ async fn poll(
     quiet_period: Duration,
     active: &mut Vec<String>,
 ) -> Result<()> {
-    eprintln!("Draining. Stop the source's producers and consumers; Ctrl-C stops nothing.");
+    eprintln!("Draining. Stop the source's producers and consumers, or cancel with Ctrl-C.");
     let mut drain = Drain { quiet_period, ..Drain::default() };
     let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
     let mut copy_offsets = false;
@@ -83,12 +85,14 @@ async fn poll(
         if found.is_empty() && copy_offsets {
             return Ok(());
         }
-        copy_offsets = found.is_empty();
-        if copy_offsets {
+        if found.is_empty() {
+            copy_offsets = true;
             *active = vec!["the last copy of the groups' offsets".to_owned()];
             continue;
         }
-        *active = found;
+        // An incomplete copy is repeated. Its errors are not necessarily the source's.
+        copy_offsets &= !status.errors.is_empty();
+        *active = if copy_offsets { status.errors.clone() } else { found };
         let period = if *active == reported { REPORT_PERIOD_MAX } else { REPORT_PERIOD_MIN };
         if reported_at.elapsed() >= period {
             let lines =
@@ -159,6 +163,7 @@ impl Drain {
         ] {
             active.extend((!names.is_empty()).then(|| format!("{what}: {}", some_of(&names))));
         }
+        active.extend(hint_at_unrelated_groups(status));
         if active.is_empty() && is_recent(first_at) {
             active.push("the quiet period".to_owned());
         }
@@ -215,7 +220,8 @@ impl Drain {
     ) -> Option<String> {
         let Some(here) = here else { return Some("that the next sync will add".to_owned()) };
         if !here.is(MirroringState::Mirroring) {
-            return Some(format!("that are {} instead of MIRRORING", here.state));
+            let reason = here.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+            return Some(format!("that are {} instead of MIRRORING{reason}", here.state));
         }
         let why = match there.filter(|there| there.high_watermark >= 0) {
             None => "whose end the source did not report",
@@ -228,6 +234,19 @@ impl Drain {
         };
         Some(why.to_owned())
     }
+}
+
+/// Brokers see the subscriptions of classic groups only, so others may hold up a drain needlessly.
+fn hint_at_unrelated_groups(status: &SourceStatus) -> Option<String> {
+    let groups = status.groups.iter().filter(|group| group.has_members && group.offset_sum < 0);
+    let names: Vec<&str> = groups.map(|group| group.group_id.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "groups with members, but without offsets in these topics: {}. If they read other \
+             topics, add them to the mirror's mirror.groups.exclude until the drain is over.",
+            some_of(&names)
+        )
+    })
 }
 
 #[cfg(test)]
@@ -272,7 +291,15 @@ mod tests {
 
     #[test]
     fn anything_active_or_unknown_outlasts_the_quiet_period() {
-        let cases: [(Change, &str); 9] = [
+        let cases: [(Change, &str); 11] = [
+            (
+                |it, _| (it.groups[0].has_members, it.groups[0].offset_sum) = (true, -1),
+                "without offsets in these topics: g.",
+            ),
+            (
+                |_, here| (here.state, here.reason) = ("FAILED".into(), Some("deleted".into())),
+                "FAILED instead of MIRRORING (deleted): a 0",
+            ),
             (|it, _| it.errors.push("down".to_owned()), "the source: down"),
             (|it, _| it.partitions.clear(), "did not report: a 0"),
             (|it, _| it.partitions[0].high_watermark = -1, "did not report: a 0"),

@@ -1,7 +1,7 @@
 //! What a stop leaves behind, or would. A loss is exact only if the source has just reported where
-//! the partition ends, and is not being written to.
+//! the partition ends, is not being written to, and mirroring has not failed permanently.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
 use serde_json::{Value, json};
@@ -42,7 +42,7 @@ impl<'a> Report<'a> {
             let records = match (copied_end(row), end) {
                 (None, _) => Count::Unknown,
                 (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
-                (Some(copied), Some(end)) => Count::new(end - copied, true),
+                (Some(copied), Some(end)) => Count::new(end - copied, row.attempt >= 0),
                 (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
             };
             let source_heard_ms = end.map_or(row.source_heard_ms, |_| source.status.heard_ms);
@@ -177,6 +177,8 @@ impl<'a> Report<'a> {
             let places = problems::places_of(&absent);
             lines.push(format!("partitions exist only at the source: {places}"));
         }
+        let failed = self.description.rows.iter().filter(|row| row.is(MirroringState::Failed));
+        lines.extend(problems::lines(&failed.cloned().collect::<Vec<_>>(), &BTreeMap::new()));
         lines.extend(problems::of_topics(&self.description.rows));
         let offsets = self.description.syncs.values().flatten();
         let offsets = offsets.filter(|sync| sync.name == syncs::GROUP_OFFSETS);
@@ -186,7 +188,7 @@ impl<'a> Report<'a> {
         lines.chain(problems::of_stopped(&self.description.rows)).collect()
     }
 
-    /// The same for scripts. Offsets and times are -1 if there are none.
+    /// The same for scripts. Offsets and times are negative if there are none.
     pub fn json(&self) -> Value {
         let partition = |Loss { row, records, .. }: &Loss| {
             let is_stopped = row.is(MirroringState::Stopped);
@@ -303,6 +305,16 @@ mod tests {
         assert!(lost == "?" && text.contains("before its first copy was complete"), "{text}");
         let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));
         assert!(lost == "?" && !text.contains("Warning"), "{text}");
+    }
+
+    #[test]
+    fn loss_after_a_permanent_failure_is_a_minimum_with_the_reason() {
+        for state in ["FAILED", "STOPPED"] {
+            let reason = Some("the logs differ".to_owned());
+            let row = PartitionRow { state: state.to_owned(), attempt: -1, reason, ..stopped(0) };
+            let (lost, text) = report(row, &source(&[100]));
+            assert!(lost == "at least 0" && text.contains("the logs differ"), "{lost}: {text}");
+        }
     }
 
     #[test]
