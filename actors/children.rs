@@ -303,6 +303,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
             verdict = Verdict::GiveUp;
         }
         entry.offline = verdict == Verdict::GiveUp;
+        log_ending(&self.branch.path_of(&entry.incarnation), &ending, &verdict);
         let start = entry.start;
         match verdict {
             Verdict::Restart(pause) => self.pause(key.clone(), start, pause),
@@ -310,7 +311,6 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
             Verdict::Stop => drop(self.forget(&key)),
             Verdict::Escalate => {}
         }
-        log_ending(&key, &ending, &verdict);
         Some(Change::Ended(Ended { key, ending, verdict }))
     }
 
@@ -413,17 +413,18 @@ pub fn why_not_started(error: &SpawnErr) -> String {
     }
 }
 
-fn log_ending<K: Debug>(key: &K, ending: &Ending, verdict: &Verdict) {
+fn log_ending(child: &str, ending: &Ending, verdict: &Verdict) {
     match ending {
-        Ending::Stopped => tracing::debug!(child = ?key, "child stopped on request"),
+        Ending::Stopped => tracing::debug!(%child, "child stopped on request"),
         Ending::Failed(why) | Ending::Killed(why) | Ending::StartFailed(why) => {
-            tracing::warn!(child = ?key, why, ?verdict, "child ended");
+            tracing::warn!(%child, why, ?verdict, "child ended");
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use protocol::ids::NodeId;
     use tokio::sync::mpsc;
 
     use super::*;
@@ -495,7 +496,7 @@ mod tests {
         ) -> Result<ParentState, ActorProcessingErr> {
             let children = Children::new(
                 &myself,
-                Arc::new(ActorTree::default()).root(),
+                Arc::new(ActorTree::new(NodeId(1))).root(),
                 CancellationToken::new(),
                 |_| RestartPolicy::ThenOffline,
                 ParentMsg::Child,

@@ -118,6 +118,7 @@ impl Host {
         for voter in &parts.config.voters {
             parts.peers.set_controller_address(NodeId(voter.node_id), voter.address.clone());
         }
+        let tree = Arc::new(ActorTree::new(parts.identity.node_id));
         Host {
             identity: parts.identity,
             config: parts.config,
@@ -128,7 +129,7 @@ impl Host {
             failure: OnceLock::new(),
             peers: parts.peers,
             mirror_permits: MirrorPermits::default(),
-            tree: Arc::default(),
+            tree,
             log_limits: LogLimits::default(),
             heartbeat_answered: SharedMoment::default(),
             settings: ArcSwap::from_pointee(settings),

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use protocol::ids::NodeId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -22,6 +23,7 @@ const ORPHAN_GRACE: Duration = Duration::from_secs(5);
 /// The actors of one run of a node. A name is a path without `node/ID/`: `partition/orders-0`.
 #[derive(Debug)]
 pub struct ActorTree {
+    node: NodeId,
     started: Instant,
     actors: Mutex<BTreeMap<Arc<str>, Arc<Incarnation>>>,
     backoffs_ended: Arc<Notify>,
@@ -35,18 +37,23 @@ pub struct Branch {
     supervisor: Option<Arc<str>>,
 }
 
-impl Default for ActorTree {
-    fn default() -> ActorTree {
+/// The path of the actor with this name, as commands and logs have it.
+pub fn path(node: NodeId, name: &str) -> String {
+    format!("node/{node}/{name}")
+}
+
+impl ActorTree {
+    /// The empty tree of a node that starts now.
+    pub fn new(node: NodeId) -> ActorTree {
         ActorTree {
+            node,
             started: Instant::now(),
             actors: Mutex::default(),
             backoffs_ended: Arc::default(),
             resets: AtomicU64::new(0),
         }
     }
-}
 
-impl ActorTree {
     /// The time since the node started.
     pub fn uptime(&self) -> Duration {
         self.started.elapsed()
@@ -98,6 +105,11 @@ impl ActorTree {
 }
 
 impl Branch {
+    /// The path of one of its actors.
+    pub fn path_of(&self, actor: &Incarnation) -> String {
+        path(self.tree.node, &actor.name)
+    }
+
     /// Waits for `pause`, or until [`ActorTree::end_backoffs`].
     pub fn backoff(&self, pause: Duration) -> impl Future<Output = ()> + use<> {
         let ended = Arc::clone(&self.tree.backoffs_ended).notified_owned();

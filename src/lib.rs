@@ -19,6 +19,13 @@
 //! A [`Cluster`] takes free ports and a temporary directory, so tests can run in parallel.
 //! Dropping it ends its nodes and deletes the data. It logs through `tracing`.
 //!
+//! The crate is not on crates.io, and has no producer or consumer: bring your own Kafka client.
+//!
+//! ```toml
+//! [dev-dependencies]
+//! heliograph = { path = "../heliograph" }
+//! ```
+//!
 //! # In async tests
 //!
 //! A cluster runs on threads of its own. Its methods block the calling thread, and work the same

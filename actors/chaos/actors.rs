@@ -14,7 +14,7 @@ use super::resolve;
 use crate::cluster::ClusterHandle;
 use crate::connection::broker::Broker;
 use crate::part::Part;
-use crate::tree::Incarnation;
+use crate::tree::{Incarnation, path};
 
 /// How long to wait for actors that are restarting, so that commands in quick succession all hit.
 /// Twice the longest backoff.
@@ -80,6 +80,7 @@ pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
             (true, false) => "broker",
             (false, _) => "controller",
         };
+        let frozen = broker.as_ref().is_some_and(|broker| broker.host.runtimes.is_frozen());
         listed.push(ActorInfo {
             path: root.clone(),
             parent: None,
@@ -87,6 +88,7 @@ pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
             uptime_ms: broker.as_ref().map(|broker| millis(broker.host.tree.uptime())),
             restarts: member.starts.saturating_sub(1),
             paused: false,
+            frozen,
         });
         let Some(broker) = broker else { continue };
         let roles = roles(&broker);
@@ -100,6 +102,7 @@ pub fn tree(cluster: &ClusterHandle) -> Vec<ActorInfo> {
                 uptime_ms: actor.uptime().map(millis),
                 restarts: actor.restarts(),
                 paused: actor.is_paused(),
+                frozen,
             }
         }));
     }
@@ -181,8 +184,11 @@ async fn running(cluster: &ClusterHandle, pattern: &str) -> Result<Actors, Error
     })
     .await;
     if found.is_empty() {
-        let why = format!("no actor matches '{pattern}': the tree lists those that exist now");
-        return Err(ErrorKind::NoMatch.because(why));
+        let hint = match parsed.nodes[..] {
+            [id] if !cluster.brokers().contains_key(&id) => format!("node {id} is down"),
+            _ => "the tree lists those that exist now".to_owned(),
+        };
+        return Err(ErrorKind::NoMatch.because(format!("no actor matches '{pattern}': {hint}")));
     }
     found.retain(|(_, actor)| actor.is_running());
     if found.is_empty() {
@@ -199,10 +205,6 @@ fn select(cluster: &ClusterHandle, wanted: impl Fn(NodeId, &Incarnation) -> bool
         found.extend(actors.map(|actor| (path(node, &actor.name), actor)));
     }
     found
-}
-
-fn path(node: NodeId, name: &str) -> String {
-    format!("node/{node}/{name}")
 }
 
 fn apply(actors: &Actors, action: fn(&Incarnation)) -> Vec<String> {

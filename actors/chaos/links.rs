@@ -19,7 +19,7 @@ pub enum LinkAction {
     Heal,
 }
 
-/// Applies `action`, and returns the directions that it hit.
+/// Applies `action`, and returns the directions that it hit. A heal hits only faulty ones.
 pub async fn apply(
     cluster: &ClusterHandle,
     action: LinkAction,
@@ -46,10 +46,22 @@ pub async fn apply(
              HTTP port"
         )));
     }
+    let injected = &cluster.neighbours().injected;
+    if action == LinkAction::Heal {
+        directions.retain(|(from, to)| injected.direction(from.clone(), to.clone()).is_faulty());
+        if directions.is_empty() {
+            let mut why = format!("nothing to heal from {from} to {to}");
+            let faults = injected.describe();
+            if !faults.is_empty() {
+                why += &format!("; still in effect: {}", faults.join(", "));
+            }
+            return Err(ErrorKind::NoMatch.because(why));
+        }
+    }
     let mut hit = Vec::new();
     for (from, to) in directions {
         hit.push(format!("{from} -> {to}"));
-        cluster.neighbours().injected.direction(from, to).change(|condition| match action {
+        injected.direction(from, to).change(|condition| match action {
             LinkAction::Cut { reset: true } => condition.cut = Some(Cut::Reset),
             LinkAction::Cut { reset: false } => condition.cut = Some(Cut::Silent),
             LinkAction::Slow(delay) => condition.delay = delay,

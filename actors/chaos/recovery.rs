@@ -13,6 +13,7 @@ use crate::cluster::ClusterHandle;
 use crate::connection::broker::Broker;
 use crate::connection::describe_quorum;
 use crate::connection::serving_replica::{AllowedReplicas, serving_replica};
+use crate::readiness::wait_for_partitions;
 
 const POLL: Duration = Duration::from_millis(20);
 
@@ -33,7 +34,18 @@ pub async fn wait(cluster: &ClusterHandle, nodes: &Nodes, timeout: Duration) -> 
             nodes.revive().await?;
         }
     }
+    settle_leaders(cluster, since + timeout).await;
     Ok(())
+}
+
+/// Moves leaderships back now, as a start does. The controller would do it a moment later, under
+/// the next test. Best effort: the cluster has recovered either way.
+async fn settle_leaders(cluster: &ClusterHandle, deadline: Instant) {
+    let mut brokers: Vec<_> = cluster.brokers().into_values().collect();
+    brokers.retain(|node| node.host.config.roles.broker);
+    let Some(runtimes) = brokers.first().map(|node| node.host.runtimes.clone()) else { return };
+    let settling = runtimes.spawn_data(async move { wait_for_partitions(&brokers).await });
+    drop(tokio::time::timeout_at(deadline, AbortOnDropHandle::new(settling)).await);
 }
 
 async fn check_cluster(cluster: &ClusterHandle, since: Instant) -> Result<(), String> {

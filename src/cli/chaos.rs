@@ -35,6 +35,7 @@ pub struct Arguments {
         global = true,
         value_name = "URL,...",
         value_delimiter = ',',
+        value_parser = processes::parse_url,
         display_order = 100
     )]
     http: Vec<JsonApi>,
@@ -87,7 +88,10 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
             let rules = with_spinner("waiting", processes.status()).await?.rules;
             output.print(&rules, &render::rules(&rules));
         }
-        Subcommand::Tree { pattern, watch } => {
+        Subcommand::Tree { mut pattern, watch } => {
+            if let Some(path) = &mut pattern {
+                *path = with_spinner("waiting", processes.resolve_path(path)).await?;
+            }
             let pattern = pattern.as_deref();
             let actors = render::select(with_spinner("waiting", processes.tree()).await?, pattern);
             if let Some(pattern) = pattern.filter(|_| actors.is_empty()) {
@@ -113,7 +117,7 @@ async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
 async fn watch_tree(processes: &Processes, pattern: Option<&str>, output: Output) -> Result<()> {
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     let mut terminal = Term::buffered_stdout();
-    let mut drawn = 0;
+    let mut is_first = true;
     let mut ticks = tokio::time::interval(WATCH_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -130,14 +134,22 @@ async fn watch_tree(processes: &Processes, pattern: Option<&str>, output: Output
             None => render::tree(&actors, None) + "\n",
             Some((rows, columns)) => {
                 let text = render::screen(actors, rows.into(), columns.into());
-                terminal.clear_last_lines(std::mem::replace(&mut drawn, text.lines().count()))?;
-                text
+                // Earlier output scrolls away instead of being overwritten.
+                let scroll = if std::mem::take(&mut is_first) { rows.into() } else { 0 };
+                "\n".repeat(scroll) + &repaint(&text)
             }
         };
         if terminal.write_all(text.as_bytes()).and_then(|()| terminal.flush()).is_err() {
             return Ok(());
         }
     }
+}
+
+/// Overwrites the screen from its top: a key or a resize may have moved the cursor.
+fn repaint(text: &str) -> String {
+    let (home, erase_line, erase_below) = ("\x1b[H", "\x1b[K", "\x1b[J");
+    let lines = text.split_inclusive('\n').flat_map(|line| [erase_line, line]);
+    [home].into_iter().chain(lines).chain([erase_below]).collect()
 }
 
 /// Prints results as text or as lines of JSON.
@@ -183,6 +195,16 @@ mod tests {
     use clap::Args;
 
     use super::*;
+
+    #[test]
+    fn json_commands_in_the_guide_parse() {
+        let lines = include_str!("../guides/chaos.md").lines();
+        let commands: Vec<&str> = lines.filter(|line| line.starts_with('{')).collect();
+        assert!(commands.len() > 5);
+        for command in commands {
+            serde_json::from_str::<control::Command>(command).expect(command);
+        }
+    }
 
     #[test]
     fn examples_in_the_help_and_the_guide_parse() {

@@ -54,7 +54,7 @@ pub enum Command {
         /// Milliseconds, in each affected direction.
         delay_ms: u32,
     },
-    /// Removes the faults of a link.
+    /// Removes the faults of a link. One without faults is no match.
     Heal {
         from: Endpoint,
         to: Endpoint,

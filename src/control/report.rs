@@ -26,7 +26,10 @@ pub struct ActorInfo {
     pub uptime_ms: Option<u64>,
     /// How often it was started again.
     pub restarts: u64,
+    /// Whether its mailbox is held.
     pub paused: bool,
+    /// Whether its node is frozen. Its role is then the one it had before.
+    pub frozen: bool,
 }
 
 /// The nodes of a process, and the faults in effect.

@@ -94,7 +94,7 @@ impl Cluster {
         self.execute(Command::Slow { from, to, one_way: false, delay_ms })
     }
 
-    /// Removes the faults of a link, in both directions.
+    /// Removes the faults of a link, in both directions. One without faults is no match.
     pub fn heal(&self, from: impl Display, to: impl Display) -> Result<Report> {
         self.execute(Command::Heal { from: parse(from)?, to: parse(to)?, one_way: false })
     }
@@ -104,7 +104,23 @@ impl Cluster {
         self.execute(Command::Disk { node: parse(node)?, fault, delay_ms: None })
     }
 
-    /// Adds a rule for the requests of clients, and returns its name.
+    /// Adds a rule for the requests of clients, and returns its name. Call
+    /// [`await_rule`](Self::await_rule) after your client has run, so that the test cannot pass
+    /// without having met its fault.
+    ///
+    /// ```
+    /// use heliograph::{Cluster, Effect, Rule};
+    ///
+    /// let cluster = Cluster::builder().nodes(1).topic("orders", 1).start()?;
+    /// let name = cluster.inject(Rule {
+    ///     topic: Some("orders".into()),
+    ///     count: Some(3),
+    ///     ..Rule::new("Produce", Effect::Error("NOT_ENOUGH_REPLICAS".into()))
+    /// })?;
+    /// assert_eq!(cluster.status().rules[0].hits, 0);
+    /// cluster.remove_rule(&name)?;
+    /// # Ok::<(), heliograph::Error>(())
+    /// ```
     pub fn inject(&self, rule: Rule) -> Result<String> {
         Ok(self.execute(Command::Inject(rule))?.hit.concat())
     }

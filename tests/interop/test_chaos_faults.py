@@ -101,6 +101,13 @@ def test_a_mirror_copies_nothing_while_it_is_cut_off(cluster, single, unique):
     eventually(lambda: harness.is_readable(cluster.bootstrap, topic, {0: 1}))
 
 
+def test_heal_reports_only_what_was_faulty(cluster):
+    cluster.chaos("cut", from_=3, to="clients", one_way=True)
+    with pytest.raises(harness.ChaosError, match="no-match: .*in effect: cut 3 -> clients"):
+        cluster.chaos("heal", from_=3, to="all")
+    assert cluster.chaos("heal", from_="all", to="clients") == ["3 -> clients"]
+
+
 def test_links_that_do_not_exist_are_refused(cluster):
     for one, other, kind in [(1, 1, "invalid"), ("clients", "clients", "invalid"),
                              (1, "source", "invalid"), (1, 9, "no-match"),

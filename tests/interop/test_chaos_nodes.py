@@ -133,6 +133,22 @@ def test_a_shutdown_includes_a_node_that_is_restarting(restarting):
     assert has_stopped_cleanly(restarting, 3)
 
 
+def test_undo_leaves_no_leader_to_move_under_the_next_test():
+    overrides = {"leader.imbalance.check.interval.seconds": 3600}
+    with harness.Heliograph(nodes=3, overrides=overrides) as cluster:
+        harness.create_topic(cluster, "orders", 1, replicas=[[1, 2, 3]])
+        cluster.chaos("stop", node=1)
+        assert resolve(cluster, "leader:orders-0") != 1
+        cluster.chaos("undo-all")
+        assert resolve(cluster, "leader:orders-0") == 1
+
+
+def test_killing_an_actor_of_a_stopped_node_names_the_reason(cluster):
+    cluster.chaos("stop", node=4)
+    with pytest.raises(harness.ChaosError, match="node 4 is down"):
+        cluster.chaos("kill", actors="node/4/edge")
+
+
 @pytest.mark.parametrize("command, node, message", [
     ("crash", 9, "no-match: there is no node 9, only 1, 2, 3, 4"),
     ("crash", "leader:absent-0", "no-match: there is no partition absent-0"),

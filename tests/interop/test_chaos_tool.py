@@ -97,6 +97,23 @@ def test_watch_shows_a_restart(single):
         assert process.wait(30) == 0
 
 
+def test_tree_and_log_use_the_paths_of_kill(single):
+    partition = f"{harness.create_topic(single, 'named', 1)}-0"
+    for node in (f"leader:{partition}", "all"):
+        pattern = f"node/{node}/partition/{partition}"
+        (actor,) = chaos(single, f"tree {pattern}")
+        assert chaos(single, f"kill {pattern}")["hit"] == [actor["path"]]
+    harness.eventually(lambda: f"child={actor['path']}" in single.tail())
+
+
+def test_tree_marks_a_frozen_node(single):
+    for command in ("freeze", "thaw"):
+        chaos(single, f"{command} 1")
+        # The URL as the banner prints it.
+        tree = servers.run("chaos", "--http", f"{single.http}/api/chaos", "tree").stdout
+        assert {"(frozen)" in row for row in tree.splitlines()[1:]} == {command == "freeze"}
+
+
 def test_wrong_addresses_are_explained(single, destination, tmp_path):
     for options, reason in [
             ([], "no `heliograph dev` is running"),

@@ -50,8 +50,10 @@ go on, and so does all work that needs no message. `freeze` holds a whole node.
   controller-leader     metadata changes, failovers  writes and fetches
   metadata-publisher    the node's metadata          serving, from stale data
   lifecycle             heartbeats: it gets fenced   the other brokers
+  coordinators          moves of coordinators        running coordinators
   group-coordinator/*   joins, heartbeats, commits   fetches
   mirror-coordinator/*  changes of mirror states     copying
+  mirrors               new and restarting mirrors   running mirrors
   mirror/*              syncs, starts and stops      copying
   mirror-fetcher/*      copying: the lag grows       reads of the copy
   log-manager           retention and compaction     writes and fetches
@@ -75,6 +77,8 @@ Examples:
 
 pub const LINKS: &str = "\
 A node is an id, leader:TOPIC-PARTITION, coordinator:GROUP, controller or all.
+`all` means all nodes, without their clients. A cut can move a leader: heal it
+by the ids that were printed.
 
 Examples:
   heliograph chaos cut 2                      # from all other nodes
@@ -84,6 +88,10 @@ Examples:
   heliograph chaos heal 1 2";
 
 pub const DISK: &str = "\
+A partition notices a full or failing disk when it next uses it. Its clients get
+errors that they retry; after about 6 s it goes offline, and another replica
+takes over. The node keeps running, and its metadata is not affected.
+
 Examples:
   heliograph chaos disk leader:orders-0 full
   heliograph chaos disk 2 slow --delay 500ms
@@ -101,7 +109,9 @@ Examples:
   heliograph chaos remove lost-commit";
 
 pub const UNDO: &str = "\
-Returns once each partition has a leader and its full ISR.
+Returns once each partition has a leader and its full ISR. If one process has
+all its replicas, as in `dev`, the preferred one leads again, unless
+auto.leader.rebalance.enable is false.
 
 Examples:
   heliograph chaos undo --all

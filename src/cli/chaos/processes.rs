@@ -101,10 +101,8 @@ impl Processes {
             | Command::Panic { actors }
             | Command::Pause { actors }
             | Command::Resume { actors } = &mut command
-                && let ["node", node, rest] = actors.splitn(3, '/').collect::<Vec<_>>()[..]
-                && let Some(node) = node.parse().ok().filter(|node| *node != NodeRef::All)
             {
-                *actors = format!("node/{}/{rest}", self.resolve(&node).await?);
+                *actors = self.resolve_path(actors).await?;
             }
             if let Command::Inject(rule) = &mut command {
                 prepare_shared_rule(rule, &self.status().await?)?;
@@ -117,6 +115,21 @@ impl Processes {
         let body = serde_json::to_string(&command).expect("a command is plain data");
         let send = |url| self.request(url, API, &[], Some(body.clone()), timeout);
         merge(join_all(self.urls.iter().map(send)).await)
+    }
+
+    /// Replaces a name in a path, as in `node/leader:orders-0/edge`, with an id or `*`.
+    pub async fn resolve_path(&self, path: &str) -> Result<String, Error> {
+        let mut segments: Vec<String> = path.split('/').map(str::to_owned).collect();
+        if let [root, name, ..] = segments.as_mut_slice()
+            && root == "node"
+            && let Ok(node) = name.parse::<NodeRef>()
+        {
+            *name = match self.resolve(&node).await? {
+                NodeRef::All => "*".to_owned(),
+                id => id.to_string(),
+            };
+        }
+        Ok(segments.join("/"))
     }
 
     /// Resolves a role once, or a slow process would hit the successor of the node that a fast one
@@ -202,6 +215,11 @@ impl Processes {
         }
         Err(error)
     }
+}
+
+/// Parses the URL of a process, or that of its API as the banner of `dev` shows it.
+pub fn parse_url(url: &str) -> std::io::Result<JsonApi> {
+    url.strip_suffix(API).unwrap_or(url).parse()
 }
 
 fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {

@@ -120,10 +120,15 @@ pub fn select(actors: Vec<ActorInfo>, pattern: Option<&str>) -> Vec<ActorInfo> {
 /// Whole paths, so that they can be copied into a command, indented below their supervisors.
 pub fn tree(actors: &[ActorInfo], width: Option<usize>) -> String {
     let row = |(depth, actor): (usize, &ActorInfo)| {
-        let paused = if actor.paused { " (paused)" } else { "" };
+        let role = [
+            actor.role.as_deref(),
+            actor.paused.then_some("(paused)"),
+            actor.frozen.then_some("(frozen)"),
+        ];
+        let role: Vec<&str> = role.into_iter().flatten().collect();
         [
             "  ".repeat(depth) + &actor.path,
-            format!("{}{paused}", actor.role.as_deref().unwrap_or("-")),
+            if role.is_empty() { "-".to_owned() } else { role.join(" ") },
             actor.uptime_ms.map_or("down".to_owned(), uptime),
             actor.restarts.to_string(),
         ]
@@ -133,7 +138,7 @@ pub fn tree(actors: &[ActorInfo], width: Option<usize>) -> String {
 }
 
 /// As much of the tree as fits a terminal. Actors that something happened to are left out last,
-/// those of internal topics first.
+/// leaders before them, and those of internal topics first.
 pub fn screen(mut actors: Vec<ActorInfo>, rows: usize, width: usize) -> String {
     // The header, the last line and the cursor take a row each.
     let room = rows.saturating_sub(3);
@@ -147,7 +152,8 @@ pub fn screen(mut actors: Vec<ActorInfo>, rows: usize, width: usize) -> String {
             Some(_) if actor.restarts == 0 => u64::MAX,
             uptime => uptime.unwrap_or(0),
         };
-        (*depth > 0, since_event, actor.path.contains("/__"), *depth)
+        let leads = actor.role.as_deref() == Some("leader");
+        (*depth > 0, since_event, actor.path.contains("/__"), !leads, actor.role.is_none(), *depth)
     });
     let shown: BTreeSet<String> = ranked[..room].iter().map(|(_, it)| it.path.clone()).collect();
     let parents: BTreeMap<String, Option<String>> =
@@ -199,6 +205,7 @@ mod tests {
             uptime_ms: Some(61_000),
             restarts,
             paused: false,
+            frozen: false,
         };
         vec![
             actor("node/1", None, 0),
@@ -217,6 +224,15 @@ mod tests {
                node/1/partition/a-0 -    1m01s  2\n"
         );
         assert_eq!(select(actors(), Some("node/1")).len(), 3);
+    }
+
+    #[test]
+    fn a_small_terminal_prefers_leaders_to_idle_supervisors() {
+        let mut actors = actors();
+        let role = Some("leader".to_owned());
+        actors[1] = ActorInfo { role, restarts: 0, frozen: true, ..actors[1].clone() };
+        let text = screen(actors, 6, 80);
+        assert!(text.contains("node/1/partition/a-0 leader (frozen)"), "{text}");
     }
 
     #[test]
