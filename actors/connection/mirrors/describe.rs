@@ -415,7 +415,10 @@ async fn complete(
             (row.high_watermark, row.source_heard_ms) =
                 reported.map_or((-1, -1), |row| (row.high_watermark, row.source_heard_ms));
             if !role.is_read_only() {
-                row.reason = missing_replicas(&broker.host, image, at);
+                let failed = reported.filter(|row| row.attempt < 0);
+                row.attempt = failed.map_or(row.attempt, |failed| failed.attempt);
+                row.reason =
+                    missing_replicas(&broker.host, image, at).or_else(|| failed?.reason.clone());
             }
             rows.insert(key, row);
         }
