@@ -345,14 +345,16 @@ def test_a_session_is_renewed(source, destination, issuer, unique, endpoint, mec
 def test_secrets_are_not_described(source, destination, issuer, unique):
     mirror = unique("mirror")
     destination.mirrors().create(mirror, source.listener("SASL"), **login(issuer))
-    resource = b"\x40" + wire.compact_string(mirror) + b"\0" + wire.TAGS
-    body = wire.compact_array([resource]) + b"\1\1" + wire.TAGS
-    with wire.Connection(destination.bootstrap.split(",")[0]) as connection:
-        reader, _ = connection.ask(wire.DESCRIBE_CONFIGS, 4, body)
-    assert b"sasl.jaas.config" in reader.data and b"alice" not in reader.data
-    assert SECRET.encode() not in reader.data
+    # A secret is listed only if it is asked for by name, and then without its value.
+    for keys in (b"\0", wire.compact_array([wire.compact_string("sasl.jaas.config")])):
+        resource = b"\x40" + wire.compact_string(mirror) + keys + wire.TAGS
+        body = wire.compact_array([resource]) + b"\1\1" + wire.TAGS
+        with wire.Connection(destination.bootstrap.split(",")[0]) as connection:
+            reader, _ = connection.ask(wire.DESCRIBE_CONFIGS, 4, body)
+        assert struct.pack(">h", 0) == reader.data[reader.at + 5:reader.at + 7]
+        assert (b"sasl.jaas.config" in reader.data) == (keys != b"\0")
+        assert b"alice" not in reader.data and SECRET.encode() not in reader.data
     assert SECRET not in destination.process.log.read_text(errors="replace")
-    assert struct.pack(">h", 0) == reader.data[reader.at + 5:reader.at + 7]
 
 
 @pytest.mark.long

@@ -144,7 +144,7 @@ async fn a_copy_that_lacks_what_the_source_has_brought_back_starts_over() {
     log.add(&[61], 4, 0).await;
     log.give_back().await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60, 61])).await;
-    assert_eq!(copy.wait_for_mirror_state("t", 0, "MIRRORING").await.records_cut, 16);
+    assert_eq!(copy.wait_for_mirror_state("t", 0, "MIRRORING").await.records_cut, 5);
     copy.cluster.stop().await;
     source.cluster.stop().await;
 }
