@@ -126,7 +126,10 @@ impl Processes {
         {
             *name = match self.resolve(&node).await? {
                 NodeRef::All => "*".to_owned(),
-                id => id.to_string(),
+                id @ (NodeRef::Id(_)
+                | NodeRef::Leader { .. }
+                | NodeRef::Coordinator(_)
+                | NodeRef::Controller) => id.to_string(),
             };
         }
         Ok(segments.join("/"))
