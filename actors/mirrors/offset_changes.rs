@@ -27,7 +27,7 @@ struct PartitionOffsets {
     groups: BTreeMap<String, (i64, TimestampMs)>,
     /// Whether the current copy is the first one since the start.
     is_first: bool,
-    /// The groups whose members kept that copy from rewinding them, and their offsets here then.
+    /// The groups whose members kept a copy from rewinding them, and their offsets here then.
     deferred: BTreeMap<String, i64>,
 }
 
@@ -53,12 +53,20 @@ impl OffsetChanges {
         })
     }
 
-    /// Members kept a group at the offset `here`. After a drill their sessions may simply not have
-    /// expired yet, so a start's rewind stays due, unless they go on consuming.
-    pub(super) fn defer(&mut self, id: TopicIdPartition, group: &str, here: i64) {
-        if let Some(known) = self.partitions.get_mut(&id).filter(|known| known.is_first) {
+    /// Members kept a group at `here`, above the source's `offset`, which is yet to be noted.
+    /// After a start, or a reset at the source, the rewind stays due unless they go on consuming:
+    /// their sessions may simply not have expired yet.
+    pub(super) fn defer(&mut self, id: TopicIdPartition, group: &str, offset: i64, here: i64) {
+        if let Some(known) = self.partitions.get_mut(&id)
+            && (known.is_first || known.groups.get(group).is_some_and(|(last, _)| offset < *last))
+        {
             known.deferred.entry(group.to_owned()).or_insert(here);
         }
+    }
+
+    /// Whether a rewind of some group is still due.
+    pub(super) fn has_deferrals(&self, id: TopicIdPartition) -> bool {
+        self.partitions.get(&id).is_some_and(|known| !known.deferred.is_empty())
     }
 
     /// Whether a deferred rewind applies to a group that is at the offset `here`.
@@ -92,6 +100,7 @@ impl OffsetChanges {
         for (_, known) in self.partitions.iter_mut().filter(|(id, _)| ids.contains(id)) {
             (known.rewinds_new_groups, known.is_first) = (true, false);
             known.groups.retain(|_, (_, seen_at)| now.0 - seen_at.0 < MEMORY_MS);
+            known.deferred.retain(|group, _| known.groups.contains_key(group));
         }
     }
 
@@ -110,14 +119,21 @@ mod tests {
         TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
 
     #[test]
-    fn only_a_start_defers_a_rewind_and_only_until_the_group_advances() {
+    fn a_start_or_a_reset_defers_a_rewind_until_the_group_advances() {
         let mut changes = OffsetChanges::default();
         changes.begin(ID, TimestampMs(1), true);
-        changes.defer(ID, "drill", 10);
+        changes.defer(ID, "drill", 5, 10);
+        for group in ["drill", "moved", "reset"] {
+            changes.note(ID, group, 5, TimestampMs(2));
+        }
         changes.complete(&BTreeSet::from([ID]), TimestampMs(2));
-        changes.defer(ID, "moved", 10);
-        assert!(changes.is_deferred(ID, "drill", 10));
+        changes.defer(ID, "moved", 6, 10);
+        changes.defer(ID, "reset", 4, 10);
+        assert!(changes.is_deferred(ID, "drill", 10) && changes.is_deferred(ID, "reset", 10));
         assert!(!changes.is_deferred(ID, "drill", 11) && !changes.is_deferred(ID, "moved", 10));
+        assert!(changes.has_deferrals(ID));
+        changes.complete(&BTreeSet::from([ID]), TimestampMs(2 + MEMORY_MS));
+        assert!(!changes.has_deferrals(ID), "the source no longer has these groups");
     }
 
     #[test]

@@ -53,6 +53,8 @@ async fn copy(
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
         note_topics(context, image, &source, &committed, began_at);
+        // The next coordinator must repeat a first copy whose rewinds are still due.
+        partitions.retain(|id| !context.shared.syncs.offset_changes.lock().has_deferrals(*id));
         let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
         let events = done.map(|(id, stop)| MirrorEventKind::OffsetCopy.event(id, stop)).collect();
         history::report(Arc::clone(&context.host), events).await;
@@ -89,6 +91,8 @@ fn begin(
             partitions.insert(id);
             if is_first {
                 first_copies.insert(id, stopped_at);
+            }
+            if is_first && !syncs.offset_changes.lock().has_deferrals(id) {
                 syncs.edit_topic(topic.id, |topic| topic.offsets_copied_at = None);
             }
         }
@@ -107,7 +111,7 @@ async fn read(context: &SyncContext, image: &MetadataImage) -> Result<SourceGrou
     groups::read(&context.client, &config, &topics).await
 }
 
-/// Topics whose copy was incomplete keep their earlier time.
+/// Topics whose copy was incomplete keep their earlier time. Groups in use are listed beside it.
 fn note_topics(
     context: &SyncContext,
     image: &MetadataImage,
@@ -119,11 +123,12 @@ fn note_topics(
         committed.incomplete.iter().map(|id| id.topic_id).collect();
     let consumed: BTreeSet<TopicId> =
         source.offsets.values().flatten().map(|(id, _)| id.topic_id).collect();
-    let topics = image.active_topics(context.mirror()).map(|topic| topic.id);
-    for id in topics.filter(|id| !incomplete.contains(id)) {
+    for id in image.active_topics(context.mirror()).map(|topic| topic.id) {
         let time = if consumed.contains(&id) { began_at } else { NO_GROUPS };
         context.shared.syncs.edit_topic(id, |topic| {
-            topic.offsets_copied_at = Some(time);
+            if !incomplete.contains(&id) {
+                topic.offsets_copied_at = Some(time);
+            }
             topic.groups_in_use = committed.refused.get(&id).cloned().unwrap_or_default();
         });
     }

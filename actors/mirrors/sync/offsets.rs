@@ -109,11 +109,12 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
             let is_sent =
                 !failed.contains(group) && located.offsets.contains_key(&(*id, found.offset));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
-                changes.note(*id, group, found.offset, now);
-                match known[group].get(id).filter(|here| is_in_use && **here > found.offset) {
-                    Some(here) => changes.defer(*id, group, *here),
+                let is_refused = is_in_use && due[group].contains_key(id);
+                match known[group].get(id).filter(|here| is_refused && **here > found.offset) {
+                    Some(here) => changes.defer(*id, group, found.offset, *here),
                     None => changes.end_deferral(*id, group),
                 }
+                changes.note(*id, group, found.offset, now);
             } else {
                 committed.incomplete.insert(*id);
             }

@@ -41,11 +41,12 @@ pub async fn wait(
     let draining = async {
         let outcomes = super::preview(admin, request).await?;
         let included = discovery::included(admin, request.mirror).await;
+        let discovers = included.iter().flatten().any(|it| request.topics.patterns.contains(it));
         let mut failures = discovery::outcome(request, &outcomes, included, "would be").failures;
         if !failures.is_empty() {
             failures.push("Nothing was stopped.".to_owned());
-        } else if outcomes.is_empty() || !super::running(&outcomes).is_empty() {
-            // A pattern without topics here may be about to discover some.
+        } else if discovers || outcomes.is_empty() || !super::running(&outcomes).is_empty() {
+            // A pattern without running topics may be about to discover some.
             poll(admin, request, quiet_period, &mut active).await?;
         }
         anyhow::Ok(failures)
