@@ -8,6 +8,7 @@ pub mod broker;
 pub mod context;
 pub mod listener_purpose;
 pub mod request_totals;
+pub mod session;
 pub mod started_request;
 
 mod acls;

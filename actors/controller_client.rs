@@ -76,8 +76,14 @@ const FORWARD_BYTES_MAX: usize = 4 << 20;
 /// What a broker adds to a client's request when forwarding it.
 #[derive(Debug, Clone, Default)]
 pub struct Forwarding {
-    /// The client's principal.
+    /// The client's principal; `None` if this process is the caller.
     pub principal: Option<String>,
+    /// The client's IP address.
+    pub address: String,
+    /// The client id that the client sent.
+    pub client_id: String,
+    /// The version of the request that the client sent.
+    pub sent_version: i16,
     /// The broker sends the request itself, for one of its mirrors.
     pub for_mirror: bool,
     /// Explicit settings of topics on a mirror's source.
@@ -105,6 +111,9 @@ pub async fn forward(
     }
     let forward = ForwardRequest {
         principal: forwarding.principal,
+        address: forwarding.address,
+        client_id: forwarding.client_id,
+        sent_version: forwarding.sent_version,
         api_key: key.as_i16(),
         api_version: version,
         body: body.freeze(),
@@ -112,6 +121,7 @@ pub async fn forward(
         topic_configs: forwarding.topic_configs,
         sizes: mirror_sizes(&host.config),
         request_id: host.entropy.next_uuid(),
+        client_host: String::new(),
     };
     let deadline = host.config.network.request_timeout;
     let response = match call(host, Request::from(forward), deadline).await? {

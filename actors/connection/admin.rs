@@ -27,7 +27,7 @@ use super::await_topics::{SERVED_WAIT, wait_until_served};
 use super::context::RequestContext;
 use super::mirrors;
 use super::refusals;
-use crate::controller_client::{self, Forwarding};
+use crate::controller_client;
 use crate::error::Error;
 use crate::host::Host;
 
@@ -55,8 +55,7 @@ where
     T: TryFrom<Response, Error = protocol::Error>,
 {
     let request = request.into();
-    let principal = Some(context.principal.to_string());
-    let forwarding = Forwarding { principal, ..Forwarding::default() };
+    let forwarding = context.forwarding();
     let answer = controller_client::forward(&context.broker.host, forwarding, &request).await;
     let answer = answer.and_then(|response| {
         T::try_from(response)

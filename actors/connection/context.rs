@@ -8,6 +8,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::broker::Broker;
 use super::listener_purpose::ListenerPurpose;
+use super::session::Session;
+use crate::controller_client::Forwarding;
 
 /// The caller, its connection and its request's version.
 #[derive(Debug, Clone)]
@@ -28,8 +30,8 @@ pub struct RequestContext {
     pub peer: Option<NodeId>,
     /// The node that the caller on a socket claims to be. Decides only which faults hit it.
     pub claimed_node: Option<NodeId>,
-    /// The client's principal: everyone is anonymous until there is authentication.
-    pub principal: Arc<str>,
+    /// Who is calling.
+    pub session: Arc<Session>,
     /// Cancelled when the connection's next request arrives, which has to wait for this response.
     /// On a link between nodes nothing waits, and only a fetch is superseded, by the next fetch.
     pub superseded: CancellationToken,
@@ -52,7 +54,7 @@ impl RequestContext {
             client_host: Arc::from(format!("/{client}")),
             peer: None,
             claimed_node: None,
-            principal: Arc::from("User:ANONYMOUS"),
+            session: Arc::new(Session::anonymous(client)),
             superseded: CancellationToken::new(),
         }
     }
@@ -70,7 +72,7 @@ impl RequestContext {
             client_host: Arc::from("/127.0.0.1"),
             peer: Some(peer),
             claimed_node: None,
-            principal: Arc::from("User:ANONYMOUS"),
+            session: Arc::new(Session::internal()),
             superseded: CancellationToken::new(),
         }
     }
@@ -83,6 +85,17 @@ impl RequestContext {
     /// The same context; `superseded` is cancelled when the connection's next request arrives.
     pub fn with_superseded(&self, superseded: CancellationToken) -> RequestContext {
         RequestContext { superseded, ..self.clone() }
+    }
+
+    /// What the controller learns of the caller when its request is forwarded.
+    pub fn forwarding(&self) -> Forwarding {
+        Forwarding {
+            principal: (!self.session.internal).then(|| self.session.principal.to_string()),
+            address: self.session.address.to_string(),
+            client_id: self.client_id.clone().unwrap_or_default(),
+            sent_version: self.version,
+            ..Forwarding::default()
+        }
     }
 
     /// Whether mirrors may be administered over this listener. `mirror.admin.listeners` can

@@ -174,6 +174,14 @@ mod tests {
     }
 
     #[test]
+    fn throttle_time_exists_only_in_versions_that_can_encode_it() {
+        let mut response = Response::from(messages::MetadataResponse::default());
+        assert_eq!(response.throttle_time_ms(2), None);
+        *response.throttle_time_ms(3).unwrap() = 7;
+        assert_eq!(messages::MetadataResponse::try_from(response).unwrap().throttle_time_ms, 7);
+    }
+
+    #[test]
     fn a_response_of_another_api_is_an_error() {
         let response = Response::from(FetchResponse::default());
         let other = messages::ProduceResponse::try_from(response.clone());

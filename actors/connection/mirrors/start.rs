@@ -146,8 +146,7 @@ async fn forward(
     request: StartMirrorTopicsRequest,
     topic_configs: Vec<TopicConfigs>,
 ) -> Result<StartMirrorTopicsResponse, StartError> {
-    let principal = Some(context.principal.to_string());
-    let forwarding = Forwarding { principal, for_mirror: false, topic_configs };
+    let forwarding = Forwarding { topic_configs, ..context.forwarding() };
     let answer =
         controller_client::forward(&context.broker.host, forwarding, &Request::from(request))
             .await?;

@@ -114,6 +114,7 @@ fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
         });
         line(out, "} }");
         emit_refusals(out, apis);
+        emit_throttle_time(out, apis);
     }
     line(out, "fn decode_body(key: ApiKey, version: i16, input: &mut Reader)");
     line(out, "-> Result<Self, Error> { match key {");
@@ -157,6 +158,25 @@ fn emit_refusals(out: &mut String, apis: &[Api<'_>]) {
         }
         let message = &api.response.name;
         format!("ApiKey::{} => messages::{message} {{ {fields} }}.into(),", api.name)
+    });
+    line(out, "} }");
+}
+
+/// Generates access to the throttle time, which some responses lack in some or all versions.
+fn emit_throttle_time(out: &mut String, apis: &[Api<'_>]) {
+    line(out, "/// The field for the time that a quota makes the client wait, in milliseconds;");
+    line(out, "/// `None` if the response has no such field in this version.");
+    line(out, "pub fn throttle_time_ms(&mut self, version: i16) -> Option<&mut i32> {");
+    line(out, "match self {");
+    arms(out, apis, |api| {
+        match api.response.fields.iter().find(|field| field.name == "ThrottleTimeMs") {
+            Some(field) => format!(
+                "Response::{}(message) => \
+                 (version >= {}).then_some(&mut message.throttle_time_ms),",
+                api.name, field.versions.first
+            ),
+            None => format!("Response::{}(_) => None,", api.name),
+        }
     });
     line(out, "} }");
 }
