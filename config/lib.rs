@@ -23,6 +23,7 @@ mod log_keys;
 mod mirror;
 mod mirror_keys;
 mod properties;
+mod scram;
 mod secret;
 mod source_security;
 mod throttled_replicas;
@@ -49,6 +50,9 @@ pub use mirror::{
     mirror_keys, needs_reconnect, throttled_by_mirror,
 };
 pub use properties::{Properties, parse_properties};
+pub use scram::{
+    SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, SaltedPassword, ScramCredential, ScramMechanism,
+};
 pub use secret::Secret;
 pub use source_security::{
     Credentials, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store, StoreFormat, TlsConfig,

@@ -44,6 +44,7 @@ pub use listener::{AcceptLimits, Accepted, BoundListener, BoundSocket, host_name
 pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::{ReconnectBackoff, Reconnecting};
 pub use sasl::Sasl;
+pub use sasl::scram::scram_salt;
 pub use stream::{BoxedStream, Connector, Stream, TcpConnector};
 pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;

@@ -4,7 +4,7 @@
 //! a secret into an error or a log.
 
 mod oauth;
-mod scram;
+pub(crate) mod scram;
 
 use std::fmt;
 use std::sync::Arc;

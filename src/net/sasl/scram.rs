@@ -23,6 +23,13 @@ pub(super) struct Mechanism {
     pub(super) pbkdf2: pbkdf2::Algorithm,
 }
 
+/// Random bytes for a salt or a nonce.
+pub fn scram_salt() -> Vec<u8> {
+    let mut random = vec![0; 24];
+    SystemRandom::new().fill(&mut random).expect("the system provides random bytes");
+    random
+}
+
 /// Why an exchange fails on our side.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Fault {
@@ -59,9 +66,7 @@ pub(super) struct ServerSignature {
 
 impl Scram {
     pub(super) fn new(mechanism: Mechanism, credentials: &Credentials) -> Scram {
-        let mut random = [0; 24];
-        SystemRandom::new().fill(&mut random).expect("the system provides random bytes");
-        Scram::with_nonce(mechanism, credentials, BASE64_STANDARD.encode(random))
+        Scram::with_nonce(mechanism, credentials, BASE64_STANDARD.encode(scram_salt()))
     }
 
     fn with_nonce(mechanism: Mechanism, credentials: &Credentials, nonce: String) -> Scram {
