@@ -79,7 +79,7 @@ pub struct Forwarding {
     /// The client's principal; `None` if this process is the caller.
     pub principal: Option<String>,
     /// The client's IP address.
-    pub address: String,
+    pub client_host: String,
     /// The client id that the client sent.
     pub client_id: String,
     /// The version of the request that the client sent.
@@ -111,7 +111,7 @@ pub async fn forward(
     }
     let forward = ForwardRequest {
         principal: forwarding.principal,
-        address: forwarding.address,
+        client_host: forwarding.client_host,
         client_id: forwarding.client_id,
         sent_version: forwarding.sent_version,
         api_key: key.as_i16(),
@@ -121,7 +121,6 @@ pub async fn forward(
         topic_configs: forwarding.topic_configs,
         sizes: mirror_sizes(&host.config),
         request_id: host.entropy.next_uuid(),
-        client_host: String::new(),
     };
     let deadline = host.config.network.request_timeout;
     let response = match call(host, Request::from(forward), deadline).await? {

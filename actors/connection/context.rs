@@ -91,7 +91,7 @@ impl RequestContext {
     pub fn forwarding(&self) -> Forwarding {
         Forwarding {
             principal: (!self.session.internal).then(|| self.session.principal.to_string()),
-            address: self.session.address.to_string(),
+            client_host: self.session.address.to_string(),
             client_id: self.client_id.clone().unwrap_or_default(),
             sent_version: self.version,
             ..Forwarding::default()
