@@ -11,7 +11,9 @@ mod ignored;
 pub(crate) mod mirror;
 pub(crate) mod network;
 pub(crate) mod quorum;
+pub(crate) mod security;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,6 +25,7 @@ use self::ignored::IgnoredSetting;
 use self::mirror::MirrorBrokerConfig;
 use self::network::NetworkConfig;
 use self::quorum::{Roles, Voter};
+use self::security::{HTTP_LISTENER, ListenerTls, SecurityConfig};
 use crate::dynamic::DynamicConfig;
 use crate::error::{Error, Fault};
 use crate::host_port::HostPort;
@@ -30,6 +33,7 @@ use crate::layers::{Layers, Resolved, check, check_scope};
 use crate::listener::{ListenerConfig, ListenerKind, Listeners, listener_names};
 use crate::properties::Properties;
 use crate::schema::split_list;
+use crate::security_protocol::SecurityProtocol;
 use crate::timing::{Profile, Timing};
 
 /// What a run-time change applies to.
@@ -59,6 +63,8 @@ pub struct BrokerConfig {
     pub mirror_admin_listeners: Vec<String>,
     /// `http.listener`: where to serve metrics, health checks and the HTTP API, if at all.
     pub http_listener: Option<HostPort>,
+    /// TLS, and the logins of this node.
+    pub security: SecurityConfig,
     /// `chaos.*`.
     pub chaos: ChaosConfig,
     /// `controller.quorum.voters`, or this node if `controller.quorum.bootstrap.servers` names
@@ -118,8 +124,9 @@ impl BrokerConfig {
         unify_ids(&mut layers.fixed, &mut faults);
         let values = layers.fixed_values();
         let roles = quorum::roles(&values);
-        let listeners = Listeners::read(&values, roles, &mut faults);
-        let ignored = ignored::remove(&mut layers.fixed, &listeners.bound, &mut faults);
+        let mut listeners = Listeners::read(&values, roles, &mut faults);
+        let http_listener = http_listener(&values, &mut listeners, &mut faults);
+        let ignored = ignored::remove(&mut layers.fixed, &listeners, &mut faults);
         faults.extend(layers.faults());
         let log_dir = log_dir(&values, &mut faults);
         let config = BrokerConfig {
@@ -127,10 +134,11 @@ impl BrokerConfig {
             roles,
             voters: quorum::voters(&values, &listeners.bound, &mut faults),
             bootstrap_controller: quorum::bootstrap_controller(&values),
+            security: security::read(&layers, &listeners, &mut faults),
             inter_broker_listener: listeners.inter_broker,
             listeners: listeners.bound,
             mirror_admin_listeners: listener_names(&values, "mirror.admin.listeners"),
-            http_listener: http_listener(&values, &mut faults),
+            http_listener,
             chaos: chaos::read(&values, profile, &mut faults),
             metadata_log_dir: values
                 .text("metadata.log.dir")
@@ -190,6 +198,14 @@ impl BrokerConfig {
     /// The raw settings this came from.
     pub(crate) fn layers(&self) -> &Layers {
         &self.layers
+    }
+
+    /// TLS of each listener, given the settings that were set for this broker at run time.
+    ///
+    /// # Errors
+    /// The settings of a store do not go together.
+    pub fn tls_with(&self, own: Properties) -> Result<BTreeMap<String, ListenerTls>, Fault> {
+        self.security.tls_in(&self.layers.with_dynamic(Properties::new(), own))
     }
 
     /// The listener for traffic between brokers.
@@ -293,9 +309,24 @@ fn log_dir(values: &Resolved, faults: &mut Vec<Fault>) -> PathBuf {
     directories.first().map(PathBuf::from).unwrap_or_default()
 }
 
-fn http_listener(values: &Resolved, faults: &mut Vec<Fault>) -> Option<HostPort> {
+/// With `https://`, the port takes its TLS settings like a listener.
+fn http_listener(
+    values: &Resolved,
+    listeners: &mut Listeners,
+    faults: &mut Vec<Fault>,
+) -> Option<HostPort> {
     let raw = values.text("http.listener").filter(|raw| !raw.is_empty())?;
-    raw.parse().map_err(|reason| faults.push(Fault::invalid("http.listener", &raw, reason))).ok()
+    let secure = raw.strip_prefix("https://");
+    if secure.is_some()
+        && listeners.protocols.insert(HTTP_LISTENER.to_owned(), SecurityProtocol::Ssl).is_some()
+    {
+        faults.push(Fault::conflict("The name HTTP stands for 'http.listener': rename yours"));
+    }
+    let address = secure.or(raw.strip_prefix("http://")).unwrap_or(&raw);
+    address
+        .parse()
+        .map_err(|reason| faults.push(Fault::invalid("http.listener", &raw, reason)))
+        .ok()
 }
 
 fn timing(values: &Resolved) -> Timing {

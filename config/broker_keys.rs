@@ -4,9 +4,11 @@
 //! Kafka has and this version does not act on are in `broker_not_built`.
 
 use crate::broker_not_built::BROKER_NOT_BUILT;
+use crate::listener_prefix::ListenerKey;
 use crate::log_keys::{CLEANER, LOG};
 use crate::schema::Kind::{Boolean, Int, List, Long, Password, Short, String};
 use crate::schema::{Key, Valid};
+use crate::security_keys::SECURITY;
 
 /// Valid entries of a cleanup policy.
 pub(crate) const CLEANUP_POLICIES: Valid = Valid::OneOf(&["compact", "delete"]);
@@ -18,11 +20,15 @@ pub(crate) const TIMESTAMP_TYPES: Valid = Valid::OneOf(&["CreateTime", "LogAppen
 
 /// Every built setting, sorted by name within its area.
 pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
-    [NODE, TOPICS, REPLICATION, GROUPS, NETWORK, LOG, CLEANER, MIRROR, CHAOS].into_iter().flatten()
+    [NODE, TOPICS, REPLICATION, GROUPS, NETWORK, LOG, CLEANER, MIRROR, CHAOS]
+        .into_iter()
+        .flatten()
+        .chain(SECURITY)
 }
 
-/// The setting with that name, built or not.
+/// The setting with that name, built or not. The name may have a listener's prefix.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
+    let name = ListenerKey::parse(name).filter(ListenerKey::is_valid).map_or(name, |at| at.key);
     built().chain(BROKER_NOT_BUILT).find(|key| key.name == name)
 }
 
@@ -91,7 +97,8 @@ const NODE: &[Key] = &[
         "http.listener",
         String,
         None,
-        "Where to serve /metrics, /healthz, /readyz and /api, as host:port; by default nowhere.",
+        "Where to serve /metrics, /healthz, /readyz and /api, as host:port or https://host:port; \
+         by default nowhere.",
     ),
     Key::new(
         "inter.broker.listener.name",
@@ -103,7 +110,7 @@ const NODE: &[Key] = &[
         "listener.security.protocol.map",
         List,
         None,
-        "Security protocol of each listener name, NAME:PROTOCOL each. Only PLAINTEXT is built.",
+        "Security protocol of each listener name, NAME:PROTOCOL each.",
     ),
     Key::new(
         "listeners",
@@ -146,7 +153,7 @@ const NODE: &[Key] = &[
         "security.inter.broker.protocol",
         String,
         Some("PLAINTEXT"),
-        "Security protocol between brokers. Only PLAINTEXT is built.",
+        "Security protocol between brokers, and the name of their listener.",
     ),
 ];
 

@@ -100,17 +100,6 @@ fn every_fault_is_reported_at_once() {
 }
 
 #[test]
-fn secure_listeners_are_refused() {
-    let text = BrokerConfig::from_settings(
-        minimal(&[("listeners", "SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0")]),
-        Profile::Server,
-    )
-    .unwrap_err()
-    .to_string();
-    assert!(text.contains("Listener SSL asks for SSL, which is not built yet"), "{text}");
-}
-
-#[test]
 fn dynamic_values_come_before_static_ones() {
     let config = DynamicConfig::with_changes(
         &broker(&[("message.max.bytes", "2000")]),

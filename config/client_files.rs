@@ -112,7 +112,9 @@ pub(crate) fn canonical<'a>(name: &str, raw: &'a str) -> Cow<'a, str> {
         "security.protocol" | "ssl.keystore.type" | "ssl.truststore.type" => {
             raw.to_ascii_uppercase().into()
         }
-        "ssl.endpoint.identification.algorithm" => raw.to_ascii_lowercase().into(),
+        "ssl.client.auth" | "ssl.endpoint.identification.algorithm" => {
+            raw.to_ascii_lowercase().into()
+        }
         // Many files repeat Kafka's old default. Java no longer offers these versions either.
         "ssl.enabled.protocols" => {
             let mut versions = split_list(raw);

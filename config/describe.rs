@@ -3,6 +3,8 @@
 //! Owns the entry and the wire numbers of its sources. It never chooses which settings to show,
 //! and never shows a secret.
 
+use std::borrow::Cow;
+
 use crate::layers::Layers;
 use crate::schema::{Key, Kind};
 
@@ -49,7 +51,7 @@ pub struct Synonym {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     /// Kafka's name.
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     /// The value in force; `None` for a secret or null.
     pub value: Option<String>,
     /// Where it comes from.
@@ -77,7 +79,7 @@ impl Described {
             None => (None, Source::Default),
         };
         Described {
-            name: key.name,
+            name: key.name.into(),
             value,
             source,
             read_only,

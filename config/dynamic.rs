@@ -1,13 +1,14 @@
 //! Broker settings that may change at run time. All others are in [`BrokerConfig`], so that no
 //! code can read an outdated start-up value of a setting that changed.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::broker::{BrokerConfig, ChangeScope, validate_broker_change};
 use crate::broker_keys;
-use crate::describe::{Described, broker_synonyms};
+use crate::describe::{Described, broker_synonyms, synonym};
 use crate::error::{Error, Fault};
-use crate::layers::Layers;
+use crate::layers::{Layers, check_scope};
 use crate::properties::Properties;
 use crate::schema::Scope;
 use crate::topic::{self, TopicConfig, TopicValues};
@@ -101,5 +102,18 @@ pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
             let read_only = key.scope == Scope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))
         })
+        .chain(describe_listeners(config.layers()))
         .collect()
+}
+
+/// The settings that are given with a listener's prefix.
+fn describe_listeners(layers: &Layers) -> impl Iterator<Item = Described> {
+    let names: BTreeSet<&String> = layers.entries().map(|(name, _)| name).collect();
+    names.into_iter().filter_map(move |name| {
+        let key = broker_keys::find(name).filter(|key| key.name != name.as_str())?;
+        let own = layers.set(name).map(|(source, raw)| synonym(name, raw, source));
+        let synonyms = own.chain(broker_synonyms(key, layers)).collect();
+        let described = Described::new(key, check_scope(name, true).is_err(), synonyms);
+        Some(Described { name: name.clone().into(), ..described })
+    })
 }

@@ -8,14 +8,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::broker_keys;
+use crate::client_files;
 use crate::describe::Source;
 use crate::error::Fault;
+use crate::listener_prefix::{ListenerKey, is_store_key, listener_of_store_key};
 use crate::properties::Properties;
 use crate::schema::{Scope, Value};
 use crate::timing::Profile;
 
 /// Raw broker settings by source.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Layers {
     /// Settings the node was started with.
     pub fixed: Properties,
@@ -41,6 +43,26 @@ impl Layers {
             broker: canonical(broker),
             profile: self.profile,
         }
+    }
+
+    /// The settings as one listener sees them: a value with its prefix replaces the general one,
+    /// and a value with the prefix of `mechanism` replaces both.
+    pub(crate) fn of_listener(&self, listener: &str, mechanism: Option<&str>) -> Layers {
+        let mechanism = mechanism.map(str::to_ascii_lowercase);
+        let mut fixed: Properties = self.entries().map(|(k, v)| (k.clone(), v.clone())).collect();
+        for mechanism in [None, mechanism.as_deref()] {
+            fixed.extend(self.entries().filter_map(|(name, raw)| {
+                let parts = ListenerKey::parse(name).filter(ListenerKey::is_valid)?;
+                (parts.listener.eq_ignore_ascii_case(listener) && parts.mechanism == mechanism)
+                    .then(|| (parts.key.to_owned(), raw.clone()))
+            }));
+        }
+        Layers::fixed(fixed, self.profile)
+    }
+
+    /// All given values, lowest precedence first.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.fixed.iter().chain(&self.cluster).chain(&self.broker)
     }
 
     /// Every layer's value for a setting, highest precedence first.
@@ -98,6 +120,13 @@ impl Layers {
     }
 }
 
+/// Shows no values, which may be secrets.
+impl std::fmt::Debug for Layers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.entries().map(|(name, _)| name)).finish()
+    }
+}
+
 fn is_fixed(name: &str) -> bool {
     broker_keys::find(name).is_some_and(|key| key.scope == Scope::ReadOnly)
 }
@@ -106,7 +135,7 @@ fn is_fixed(name: &str) -> bool {
 pub(crate) fn check(name: &str, raw: &str) -> Result<(), Fault> {
     let key = broker_keys::find(name).ok_or_else(|| Fault::unknown(name, broker_keys::names()))?;
     key.refuse_if_not_built(raw)?;
-    key.parse(raw).map(|_| ())
+    key.parse(&client_files::canonical(key.name, raw)).map(|_| ())
 }
 
 /// Checks that the setting may change at run time, for one broker or for all.
@@ -116,6 +145,11 @@ pub(crate) fn check_scope(name: &str, one_broker: bool) -> Result<(), Fault> {
         Scope::ClusterWide => Ok(()),
         Scope::ClusterDefault if !one_broker => Ok(()),
         Scope::ClusterDefault => Err(Fault::ClusterDefaultOnly { name: name.to_owned() }),
+        Scope::ReadOnly if one_broker && listener_of_store_key(name).is_some() => Ok(()),
+        Scope::ReadOnly if is_store_key(key.name) => Err(Fault::conflict(format!(
+            "Change '{0}' for one broker and one listener, as listener.name.NAME.{0}",
+            key.name
+        ))),
         Scope::ReadOnly => Err(Fault::ReadOnly { name: name.to_owned() }),
     }
 }

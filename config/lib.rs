@@ -19,12 +19,16 @@ mod host_port;
 mod jaas;
 mod layers;
 mod listener;
+mod listener_prefix;
 mod log_keys;
 mod mirror;
 mod mirror_keys;
+mod principal_rules;
 mod properties;
 mod scram;
 mod secret;
+mod security_keys;
+mod security_protocol;
 mod source_security;
 mod throttled_replicas;
 mod timing;
@@ -38,6 +42,7 @@ pub use broker::groups::GroupConfig;
 pub use broker::mirror::MirrorBrokerConfig;
 pub use broker::network::NetworkConfig;
 pub use broker::quorum::{Roles, Voter};
+pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use client_files::{ignored_keys_note, is_ignored_client_key};
 pub use describe::{Described, Source, Synonym};
@@ -45,15 +50,18 @@ pub use dynamic::{DynamicConfig, describe_broker};
 pub use error::{Error, Fault};
 pub use host_port::HostPort;
 pub use listener::{ListenerConfig, ListenerKind};
+pub use listener_prefix::listener_of_store_key;
 pub use mirror::{
     MirrorConfig, check_mirror_change, describe_mirror, groups_sync_interval, loggable,
     mirror_keys, needs_reconnect, throttled_by_mirror,
 };
+pub use principal_rules::PrincipalRules;
 pub use properties::{Properties, parse_properties};
 pub use scram::{
     SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, SaltedPassword, ScramCredential, ScramMechanism,
 };
 pub use secret::Secret;
+pub use security_protocol::SecurityProtocol;
 pub use source_security::{
     Credentials, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store, StoreFormat, TlsConfig,
     TlsVersion,

@@ -9,6 +9,7 @@ use crate::broker::quorum::Roles;
 use crate::error::Fault;
 use crate::host_port::HostPort;
 use crate::layers::Resolved;
+use crate::security_protocol::SecurityProtocol;
 
 /// Who connects to a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub struct ListenerConfig {
     pub advertised: HostPort,
     /// Who connects to it.
     pub kind: ListenerKind,
+    /// From `listener.security.protocol.map`, or the protocol of the same name.
+    pub protocol: SecurityProtocol,
 }
 
 /// A node's listeners.
@@ -38,6 +41,10 @@ pub(crate) struct Listeners {
     pub bound: Vec<ListenerConfig>,
     /// `None` without the broker role.
     pub inter_broker: Option<String>,
+    /// The listener on which the node reaches controllers.
+    pub controller: Option<String>,
+    /// The protocol of each listener that the node binds or connects to.
+    pub protocols: BTreeMap<String, SecurityProtocol>,
 }
 
 impl Listeners {
@@ -46,25 +53,27 @@ impl Listeners {
         let controllers = listener_names(values, "controller.listener.names");
         let advertised =
             BTreeMap::from_iter(named_addresses(values, "advertised.listeners", faults));
+        let addresses = named_addresses(values, "listeners", faults);
+        let in_use = addresses.iter().map(|(name, _)| name).chain(controllers.first()).collect();
+        let protocols = protocols_in_use(values, in_use, &controllers, faults);
         let listener = |(name, bind): (String, HostPort)| {
             let host = if bind.is_wildcard() { "" } else { &bind.host };
             let advertised =
                 advertised.get(&name).cloned().unwrap_or(HostPort::new(host, bind.port));
             let is_controller = controllers.contains(&name);
             let kind = if is_controller { ListenerKind::Controller } else { ListenerKind::Broker };
-            ListenerConfig { name, bind, advertised, kind }
+            let protocol = protocols.get(&name).copied().unwrap_or_default();
+            ListenerConfig { name, bind, advertised, kind, protocol }
         };
-        let bound: Vec<_> =
-            named_addresses(values, "listeners", faults).into_iter().map(listener).collect();
+        let bound: Vec<_> = addresses.into_iter().map(listener).collect();
         check_ports(&bound, faults);
         check_roles(&bound, &controllers, roles, faults);
-        check_protocols(values, &bound, &controllers, faults);
-        let inter_broker = roles.broker.then(|| inter_broker_name(values, faults));
+        let inter_broker = roles.broker.then(|| inter_broker_name(values, &protocols, faults));
         if let Some(name) = &inter_broker {
             faults.extend(check_inter_broker(name, &bound, &advertised).err());
             check_advertised(&bound, &advertised, &controllers, faults);
         }
-        Listeners { bound, inter_broker }
+        Listeners { bound, inter_broker, controller: controllers.first().cloned(), protocols }
     }
 }
 
@@ -122,38 +131,46 @@ fn check_roles(
     }
 }
 
-/// Checks the listeners that the node binds, and the one on which it reaches controllers.
-fn check_protocols(
+fn protocols_in_use(
     values: &Resolved,
-    bound: &[ListenerConfig],
+    names: BTreeSet<&String>,
     controllers: &[String],
     faults: &mut Vec<Fault>,
-) {
-    let protocols = protocols(values.entries("listener.security.protocol.map"), faults);
-    let in_use: BTreeSet<_> = bound.iter().map(|at| &at.name).chain(controllers.first()).collect();
-    for name in in_use {
-        match protocols.get(name).map(String::as_str) {
-            Some("PLAINTEXT") => {}
-            Some(other) => faults.push(not_built(name, other)),
-            None if is_secure(name) => faults.push(not_built(name, name)),
-            None if name == "PLAINTEXT"
-                || (protocols.is_empty() && controllers.contains(name)) => {}
+) -> BTreeMap<String, SecurityProtocol> {
+    let map = protocols(values.entries("listener.security.protocol.map"), faults);
+    // As in Kafka, controllers are left open by default only where everything is.
+    let mut named = names.iter().filter_map(|name| SecurityProtocol::from_name(name));
+    let is_open = map.is_empty() && named.all(|one| one == SecurityProtocol::Plaintext);
+    let mut found = BTreeMap::new();
+    for name in names {
+        let default = (is_open && controllers.contains(name)).then(SecurityProtocol::default);
+        match SecurityProtocol::from_name(map.get(name).unwrap_or(name)).or(default) {
+            Some(protocol) => found.extend([(name.clone(), protocol)]),
             None => faults.push(Fault::conflict(format!(
                 "Listener {name} has no security protocol: add {name}:PLAINTEXT to \
-                 'listener.security.protocol.map'"
+                 'listener.security.protocol.map', or the same with SSL, SASL_PLAINTEXT or \
+                 SASL_SSL"
             ))),
         }
     }
+    found
 }
 
 /// Unless it is named, the inter-broker listener has the name of its security protocol.
-fn inter_broker_name(values: &Resolved, faults: &mut Vec<Fault>) -> String {
+fn inter_broker_name(
+    values: &Resolved,
+    protocols: &BTreeMap<String, SecurityProtocol>,
+    faults: &mut Vec<Fault>,
+) -> String {
     let setting = "security.inter.broker.protocol";
     let protocol = values.text(setting).unwrap_or_default().to_uppercase();
-    if protocol != "PLAINTEXT" {
-        faults.push(Fault::invalid(setting, &protocol, "only PLAINTEXT is built"));
+    let name =
+        values.text("inter.broker.listener.name").unwrap_or(protocol.clone()).to_uppercase();
+    if protocol != "PLAINTEXT" && protocols.get(&name).is_none_or(|one| one.name() != protocol) {
+        let reason = format!("there is no listener {name} with that protocol");
+        faults.push(Fault::invalid(setting, &protocol, reason));
     }
-    values.text("inter.broker.listener.name").map_or(protocol, |name| name.to_uppercase())
+    name
 }
 
 fn check_inter_broker(
@@ -241,21 +258,4 @@ fn protocols(entries: &[String], faults: &mut Vec<Fault>) -> BTreeMap<String, St
         }
     }
     protocols
-}
-
-fn is_secure(protocol: &str) -> bool {
-    matches!(protocol, "SSL" | "SASL_PLAINTEXT" | "SASL_SSL")
-}
-
-fn not_built(listener: &str, protocol: &str) -> Fault {
-    if is_secure(protocol) {
-        Fault::conflict(format!(
-            "Listener {listener} asks for {protocol}, which is not built yet: use PLAINTEXT"
-        ))
-    } else {
-        Fault::conflict(format!(
-            "Listener {listener} asks for {protocol}, which is not a security protocol: use \
-             PLAINTEXT"
-        ))
-    }
 }

@@ -152,7 +152,8 @@ pub fn describe_mirror(settings: &BTreeMap<String, String>) -> Vec<Described> {
 
 /// A setting's value for logs and debug output: a secret is hidden.
 pub fn loggable<'a>(name: &str, value: &'a str) -> &'a str {
-    if find(name).is_some_and(Key::is_sensitive) { "[hidden]" } else { value }
+    let key = find(name).or_else(|| crate::broker_keys::find(name));
+    if key.is_some_and(Key::is_sensitive) { "[hidden]" } else { value }
 }
 
 /// True if a change of this setting must close the mirror's connections. Settings that begin with

@@ -206,7 +206,7 @@ pub(crate) const MIRROR: &[Key] = &[
 ];
 
 /// Java's names of the cipher suites that are supported.
-const CIPHER_SUITES: &[&str] = &[
+pub(crate) const CIPHER_SUITES: &[&str] = &[
     "TLS_AES_256_GCM_SHA384",
     "TLS_AES_128_GCM_SHA256",
     "TLS_CHACHA20_POLY1305_SHA256",
@@ -218,8 +218,9 @@ const CIPHER_SUITES: &[&str] = &[
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256",
 ];
 
-const STORE_TYPES: Valid = Valid::OneOf(&["JKS", "PEM", "PKCS12"]);
-const STORE_TYPE: &str = "JKS, PEM or PKCS12. With the default, the file's content decides.";
+pub(crate) const STORE_TYPES: Valid = Valid::OneOf(&["JKS", "PEM", "PKCS12"]);
+pub(crate) const STORE_TYPE: &str =
+    "JKS, PEM or PKCS12. With the default, the file's content decides.";
 
 const fn dynamic(key: Key) -> Key {
     key.cluster_wide()

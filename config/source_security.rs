@@ -21,12 +21,12 @@ pub struct SourceSecurity {
     pub sasl: Option<SaslConfig>,
 }
 
-/// TLS to a source.
+/// TLS to a source, or on a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
     /// The certificates to trust; `None` for those of the system.
     pub truststore: Option<Store>,
-    /// The client's certificate and key.
+    /// Our own certificate and key.
     pub keystore: Option<KeyStore>,
     /// Whether a broker's certificate must name its host.
     pub check_hostname: bool,
@@ -70,7 +70,7 @@ pub enum StoreFormat {
     Pkcs12,
 }
 
-/// A client's certificate with its key.
+/// A certificate with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyStore {
     /// Where both are.
@@ -161,7 +161,7 @@ impl SourceSecurity {
     pub(crate) fn from_settings(
         settings: &BTreeMap<String, String>,
     ) -> Result<SourceSecurity, Fault> {
-        let given = Given { settings };
+        let given = Given { settings, has_users: false };
         let protocol = given.text("security.protocol").unwrap_or("PLAINTEXT");
         let mechanism = given.text("sasl.mechanism").unwrap_or("PLAIN");
         let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
@@ -188,9 +188,24 @@ impl SourceSecurity {
     }
 }
 
+/// The TLS settings among those of one of a node's listeners.
+pub(crate) fn listener_tls(settings: &BTreeMap<String, String>) -> Result<TlsConfig, Fault> {
+    Given { settings, has_users: true }.tls()
+}
+
+/// The node's own login among the settings of one of its listeners.
+pub(crate) fn node_login(
+    settings: &BTreeMap<String, String>,
+    mechanism: &str,
+) -> Result<SaslConfig, Fault> {
+    Given { settings, has_users: true }.sasl(mechanism)
+}
+
 /// The settings as given.
 struct Given<'a> {
     settings: &'a BTreeMap<String, String>,
+    /// Whether the login module also lists the users that may log in here.
+    has_users: bool,
 }
 
 impl Given<'_> {
@@ -381,7 +396,8 @@ impl Given<'_> {
         let Some(text) = self.text("sasl.jaas.config") else {
             return Ok(None);
         };
-        let module = jaas::parse(text).map_err(jaas_fault)?;
+        let mut module = jaas::parse(text).map_err(jaas_fault)?;
+        module.options.retain(|name, _| !(self.has_users && name.starts_with("user_")));
         if module.class != class {
             return Err(jaas_fault(format!("the mechanism needs the login module {class}")));
         }

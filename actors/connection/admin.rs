@@ -130,7 +130,7 @@ fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
 
 fn shown_setting(described: Described) -> CreatableTopicConfigs {
     CreatableTopicConfigs {
-        name: described.name.to_owned(),
+        name: described.name.into_owned(),
         value: described.value,
         read_only: described.read_only,
         config_source: described.source.id(),

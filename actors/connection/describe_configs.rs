@@ -50,7 +50,7 @@ pub fn describe_configs(
                     keys.is_some() || resource.resource_type != ResourceKind::Mirror.code();
                 let configs: Vec<DescribeConfigsResourceResult> = described
                     .into_iter()
-                    .filter(|one| keys.as_ref().is_none_or(|keys| keys.contains(one.name)))
+                    .filter(|one| keys.as_ref().is_none_or(|keys| keys.contains(&*one.name)))
                     .filter(|one| shows_null || one.value.is_some())
                     .map(|one| config_result(one, &request))
                     .collect();
@@ -142,7 +142,7 @@ fn config_result(
 ) -> DescribeConfigsResourceResult {
     let synonyms = described.synonyms.into_iter().filter(|_| request.include_synonyms);
     DescribeConfigsResourceResult {
-        name: described.name.to_owned(),
+        name: described.name.into_owned(),
         value: described.value,
         read_only: described.read_only,
         config_source: described.source.id(),

@@ -5,7 +5,8 @@
 
 use crate::broker_keys;
 use crate::error::{Fault, nearest};
-use crate::listener::{ListenerConfig, ListenerKind};
+use crate::listener::{ListenerKind, Listeners};
+use crate::listener_prefix::ListenerKey;
 use crate::properties::Properties;
 use crate::schema::{Function, Key, Scope, split_list};
 
@@ -28,6 +29,8 @@ enum Reason {
     ClusterDefaultOnly,
     /// Kafka's controllers pass it on to the brokers; here only a broker's own value counts.
     BrokersOnly,
+    /// No listener of this node has its name or its security protocol.
+    NoListener,
     /// Kafka does not know it either.
     Unknown,
 }
@@ -42,6 +45,7 @@ impl IgnoredSetting {
             Reason::BrokersOnly => Fault::conflict(format!(
                 "'{name}' has no effect on a controller: set it on brokers"
             )),
+            Reason::NoListener => Fault::conflict(format!("No listener uses '{name}': remove it")),
             Reason::Unknown => Fault::unknown(&name, broker_keys::names()),
         }
     }
@@ -54,6 +58,7 @@ impl IgnoredSetting {
                 format!("{name} (set it with kafka-configs, for a topic or for all brokers)")
             }
             Reason::BrokersOnly => format!("{name} (it counts only in the files of brokers)"),
+            Reason::NoListener => format!("{name} (no listener uses it)"),
             Reason::Unknown => match nearest(name, broker_keys::names()) {
                 Some(known) => format!("{name} (unknown; did you mean {known}?)"),
                 None => format!("{name} (unknown)"),
@@ -72,16 +77,16 @@ pub(super) fn warning(ignored: &[IgnoredSetting]) -> Option<String> {
 /// for each of the others.
 pub(super) fn remove(
     settings: &mut Properties,
-    listeners: &[ListenerConfig],
+    listeners: &Listeners,
     faults: &mut Vec<Fault>,
 ) -> Vec<IgnoredSetting> {
     let mut ignored = Vec::new();
-    let is_broker = listeners.iter().any(|listener| listener.kind == ListenerKind::Broker);
+    let is_broker = listeners.bound.iter().any(|listener| listener.kind == ListenerKind::Broker);
     if !is_broker && let Some((name, _)) = settings.get_key_value("min.insync.replicas") {
         ignored.push(IgnoredSetting { name: name.clone(), reason: Reason::BrokersOnly });
     }
     settings.retain(|name, raw| {
-        let Some(reason) = reason_to_ignore(name, raw) else { return true };
+        let Some(reason) = reason_to_ignore(name, raw, listeners) else { return true };
         match key_in_use(name, listeners).and_then(|key| risk(key, raw)) {
             Some(risk) => faults.push(Fault::UnsafeToIgnore { name: name.clone(), risk }),
             None => ignored.push(IgnoredSetting { name: name.clone(), reason }),
@@ -92,34 +97,49 @@ pub(super) fn remove(
 }
 
 /// `None` if the setting is acted on.
-fn reason_to_ignore(name: &str, raw: &str) -> Option<Reason> {
+fn reason_to_ignore(name: &str, raw: &str, listeners: &Listeners) -> Option<Reason> {
     let is_for_plugin = PLUGIN_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     match broker_keys::find(name) {
         Some(key) if key.function != Function::Built => Some(Reason::NotBuilt),
         Some(key) if key.scope == Scope::ClusterDefault && !key.is_default(raw) => {
             Some(Reason::ClusterDefaultOnly)
         }
+        Some(key) if !has_listener(name, key, listeners) => Some(Reason::NoListener),
         Some(_) => None,
         None if is_for_plugin || listener_key(name).is_some() => Some(Reason::NotBuilt),
         None => Some(Reason::Unknown),
     }
 }
 
-/// Splits `listener.name.LISTENER.KEY`. A SASL mechanism may come before the key.
+/// Whether the setting applies to any listener of the node, or needs none.
+fn has_listener(name: &str, key: &Key, listeners: &Listeners) -> bool {
+    let only = ListenerKey::parse(name).map(|parts| parts.listener.to_uppercase());
+    let all = listeners.protocols.iter();
+    let mut named = all.filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name));
+    if key.name.starts_with("ssl.") {
+        // OAUTHBEARER trusts these certificates at its HTTPS endpoints.
+        let is_trust = key.name.starts_with("ssl.truststore.");
+        named.any(|(_, protocol)| protocol.has_tls() || (is_trust && protocol.has_sasl()))
+    } else if key.name.starts_with("sasl.") {
+        named.any(|(_, protocol)| protocol.has_sasl())
+    } else {
+        only.is_none() || named.next().is_some()
+    }
+}
+
+/// The listener and the key in a name with a listener's prefix.
 fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
-    let (listener, rest) = name.strip_prefix("listener.name.")?.split_once('.')?;
-    let key = broker_keys::find(rest).or_else(|| broker_keys::find(rest.split_once('.')?.1))?;
-    Some((listener, key))
+    let parts = ListenerKey::parse(name)?;
+    Some((parts.listener, broker_keys::find(parts.key)?))
 }
 
 /// The key that `name` sets for the whole node or for one of its listeners.
-fn key_in_use(name: &str, listeners: &[ListenerConfig]) -> Option<&'static Key> {
+fn key_in_use(name: &str, listeners: &Listeners) -> Option<&'static Key> {
     let Some((listener, key)) = listener_key(name) else { return broker_keys::find(name) };
-    listeners.iter().any(|bound| bound.name.eq_ignore_ascii_case(listener)).then_some(key)
+    listeners.bound.iter().any(|bound| bound.name.eq_ignore_ascii_case(listener)).then_some(key)
 }
 
-/// What would go wrong if the setting were ignored. `ssl.*` and `sasl.*` are not listed: they
-/// matter only on a secure listener, which is refused itself.
+/// What would go wrong if the setting were ignored.
 fn risk(key: &Key, raw: &str) -> Option<&'static str> {
     if raw.trim().is_empty() || key.is_default(raw) {
         return None;
@@ -132,6 +152,7 @@ fn risk(key: &Key, raw: &str) -> Option<&'static str> {
             Some("requests that the policy forbids would succeed")
         }
         "principal.builder.class" => Some("clients would not be identified"),
+        "ssl.engine.factory.class" => Some("its checks of certificates would not run"),
         "config.providers" => Some("placeholders in other settings would be taken literally"),
         "remote.log.storage.system.enable" => Some("records would never reach tiered storage"),
         "max.connections.per.ip" | "max.connections.per.ip.overrides"

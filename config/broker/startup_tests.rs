@@ -145,8 +145,6 @@ fn settings_that_protect_data_or_restrict_access_are_refused() {
     ] {
         assert_refused(BROKER, line, line.split_once('=').unwrap().0);
     }
-    assert_refused(BROKER, "listener.security.protocol.map=CONTROLLER:SSL", "asks for SSL");
-    assert_refused(BROKER, "controller.listener.names=SASL_SSL", "asks for SASL_SSL");
     read(BROKER, "authorizer.class.name= remote.log.storage.system.enable=false").unwrap();
     read(BROKER, "listener.security.protocol.map=CONTROLLER:PLAINTEXT,SSL:SSL").unwrap();
 }

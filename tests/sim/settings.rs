@@ -336,7 +336,7 @@ async fn known_settings(bench: &Bench<'_>) -> BTreeSet<String> {
     let of_brokers = of_brokers.filter(|described| !described.read_only);
     of_topics
         .map(|key| key.name.to_owned())
-        .chain(of_brokers.map(|described| described.name.to_owned()))
+        .chain(of_brokers.map(|described| described.name.into_owned()))
         .filter(|name| !OTHERS.contains(&name.as_str()))
         .collect()
 }

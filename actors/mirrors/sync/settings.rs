@@ -116,7 +116,7 @@ pub(super) fn note_unread(context: &SyncContext, error: &str) {
 /// The values in force here for a topic with these explicit settings.
 pub fn effective(explicit: &ExplicitSettings, broker: &DynamicConfig) -> ExplicitSettings {
     let described = config::describe_topic(explicit, broker).into_iter();
-    described.filter_map(|one| Some((one.name.to_owned(), one.value?))).collect()
+    described.filter_map(|one| Some((one.name.into_owned(), one.value?))).collect()
 }
 
 /// The explicit settings that a copy of a topic needs, given our defaults. Includes excluded ones.

@@ -1,0 +1,208 @@
+//! TLS on a node's listeners, and how the node secures its own connections to other nodes.
+
+use std::collections::BTreeMap;
+
+use crate::client_files::canonical;
+use crate::error::Fault;
+use crate::layers::Layers;
+use crate::listener::{ListenerConfig, Listeners};
+use crate::listener_prefix::ListenerKey;
+use crate::principal_rules::PrincipalRules;
+use crate::properties::Properties;
+use crate::schema::split_list;
+use crate::source_security::{self, SaslConfig, TlsConfig};
+
+/// The name of `http.listener` in the prefix of a setting.
+pub(super) const HTTP_LISTENER: &str = "HTTP";
+
+const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
+
+/// The security of a node's connections, as of its start. By default there is none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SecurityConfig {
+    /// The listeners with TLS that the node binds or connects to, by name.
+    pub tls: BTreeMap<String, ListenerTls>,
+    /// TLS on `http.listener`.
+    pub http_tls: Option<ListenerTls>,
+    /// Connections to controllers.
+    pub to_controllers: LinkConfig,
+    /// Connections to brokers.
+    pub to_brokers: LinkConfig,
+}
+
+/// How a node connects to one listener of other nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LinkConfig {
+    /// The listener's name; empty if the node opens no such connections.
+    pub listener: String,
+    /// The node's login, if the listener has SASL.
+    pub login: Option<SaslConfig>,
+}
+
+/// TLS on one listener. The node uses the same stores as a server and as a client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListenerTls {
+    /// Stores, versions and cipher suites.
+    pub tls: TlsConfig,
+    /// Whether the node accepts connections on this listener. Then it has a keystore.
+    pub is_server: bool,
+    /// Whether the node connects to this listener of other nodes.
+    pub is_client: bool,
+    /// `ssl.client.auth`. Unless it is `None`, there is a truststore.
+    pub client_auth: ClientAuth,
+    /// `ssl.principal.mapping.rules`; `None` where a login or a token identifies the client.
+    pub principal_rules: Option<PrincipalRules>,
+    /// `ssl.allow.dn.changes`.
+    pub allow_dn_changes: bool,
+    /// `ssl.allow.san.changes`.
+    pub allow_san_changes: bool,
+}
+
+/// Whether a listener asks clients for a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientAuth {
+    /// It does not.
+    None,
+    /// A client without one is anonymous.
+    Requested,
+    /// A client without one is refused.
+    Required,
+}
+
+impl SecurityConfig {
+    /// Whether every client of the listener has to log in or present a certificate.
+    pub fn authenticates(&self, listener: &ListenerConfig) -> bool {
+        let tls = self.tls.get(&listener.name);
+        listener.protocol.has_sasl()
+            || tls.is_some_and(|tls| tls.client_auth == ClientAuth::Required)
+    }
+
+    /// [`SecurityConfig::tls`] with the stores that were set for this broker at run time.
+    pub(super) fn tls_in(&self, layers: &Layers) -> Result<BTreeMap<String, ListenerTls>, Fault> {
+        let changed = |(name, old): (&String, &ListenerTls)| {
+            let tls = source_security::listener_tls(&settings(layers, name, None));
+            let new = tls.and_then(|tls| ListenerTls { tls, ..old.clone() }.checked());
+            Ok((name.clone(), new.map_err(|fault| of_listener(name, &fault))?))
+        };
+        self.tls.iter().map(changed).collect()
+    }
+}
+
+impl ListenerTls {
+    fn checked(self) -> Result<ListenerTls, Fault> {
+        if self.is_server && self.tls.keystore.is_none() {
+            return Err(Fault::missing("ssl.keystore.location", "TLS needs a certificate"));
+        }
+        // The system's authorities would vouch for strangers.
+        if self.client_auth != ClientAuth::None && self.tls.truststore.is_none() {
+            let reason = "'ssl.client.auth' needs the issuers of the clients' certificates";
+            return Err(Fault::missing("ssl.truststore.location", reason));
+        }
+        Ok(self)
+    }
+}
+
+pub(super) fn read(
+    layers: &Layers,
+    listeners: &Listeners,
+    faults: &mut Vec<Fault>,
+) -> SecurityConfig {
+    let mut link = |name: &Option<String>, setting| {
+        let listener = name.clone().unwrap_or_default();
+        let login = read_login(layers, listeners, &listener, setting);
+        let login = login.map_err(|fault| faults.push(of_listener(&listener, &fault)));
+        LinkConfig { listener, login: login.unwrap_or_default() }
+    };
+    let mut config = SecurityConfig {
+        to_controllers: link(&listeners.controller, "sasl.mechanism.controller.protocol"),
+        to_brokers: link(&listeners.inter_broker, "sasl.mechanism.inter.broker.protocol"),
+        ..SecurityConfig::default()
+    };
+    for (name, _) in listeners.protocols.iter().filter(|(_, protocol)| protocol.has_tls()) {
+        match read_tls(layers, listeners, name) {
+            Ok(tls) if !tls.is_client && bound(listeners, name).is_none() => {
+                config.http_tls = Some(tls)
+            }
+            Ok(tls) => config.tls.extend([(name.clone(), tls)]),
+            Err(fault) => faults.push(of_listener(name, &fault)),
+        }
+    }
+    config
+}
+
+fn read_tls(layers: &Layers, listeners: &Listeners, name: &str) -> Result<ListenerTls, Fault> {
+    let settings = settings(layers, name, None);
+    check_each(&settings, "ssl.")?;
+    let text = |key: &str| settings.get(key).map_or("", |raw| raw.trim());
+    let is_client = [&listeners.controller, &listeners.inter_broker]
+        .iter()
+        .any(|at| at.as_deref() == Some(name));
+    let is_server = bound(listeners, name).is_some() || !is_client;
+    let has_principals = bound(listeners, name).is_some_and(|at| !at.protocol.has_sasl());
+    // Where clients identify themselves otherwise, only the listener's own value counts (KIP-684).
+    let mut own = layers.fixed.keys().filter_map(|name| ListenerKey::parse(name));
+    let applies = has_principals
+        || own.any(|at| at.key == "ssl.client.auth" && at.listener.eq_ignore_ascii_case(name));
+    let rules = || PrincipalRules::parse(text("ssl.principal.mapping.rules"));
+    let tls = ListenerTls {
+        tls: source_security::listener_tls(&settings)?,
+        is_server,
+        is_client,
+        client_auth: match text("ssl.client.auth") {
+            "required" if applies => ClientAuth::Required,
+            "requested" if applies => ClientAuth::Requested,
+            _ => ClientAuth::None,
+        },
+        principal_rules: has_principals.then(rules).transpose()?,
+        allow_dn_changes: text("ssl.allow.dn.changes").eq_ignore_ascii_case("true"),
+        allow_san_changes: text("ssl.allow.san.changes").eq_ignore_ascii_case("true"),
+    };
+    tls.checked()
+}
+
+/// The node's login on the listener `name`, with the mechanism that `setting` names.
+fn read_login(
+    layers: &Layers,
+    listeners: &Listeners,
+    name: &str,
+    setting: &str,
+) -> Result<Option<SaslConfig>, Fault> {
+    if !listeners.protocols.get(name).is_some_and(|protocol| protocol.has_sasl()) {
+        return Ok(None);
+    }
+    let mechanism =
+        layers.of_listener(name, None).fixed_values().text(setting).unwrap_or_default();
+    if !MECHANISMS.contains(&mechanism.as_str()) {
+        let reason = format!("nodes log in with one of {}", MECHANISMS.join(", "));
+        return Err(Fault::invalid(setting, &mechanism, reason));
+    }
+    let settings = settings(layers, name, Some(&mechanism));
+    let enabled = settings.get("sasl.enabled.mechanisms").map(|raw| split_list(raw));
+    if bound(listeners, name).is_some() && enabled.is_some_and(|all| !all.contains(&mechanism)) {
+        return Err(Fault::invalid(setting, &mechanism, "it is not in 'sasl.enabled.mechanisms'"));
+    }
+    check_each(&settings, "sasl.")?;
+    source_security::node_login(&settings, &mechanism).map(Some)
+}
+
+fn bound<'a>(listeners: &'a Listeners, name: &str) -> Option<&'a ListenerConfig> {
+    listeners.bound.iter().find(|listener| listener.name == name)
+}
+
+fn settings(layers: &Layers, listener: &str, mechanism: Option<&str>) -> Properties {
+    let given = layers.of_listener(listener, mechanism).fixed;
+    given.iter().map(|(name, raw)| (name.clone(), canonical(name, raw).into_owned())).collect()
+}
+
+fn check_each(settings: &Properties, prefix: &str) -> Result<(), Fault> {
+    let mut chosen = settings.iter().filter(|(name, _)| name.starts_with(prefix));
+    chosen.try_for_each(|(name, raw)| source_security::check_setting(name, raw))
+}
+
+fn of_listener(name: &str, fault: &Fault) -> Fault {
+    Fault::conflict(format!("Listener {name}: {}", fault.to_string().trim_end_matches('.')))
+}
+
+#[cfg(test)]
+#[path = "security_tests.rs"]
+mod tests;
