@@ -3,7 +3,9 @@
 //! another node. `apis` finds the handlers; only the rules for versions, order and memory name
 //! single APIs here.
 
+pub mod access;
 pub mod apis;
+pub mod authorization;
 pub mod broker;
 pub mod context;
 pub mod listener_purpose;
@@ -41,6 +43,8 @@ pub mod sasl;
 pub mod serving_replica;
 
 mod holding;
+mod item_errors;
+pub mod items;
 mod link;
 mod listener_view;
 mod merging;
@@ -225,7 +229,12 @@ async fn write_responses<W: AsyncWrite + Unpin>(
 ) -> Result<(), Error> {
     while let Some(request) = requests.recv().await {
         let key = request.key;
-        if writer.respond(request.finish().await).await?.is_break() {
+        let finished = request.finish().await;
+        let is_refused_link = matches!(
+            &finished.started,
+            Answer::Response(Response::OpenLink(response)) if response.error_code != 0
+        );
+        if writer.respond(finished).await?.is_break() || is_refused_link {
             break;
         }
         if key == ApiKey::OpenLink {
@@ -324,7 +333,7 @@ async fn begin(
     let request = match decode(api, version, reader, &mut grant, budget).await {
         Ok((request, parts_bytes)) => {
             // Followers must not queue behind clients that wait for them.
-            if context.listener == ListenerPurpose::Client || !is_of_follower(&request) {
+            if !(context.is_broker() && is_of_follower(&request) && context.access().is_node()) {
                 let lacking = parts_bytes.saturating_sub(grant.bytes());
                 budget.extend(&mut grant, lacking).await;
             }

@@ -28,6 +28,8 @@ pub struct LogLimits {
     pub transactions: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
+    /// A caller lacked a right.
+    pub denials: OncePerCause,
     /// A response could not be encoded.
     pub answers: LogLimit,
     /// An internal topic that a client needs could not be created.

@@ -3,6 +3,7 @@
 //! Owns the step from layers of raw text to [`BrokerConfig`] and the rules between settings. It
 //! never reads a file or the environment, and nothing reads a setting from anywhere else.
 
+pub(crate) mod authorizer;
 pub(crate) mod chaos;
 pub(crate) mod cleaner;
 pub(crate) mod fetch;
@@ -17,6 +18,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use self::authorizer::AuthorizerConfig;
 use self::chaos::ChaosConfig;
 use self::cleaner::CleanerConfig;
 use self::fetch::FetchConfig;
@@ -77,6 +79,8 @@ pub struct BrokerConfig {
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or the log directory.
     pub metadata_log_dir: PathBuf,
+    /// `authorizer.class.name` and its settings; `None` if ACLs are not enforced.
+    pub authorizer: Option<AuthorizerConfig>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `controlled.shutdown.enable`.
@@ -145,6 +149,7 @@ impl BrokerConfig {
                 .filter(|path| !path.is_empty())
                 .map_or_else(|| log_dir.clone(), PathBuf::from),
             log_dir,
+            authorizer: authorizer::read(&values, &mut faults),
             rack: values.text("broker.rack"),
             controlled_shutdown_enable: values.boolean("controlled.shutdown.enable"),
             timing: timing(&values),

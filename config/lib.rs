@@ -35,6 +35,7 @@ mod timing;
 mod topic;
 mod topic_keys;
 
+pub use broker::authorizer::AuthorizerConfig;
 pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;
 pub use broker::fetch::FetchConfig;

@@ -86,6 +86,8 @@ impl MetadataDelta {
                 }
             }
             MetadataRecord::ProducerIds(_)
+            | MetadataRecord::Acl(_)
+            | MetadataRecord::RemoveAcl(_)
             | MetadataRecord::RequestAnswered(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}
             MetadataRecord::MirrorSourceClusterId(r) => {

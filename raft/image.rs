@@ -26,6 +26,7 @@ use imbl::OrdMap;
 use protocol::ids::ProducerId;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::AclsImage;
 use crate::delta::MetadataDelta;
 use crate::error::ReplayError;
 use crate::records::MetadataRecord;
@@ -42,6 +43,8 @@ pub struct MetadataImage {
     pub topics: TopicsImage,
     /// Explicit configuration of topics, brokers and mirrors.
     pub configs: ConfigsImage,
+    /// The ACLs. Images share this pointer for as long as they do not change.
+    pub acls: Arc<AclsImage>,
     /// Data on mirrors beyond their configuration.
     pub mirrors: MirrorsImage,
     /// Finalized feature levels by name; level 0 is left out.
@@ -80,6 +83,8 @@ impl MetadataImage {
             MetadataRecord::Partition(r) => self.replay_partition(r)?,
             MetadataRecord::PartitionChange(r) => self.replay_partition_change(r)?,
             MetadataRecord::Config(r) => self.replay_config(r),
+            MetadataRecord::Acl(r) => edit(&mut self.acls, |acls| acls.insert(r)),
+            MetadataRecord::RemoveAcl(r) => edit(&mut self.acls, |acls| acls.remove(r)),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,

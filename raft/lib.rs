@@ -1,6 +1,7 @@
 //! Cluster metadata: the records of the controller log, the decisions that create them, and the
 //! image that replay builds.
 
+pub mod acl;
 pub mod consensus;
 pub mod envelope;
 

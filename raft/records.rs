@@ -22,6 +22,7 @@ use protocol::ids::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::acl::Acl;
 use crate::mirror_name::MirrorName;
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
@@ -47,6 +48,10 @@ pub enum MetadataRecord {
     PartitionChange(PartitionChange),
     /// A configuration key of a resource was set or removed.
     Config(ConfigRecord),
+    /// An ACL was created.
+    Acl(Acl),
+    /// An ACL was deleted.
+    RemoveAcl(Acl),
     /// A block of producer ids was allocated to a broker.
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.

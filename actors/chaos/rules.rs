@@ -8,7 +8,8 @@ use protocol::error_code::{ErrorCode, MirrorErrorCode};
 
 use super::{checked_delay, resolve};
 use crate::cluster::ClusterHandle;
-use crate::connection::injection::{client_apis, items};
+use crate::connection::injection::client_apis;
+use crate::connection::items;
 use crate::faults::rules::{Action, Rules};
 
 const AWAIT_TIMEOUT_MS: u32 = 30_000;

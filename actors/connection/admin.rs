@@ -20,6 +20,7 @@ use protocol::messages::{
     IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, UnregisterBrokerRequest,
     UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MetadataImage, ResourceKind};
 use tokio::time::Instant;
 
@@ -116,6 +117,12 @@ pub async fn create_topics(
 
 /// Lists all settings of a new topic, not only those it was created with (KIP-525).
 fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
+    if !context.access().allows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+        topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+        (topic.num_partitions, topic.replication_factor) = (-1, -1);
+        topic.configs = Some(Vec::new());
+        return;
+    }
     let own: ExplicitSettings = topic
         .configs
         .take()

@@ -1,8 +1,10 @@
-//! Every API this node serves, in one table: who may call it, and what handles it. The handlers
-//! are in their own files.
+//! Every API this node serves, in one table: who may call it, which rights it needs, and what
+//! handles it. The handlers are in their own files.
 
 use protocol::api::{ApiKey, Request, Response};
+use raft::acl::{Operation, ResourceType};
 
+use super::authorization::{self, Rule, authorize, controller};
 use super::await_topics::await_topics;
 use super::context::RequestContext;
 use super::groups::{deletion, offsets};
@@ -47,8 +49,12 @@ impl Callers {
 macro_rules! apis {
     (
         |$context:ident, $request:ident|
-        started on arrival { $($early:ident, $early_callers:ident: $begin:expr;)* }
-        run in turn { $($api:ident, $callers:ident: $answer:expr;)* }
+        started on arrival {
+            $($early:ident, $early_callers:ident, InHandler $right:tt: $begin:expr;)*
+        }
+        run in turn {
+            $($api:ident, $callers:ident, $rule:ident $(($($of:ident),+))?: $answer:expr;)*
+        }
     ) => {
         /// Who may call an API; `None` if it is not served. As in Kafka, a request for an unknown
         /// API closes the connection.
@@ -56,6 +62,17 @@ macro_rules! apis {
             match key {
                 $(ApiKey::$early => Some(Callers::$early_callers),)*
                 $(ApiKey::$api => Some(Callers::$callers),)*
+                _ => None,
+            }
+        }
+
+        /// The rights that an API needs; `None` if it is not served.
+        pub fn rule(key: ApiKey) -> Option<Rule> {
+            use Operation::*;
+            use ResourceType::*;
+            match key {
+                $(ApiKey::$early => Some(Rule::InHandler $right),)*
+                $(ApiKey::$api => Some(Rule::$rule $(($($of),+))?),)*
                 _ => None,
             }
         }
@@ -71,9 +88,9 @@ macro_rules! apis {
             }
         }
 
-        /// Runs a request to completion; `None` for those that start on arrival.
+        /// Runs the handler of an authorized request.
         #[expect(unused_variables, reason = "some responses are the same for every request")]
-        pub async fn answer($context: RequestContext, $request: Request) -> Option<Response> {
+        async fn handle($context: RequestContext, $request: Request) -> Option<Response> {
             if let Some(refusal) = refusal_without_mirroring(&$context, $request.api_key()) {
                 return Some(refusal);
             }
@@ -90,94 +107,148 @@ apis! {
 
     // Writes keep their order this way, although their results are awaited concurrently.
     started on arrival {
-        Produce, Clients: produce::begin(context, request).await;
+        Produce, Clients, InHandler(Topic, Write): produce::begin(context, request).await;
     }
 
     run in turn {
-        ApiVersions, Everybody: api_versions::answer(&context, &request, &advertised(&context));
-        SaslHandshake, Everybody: sasl::handshake();
-        SaslAuthenticate, Everybody: sasl::authenticate();
+        ApiVersions, Everybody, Anyone:
+            api_versions::answer(&context, &request, &advertised(&context));
+        SaslHandshake, Everybody, Anyone: sasl::handshake();
+        SaslAuthenticate, Everybody, Anyone: sasl::authenticate();
 
-        Fetch, Clients: fetch::fetch(context, request).await;
-        InitProducerId, Clients: init_producer_id::init_producer_id(context, request).await;
-        ListOffsets, Clients: list_offsets::list_offsets(context, request).await;
-        OffsetForLeaderEpoch, Clients: epochs::offset_for_leader_epoch(&context, &request);
+        // A follower needs CLUSTER_ACTION instead.
+        Fetch, Clients, InHandler(Topic, Read): fetch::fetch(context, request).await;
+        InitProducerId, Clients, Producers:
+            init_producer_id::init_producer_id(context, request).await;
+        ListOffsets, Clients, Topics(Describe): list_offsets::list_offsets(context, request).await;
+        OffsetForLeaderEpoch, Clients, TopicsOrCluster(Describe, ClusterAction):
+            epochs::offset_for_leader_epoch(&context, &request);
 
-        DescribeCluster, Everybody: describe_cluster::describe_cluster(&context, &request);
-        DescribeConfigs, Everybody: describe_configs::describe_configs(&context, request);
-        DescribeLogDirs, Clients: describe_log_dirs::describe_log_dirs(&context, request).await;
-        DescribeQuorum, Everybody: describe_quorum::describe_quorum(&context, request).await;
-        ListConfigResources, Clients:
+        DescribeCluster, Everybody, ClusterIfController(Alter):
+            describe_cluster::describe_cluster(&context, &request);
+        DescribeConfigs, Everybody, Resources(DescribeConfigs):
+            describe_configs::describe_configs(&context, request);
+        DescribeLogDirs, Clients, Cluster(Describe):
+            describe_log_dirs::describe_log_dirs(&context, request).await;
+        DescribeQuorum, Everybody, Cluster(Describe):
+            describe_quorum::describe_quorum(&context, request).await;
+        ListConfigResources, Clients, Cluster(DescribeConfigs):
             list_config_resources::list_config_resources(&context, &request);
-        DescribeTopicPartitions, Clients:
+        DescribeTopicPartitions, Clients, InHandler(Topic, Describe):
             describe_topic_partitions::describe_topic_partitions(&context, &request);
-        Metadata, Clients: metadata::metadata(context, request).await;
+        // To create a missing topic, also the rights of CreateTopics.
+        Metadata, Clients, InHandler(Topic, Describe): metadata::metadata(context, request).await;
 
-        DeleteRecords, Clients: delete_records::delete_records(&context, request).await;
+        DeleteRecords, Clients, Topics(Delete):
+            delete_records::delete_records(&context, request).await;
 
-        CreatePartitions, Everybody: admin::create_partitions(context, request).await;
-        CreateTopics, Everybody: admin::create_topics(context, request).await;
-        DeleteTopics, Everybody: admin::delete_topics(context, request).await;
-        ElectLeaders, Everybody: admin::elect_leaders(context, request).await;
-        UnregisterBroker, Everybody: admin::unregister_broker(context, request).await;
-        UpdateFeatures, Everybody: admin::update_features(context, request).await;
-        AlterConfigs, Everybody: admin::alter_configs(context, request).await;
-        IncrementalAlterConfigs, Everybody:
+        CreatePartitions, Everybody, Topics(Alter):
+            admin::create_partitions(context, request).await;
+        CreateTopics, Everybody, TopicsOrCluster(Create, Create):
+            admin::create_topics(context, request).await;
+        DeleteTopics, Everybody, TopicsOrCluster(Delete, Delete):
+            admin::delete_topics(context, request).await;
+        ElectLeaders, Everybody, Cluster(Alter): admin::elect_leaders(context, request).await;
+        UnregisterBroker, Everybody, Cluster(Alter):
+            admin::unregister_broker(context, request).await;
+        UpdateFeatures, Everybody, Cluster(Alter): admin::update_features(context, request).await;
+        AlterConfigs, Everybody, Resources(AlterConfigs):
+            admin::alter_configs(context, request).await;
+        IncrementalAlterConfigs, Everybody, Resources(AlterConfigs):
             admin::incremental_alter_configs(context, request).await;
-        ListPartitionReassignments, Everybody: admin::list_partition_reassignments();
+        ListPartitionReassignments, Everybody, Cluster(Describe):
+            admin::list_partition_reassignments();
 
-        DescribeAcls, Everybody: acls::refuse(request);
-        CreateAcls, Everybody: acls::refuse(request);
-        DeleteAcls, Everybody: acls::refuse(request);
-        DescribeClientQuotas, Clients: describe_client_quotas::describe_client_quotas(&request);
+        DescribeAcls, Everybody, Cluster(Describe): acls::describe(&context, request);
+        CreateAcls, Everybody, Cluster(Alter): acls::create(&context, request).await;
+        DeleteAcls, Everybody, Cluster(Alter): acls::delete(&context, request).await;
+        DescribeClientQuotas, Clients, Cluster(DescribeConfigs):
+            describe_client_quotas::describe_client_quotas(&request);
 
-        FindCoordinator, Clients: find_coordinator::find_coordinator(&context, request).await;
-        JoinGroup, Clients: groups::join(&context, request).await;
-        SyncGroup, Clients: groups::sync(&context, request).await;
-        Heartbeat, Clients: groups::heartbeat(&context, request).await;
-        LeaveGroup, Clients: groups::leave(&context, request).await;
-        ListGroups, Clients: groups::list(&context, request).await;
-        DescribeGroups, Clients: groups::describe(&context, request).await;
-        OffsetCommit, Clients: offsets::commit(&context, request).await;
-        OffsetFetch, Clients: offsets::fetch(&context, request).await;
-        DeleteGroups, Clients: deletion::delete_groups(&context, request).await;
-        OffsetDelete, Clients: deletion::delete_offsets(&context, request).await;
+        FindCoordinator, Clients, CoordinatorKeys(Describe):
+            find_coordinator::find_coordinator(&context, request).await;
+        JoinGroup, Clients, Groups(Read): groups::join(&context, request).await;
+        SyncGroup, Clients, Groups(Read): groups::sync(&context, request).await;
+        Heartbeat, Clients, Groups(Read): groups::heartbeat(&context, request).await;
+        LeaveGroup, Clients, Groups(Read): groups::leave(&context, request).await;
+        // Or DESCRIBE on the cluster.
+        ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
+        DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;
+        OffsetCommit, Clients, GroupAndTopics(Read, Read):
+            offsets::commit(&context, request).await;
+        // Also DESCRIBE on each topic.
+        OffsetFetch, Clients, InHandler(Group, Describe): offsets::fetch(&context, request).await;
+        DeleteGroups, Clients, Groups(Delete): deletion::delete_groups(&context, request).await;
+        OffsetDelete, Clients, GroupAndTopics(Delete, Read):
+            deletion::delete_offsets(&context, request).await;
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.
-        ListMirrors, Clients: mirrors::list(&context);
-        DescribeMirrors, Clients: mirrors::describe_or_check(&context, request).await;
-        CreateMirror, MirrorAdmins: mirrors::create(&context, request).await;
-        DeleteMirror, MirrorAdmins: mirrors::delete(&context, request).await;
-        StartMirrorTopics, MirrorAdmins:
+        ListMirrors, Clients, InHandler(ClusterMirror, Describe): mirrors::list(&context);
+        DescribeMirrors, Clients, InHandler(ClusterMirror, Describe):
+            mirrors::describe_or_check(&context, request).await;
+        CreateMirror, MirrorAdmins, Mirror(Create): mirrors::create(&context, request).await;
+        DeleteMirror, MirrorAdmins, Mirror(Alter): mirrors::delete(&context, request).await;
+        StartMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs):
             mirrors::start::start(&context, request).await.summarized();
-        StopMirrorTopics, MirrorAdmins: mirrors::stop(&context, request).await.summarized();
+        StopMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs):
+            mirrors::stop(&context, request).await.summarized();
 
-        PauseMirrorTopics, MirrorAdmins:
+        PauseMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs):
             mirrors::pause::pause(&context, request).await.summarized();
-        ResumeMirrorTopics, MirrorAdmins:
+        ResumeMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs):
             mirrors::pause::resume(&context, request).await.summarized();
 
-        LocateOffsets, Brokers: locate_offsets::locate_offsets(&context.broker, &request).await;
-        PreviewMirrorStart, Brokers: mirrors::start::cuts::here(&context, &request).await;
-        RetryMirrorTopics, Brokers: mirrors::retry::here(&context, &request);
-        AwaitTopics, Brokers: await_topics(&context.broker, &request).await;
-        ReadMirrorStates, Brokers: served_states::read(&context.broker.shards, request).await;
-        WriteMirrorStates, Brokers: served_states::write(&context.broker.shards, request).await;
+        LocateOffsets, Brokers, Cluster(ClusterAction):
+            locate_offsets::locate_offsets(&context.broker, &request).await;
+        PreviewMirrorStart, Brokers, Cluster(ClusterAction):
+            mirrors::start::cuts::here(&context, &request).await;
+        RetryMirrorTopics, Brokers, Cluster(ClusterAction):
+            mirrors::retry::here(&context, &request);
+        AwaitTopics, Brokers, Cluster(ClusterAction):
+            await_topics(&context.broker, &request).await;
+        ReadMirrorStates, Brokers, Cluster(ClusterAction):
+            served_states::read(&context.broker.shards, request).await;
+        WriteMirrorStates, Brokers, Cluster(ClusterAction):
+            served_states::write(&context.broker.shards, request).await;
 
-        QuorumHello, Nodes: context.broker.controller.on_quorum_hello(request).await;
-        FetchMetadata, Nodes: context.broker.controller.on_fetch_metadata(request).await;
-        RaftRpc, Nodes: context.broker.controller.on_raft_rpc(request.payload).await;
-        Forward, Nodes: quorum::on_forward(&context, request).await;
-        AlterPartition, Nodes: quorum::submit(&context, request).await;
-        BrokerRegistration, Nodes: quorum::submit(&context, request).await;
-        BrokerHeartbeat, Nodes: quorum::submit(&context, request).await;
-        AllocateProducerIds, Nodes: quorum::submit(&context, request).await;
-        RecordMirrorEvents, Nodes: quorum::submit(&context, request).await;
-        RecordMirrorStops, Nodes: quorum::submit(&context, request).await;
-        RecordSourceClusterId, Nodes: quorum::submit(&context, request).await;
-        OpenLink, BrokersAndNodes: link::open(&context, &request);
-        BumpLeaderEpochs, BrokersAndNodes: quorum::submit(&context, request).await;
+        QuorumHello, Nodes, Cluster(ClusterAction):
+            context.broker.controller.on_quorum_hello(request).await;
+        FetchMetadata, Nodes, Cluster(ClusterAction):
+            context.broker.controller.on_fetch_metadata(request).await;
+        RaftRpc, Nodes, Cluster(ClusterAction):
+            context.broker.controller.on_raft_rpc(request.payload).await;
+        Forward, Nodes, Cluster(ClusterAction):
+            controller::on_forward(&context, request, rule).await;
+        AlterPartition, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        BrokerRegistration, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        BrokerHeartbeat, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        AllocateProducerIds, Nodes, Cluster(ClusterAction):
+            quorum::submit(&context, request).await;
+        RecordMirrorEvents, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        RecordMirrorStops, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        RecordSourceClusterId, Nodes, Cluster(ClusterAction):
+            quorum::submit(&context, request).await;
+        OpenLink, BrokersAndNodes, Cluster(ClusterAction): link::open(&context, &request);
+        BumpLeaderEpochs, BrokersAndNodes, Cluster(ClusterAction):
+            quorum::submit(&context, request).await;
+    }
+}
+
+/// Runs a request to completion, as far as the caller's rights go. `None` for those that start on
+/// arrival, and for a denial that the response cannot express.
+pub async fn answer(mut context: RequestContext, request: Request) -> Option<Response> {
+    let rule = rule(request.api_key())?;
+    authorization::recognize_mirror(&mut context, request.api_key());
+    let is_checked_here = !matches!(rule, Rule::Anyone | Rule::InHandler(..));
+    let (rest, refusals) = if is_checked_here && !context.access().is_unrestricted() {
+        Box::pin(authorize(&context, rule, request)).await
+    } else {
+        (Some(request), Default::default())
+    };
+    match rest {
+        Some(rest) => refusals.merge(Some(handle(context, rest).await?)),
+        None => refusals.merge(None),
     }
 }
 

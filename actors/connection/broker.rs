@@ -2,6 +2,7 @@
 //! everything else belongs to other parts of the node.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use net::ByteBudget;
 use tokio::sync::OnceCell;
@@ -49,6 +50,8 @@ pub struct Broker {
     pub request_totals: RequestTotals,
     /// Set once a lookup on this node has waited for the first group coordinators to load.
     pub(super) coordinators_awaited: OnceCell<()>,
+    /// Set once this voter has caught up with the quorum, for its controller listener.
+    pub(super) has_loaded_acls: AtomicBool,
     client_request_budget: ByteBudget,
     broker_request_budget: ByteBudget,
 }
@@ -77,6 +80,7 @@ impl Broker {
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
             request_totals: RequestTotals::default(),
             coordinators_awaited: OnceCell::new(),
+            has_loaded_acls: AtomicBool::new(false),
             client_request_budget: ByteBudget::new(request_bytes),
             broker_request_budget: ByteBudget::new(BROKER_REQUEST_BYTES_MAX),
             host,

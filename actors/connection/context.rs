@@ -3,9 +3,11 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use protocol::ids::NodeId;
 use tokio_util::sync::CancellationToken;
 
+use super::access::AccessCache;
 use super::broker::Broker;
 use super::listener_purpose::ListenerPurpose;
 use super::session::Session;
@@ -16,6 +18,8 @@ use crate::controller_client::Forwarding;
 pub struct RequestContext {
     /// The node that handles the request.
     pub broker: Arc<Broker>,
+    /// Shared by the requests of a connection, if ACLs are enforced.
+    pub(super) access_cache: Option<Arc<Mutex<AccessCache>>>,
     /// The listener the request came in on.
     pub listener: ListenerPurpose,
     /// That listener's name: responses give the brokers' endpoints on listeners of this name.
@@ -28,7 +32,8 @@ pub struct RequestContext {
     pub client_host: Arc<str>,
     /// The sending node, if the request came over a local link.
     pub peer: Option<NodeId>,
-    /// The node that the caller on a socket claims to be. Decides only which faults hit it.
+    /// The node that the caller on a socket claims to be. That decides which faults hit it, and
+    /// grants nothing to a caller without CLUSTER_ACTION.
     pub claimed_node: Option<NodeId>,
     /// Who is calling.
     pub session: Arc<Session>,
@@ -46,6 +51,7 @@ impl RequestContext {
         client: IpAddr,
     ) -> RequestContext {
         RequestContext {
+            access_cache: broker.host.config.authorizer.is_some().then(Arc::default),
             broker,
             listener,
             listener_name,
@@ -66,6 +72,7 @@ impl RequestContext {
         RequestContext {
             listener: ListenerPurpose::Controller,
             listener_name: Arc::from(listener_name),
+            access_cache: None,
             broker,
             version,
             client_id: None,

@@ -5,10 +5,11 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use raft::acl::{CLUSTER_NAME, ResourceType};
 
 use super::context::RequestContext;
 use super::listener_purpose::ListenerPurpose;
-use super::listener_view::{CLUSTER_OPERATIONS, ListenerView, controller_endpoints};
+use super::listener_view::{ListenerView, controller_endpoints};
 use crate::host::Host;
 
 /// The endpoint type of brokers.
@@ -51,7 +52,8 @@ pub fn describe_cluster(
     };
     response.cluster_id = host.image().cluster.id().unwrap_or_default().to_owned();
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations =
+            context.access().authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
     }
     response
 }

@@ -53,13 +53,29 @@ pub async fn describe_quorum(
 /// Whether this node has all committed metadata, according to the leader of the quorum. `None` if
 /// no leader responds.
 pub async fn is_caught_up(host: &Arc<Host>) -> Option<bool> {
-    let request = DescribeQuorumRequest::default().into();
-    let response = controller_client::forward(host, Forwarding::default(), &request).await;
-    let response = DescribeQuorumResponse::try_from(response.ok()?).ok()?;
-    let log = response.topics.first()?.partitions.first()?;
+    let log = leaders_view(host).await?;
     let replicas = log.current_voters.iter().chain(&log.observers);
     let mut own = replicas.filter(|replica| replica.replica_id == host.node_id().0);
     Some(own.any(|replica| replica.log_end_offset >= log.high_watermark))
+}
+
+/// Waits until this voter has applied all that is committed now. False if no leader responds.
+pub(super) async fn wait_until_applied(host: &Arc<Host>) -> bool {
+    let (Some(log), Some(own)) = (leaders_view(host).await, host.consensus()) else {
+        return false;
+    };
+    let mut pauses = controller_client::retry_pauses();
+    while offset_after(own.metrics().applied) < log.high_watermark {
+        tokio::time::sleep(pauses()).await;
+    }
+    true
+}
+
+/// The state of the metadata log according to the leader of the quorum.
+async fn leaders_view(host: &Arc<Host>) -> Option<PartitionData> {
+    let request = DescribeQuorumRequest::default().into();
+    let response = controller_client::forward(host, Forwarding::default(), &request).await;
+    DescribeQuorumResponse::try_from(response.ok()?).ok()?.topics.pop()?.partitions.pop()
 }
 
 fn names_metadata_log(request: &DescribeQuorumRequest) -> bool {

@@ -9,10 +9,11 @@ use protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
 use protocol::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
+use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, TopicImage};
 
 use super::context::RequestContext;
-use super::listener_view::{ListenerView, TOPIC_OPERATIONS};
+use super::listener_view::ListenerView;
 
 /// Maximum partitions per page, whatever limit the client sends.
 const PARTITIONS_MAX: usize = 2_000;
@@ -23,18 +24,33 @@ pub fn describe_topic_partitions(
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let image = context.broker.host.image();
-    describe(&image, &context.listener_name, request)
+    let access = context.access();
+    let is_visible = |name: &str| match request.topics.is_empty() {
+        true => access.allows(Operation::Describe, ResourceType::Topic, name),
+        false => access.check(Operation::Describe, ResourceType::Topic, name).is_ok(),
+    };
+    let mut response = describe(&image, &context.listener_name, request, is_visible);
+    for topic in &mut response.topics {
+        if let Some(name) = &topic.name
+            && topic.error_code != ErrorCode::TopicAuthorizationFailed.code()
+        {
+            topic.topic_authorized_operations =
+                access.authorized_operations(ResourceType::Topic, name);
+        }
+    }
+    response
 }
 
 fn describe(
     image: &MetadataImage,
     listener: &str,
     request: &DescribeTopicPartitionsRequest,
+    is_visible: impl Fn(&str) -> bool,
 ) -> DescribeTopicPartitionsResponse {
     let all = request.topics.is_empty();
     let from = request.cursor.as_ref().map(|cursor| cursor.topic_name.as_str());
     let names: BTreeSet<&str> = if all {
-        image.topics.names().map(|name| name.as_str()).collect()
+        image.topics.names().map(|name| name.as_str()).filter(|name| is_visible(name)).collect()
     } else {
         request.topics.iter().map(|topic| topic.name.as_str()).collect()
     };
@@ -49,6 +65,10 @@ fn describe(
         if left == 0 {
             response.next_cursor = Some(cursor(name, 0));
             break;
+        }
+        if !all && !is_visible(name) {
+            response.topics.push(failed(name, ErrorCode::TopicAuthorizationFailed));
+            continue;
         }
         let Some(topic) = image.topics.by_name(name) else {
             response.topics.push(unknown(name));
@@ -97,7 +117,6 @@ fn page(
         topic_id: topic.id.0,
         is_internal: raft::is_internal(&topic.name),
         partitions: partitions.collect(),
-        topic_authorized_operations: TOPIC_OPERATIONS,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }
@@ -176,7 +195,7 @@ mod tests {
                 response_partition_limit: limit,
                 cursor: cursor.take(),
             };
-            let response = describe(image, "PLAINTEXT", &request);
+            let response = describe(image, "PLAINTEXT", &request, |_| true);
             let described = response.topics.into_iter().map(|topic| {
                 let indexes = topic.partitions.iter().map(|p| p.partition_index).collect();
                 (topic.name.unwrap(), indexes)
@@ -215,7 +234,7 @@ mod tests {
             ],
             ..DescribeTopicPartitionsRequest::default()
         };
-        let response = describe(&image, "PLAINTEXT", &request);
+        let response = describe(&image, "PLAINTEXT", &request, |_| true);
         let codes: Vec<i16> = response.topics.iter().map(|topic| topic.error_code).collect();
         assert_eq!(codes, [3, 17]);
     }

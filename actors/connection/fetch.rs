@@ -16,9 +16,11 @@ use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use protocol::messages::{FetchRequest, FetchResponse};
 use raft::MetadataImage;
+use raft::acl::{Operation, ResourceType};
 use storage::ReadUpTo;
 use tokio::time::Instant;
 
+use super::access::{Access, Denial};
 use super::context::RequestContext;
 use super::fetch_session_cache::{
     Continuation, DuePartition, FetchSpec, PartitionRef, Session, SessionPartition, TopicRef,
@@ -165,7 +167,7 @@ impl ReadOptions {
 /// The follower that fetches; `None` for a consumer.
 ///
 /// # Errors
-/// The listener is not for brokers; the code is Kafka's for a missing ClusterAction right.
+/// The listener is not for brokers, or the caller lacks CLUSTER_ACTION; the code is Kafka's.
 fn replica_of(
     context: &RequestContext,
     request: &FetchRequest,
@@ -175,9 +177,10 @@ fn replica_of(
     } else {
         (request.replica_id, -1)
     };
+    let has_right = || context.access().check_cluster(Operation::ClusterAction).is_ok();
     match id {
         ..0 => Ok(None),
-        _ if context.is_broker() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
+        _ if context.is_broker() && has_right() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
         _ => Err(ErrorCode::TopicAuthorizationFailed),
     }
 }
@@ -324,18 +327,26 @@ fn forgotten(request: &FetchRequest, by_id: bool) -> Vec<PartitionRef> {
     forgotten
 }
 
-/// Resolves the partition that a request names.
+/// Resolves the partition that a request names. A consumer needs READ on its topic, also to learn
+/// that it does not exist.
 fn resolve(
     image: &MetadataImage,
+    consumer: Option<&Access<'_>>,
     partition: &PartitionRef,
 ) -> Result<TopicIdPartition, ErrorCode> {
-    let topic_id = match &partition.topic {
+    let (topic_id, name) = match &partition.topic {
         TopicRef::Id(id) => {
-            image.topics.by_id(*id).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicId)
+            (Some(*id), image.topics.name_of(*id).ok_or(ErrorCode::UnknownTopicId)?)
         }
-        TopicRef::Name(name) => image.topics.id_of(name).ok_or(ErrorCode::UnknownTopicOrPartition),
+        TopicRef::Name(name) => (image.topics.id_of(name), name),
     };
-    Ok(TopicIdPartition { topic_id: topic_id?, partition: partition.partition })
+    let checked = consumer.map_or(Ok(()), |access| match topic_id {
+        Some(_) => access.check_cached(Operation::Read, name),
+        None => access.check(Operation::Read, ResourceType::Topic, name),
+    });
+    checked.map_err(Denial::code)?;
+    let topic_id = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok(TopicIdPartition { topic_id, partition: partition.partition })
 }
 
 async fn read_all(
@@ -347,10 +358,11 @@ async fn read_all(
     reads: &mut Reads,
 ) {
     let image = context.broker.host.image();
+    let consumer = options.replica.is_none().then(|| context.access());
     let running = &context.broker.partitions;
     for due in partitions {
         reads.forget(&due);
-        let id = resolve(&image, &due.partition.partition);
+        let id = resolve(&image, consumer.as_ref(), &due.partition.partition);
         let partition = id.ok().and_then(|id| running.get(&id));
         if subscribes && let Some(partition) = &partition {
             // Subscribe before reading, so that no change in between is missed.

@@ -30,7 +30,7 @@ const MIRROR_VERSION: i16 = 7;
 const TOPIC_DEADLINE: Duration = Duration::from_secs(1);
 
 pub(super) const GROUP_TYPE: i8 = 0;
-const TRANSACTION_TYPE: i8 = 1;
+pub(super) const TRANSACTION_TYPE: i8 = 1;
 const SHARE_TYPE: i8 = 2;
 const MIRROR_TYPE: i8 = 3;
 
@@ -45,6 +45,10 @@ pub async fn find_coordinator(
 ) -> FindCoordinatorResponse {
     let many = context.version >= MANY_KEYS_VERSION;
     let keys = if many { request.coordinator_keys } else { vec![request.key] };
+    if keys.is_empty() {
+        // No right has been checked, so no internal topic may be created.
+        return FindCoordinatorResponse::default();
+    }
     let kind = kind_of(request.key_type, context.version);
     let available = match &kind {
         Ok(kind) => locate::ensure_topic(&context.broker.host, *kind, TOPIC_DEADLINE).await,

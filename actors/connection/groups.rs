@@ -19,9 +19,9 @@ use protocol::messages::{
     JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
     ListGroupsResponse, SyncGroupRequest, SyncGroupResponse,
 };
+use raft::acl::{Operation, ResourceType};
 
 use super::context::RequestContext;
-use super::listener_view::GROUP_OPERATIONS;
 use super::merging;
 use crate::coordinators::locate;
 
@@ -172,6 +172,10 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
     if code != ErrorCode::None {
         groups.clear();
     }
+    let access = context.access();
+    if !access.allows_on_cluster(Operation::Describe) {
+        groups.retain(|it| access.allows(Operation::Describe, ResourceType::Group, &it.group_id));
+    }
     groups.sort_by(|left, right| left.group_id.cmp(&right.group_id));
     ListGroupsResponse { error_code: code.code(), groups, ..ListGroupsResponse::default() }
 }
@@ -191,7 +195,8 @@ pub async fn describe(
         let code = match call_coordinator(context, &group_id, command, CALL_DEADLINE).await {
             Ok(GroupResponse::DescribeGroup(mut group)) => {
                 if request.include_authorized_operations && group.error_code == 0 {
-                    group.authorized_operations = GROUP_OPERATIONS;
+                    group.authorized_operations =
+                        context.access().authorized_operations(ResourceType::Group, &group_id);
                 }
                 groups.push(group);
                 continue;

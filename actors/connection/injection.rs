@@ -2,10 +2,7 @@
 //!
 //! Rules are tried oldest first. An error takes the matching items out of a request and leaves the
 //! rest to later rules, then to the handler. Any other effect hits all that is left. An API with
-//! one error code needs no code here; for any other, a test fails until `errors` knows it.
-
-mod errors;
-pub mod items;
+//! one error code needs no code here; for any other, a test fails until `item_errors` knows it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,13 +16,15 @@ use protocol::messages::{FetchRequest, MetadataRequest};
 use tokio::time::{Instant, sleep};
 
 use super::context::RequestContext;
+use super::item_errors::{self, RefusedPart};
+use super::items::{self, Item};
 use super::started_request::{Answer, StartedRequest};
 use super::{Error, apis, fetch};
 use crate::faults::Party;
 use crate::faults::rules::Action;
 use crate::peers::node_of_client_id;
-use errors::RefusedPart;
-use items::Item;
+
+const MESSAGE: &str = "A chaos rule injected this error.";
 
 /// The APIs that rules can hit.
 pub fn client_apis() -> impl Iterator<Item = ApiKey> {
@@ -84,7 +83,9 @@ pub(super) async fn begin(context: RequestContext, request: Request) -> StartedR
         match rule.action {
             Action::Error(code) => {
                 split.rest = items::select(rest, context.version, &|item| !matches(item));
-                split.refused.extend(part.map(|request| RefusedPart { request, code, by_topic }));
+                let message = MESSAGE.to_owned();
+                let refuse = |request| RefusedPart { request, code, message, by_topic };
+                split.refused.extend(part.map(refuse));
             }
             Action::Delay(delay) => {
                 rule.removed.run_until_cancelled(sleep(delay)).await;
@@ -125,14 +126,16 @@ impl Split {
         };
         let refusals = refused.into_iter().map(move |part| part.response(version));
         let Some(rest) = rest else {
-            return StartedRequest::Done(refusals.reduce(errors::merge).expect("one is refused"));
+            return StartedRequest::Done(
+                refusals.reduce(item_errors::merge).expect("one is refused"),
+            );
         };
         let served = apis::begin(context, rest).await;
         StartedRequest::later(async move {
             match served.finish().await {
                 Answer::Response(served) => {
                     let served = as_received(&served, version).unwrap_or(served);
-                    Answer::Response(refusals.fold(served, errors::merge))
+                    Answer::Response(refusals.fold(served, item_errors::merge))
                 }
                 Answer::Nothing | Answer::Close => Answer::Close,
             }
@@ -156,7 +159,7 @@ fn begin_fetch(
     let mut codes = BTreeMap::new();
     for part in refused {
         let code = ErrorCode::from_code(part.code);
-        if errors::is_of_session(code, context.version) {
+        if item_errors::is_of_session(code, context.version) {
             return StartedRequest::Done(part.response(context.version));
         }
         if let Request::Fetch(part) = part.request {

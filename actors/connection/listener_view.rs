@@ -34,27 +34,6 @@ pub fn leader_endpoints<E>(
     led.map(|(broker, listener)| endpoint(broker, listener)).collect()
 }
 
-/// All topic operations as bits: without authorization every client may do everything. Read,
-/// write, create, delete, alter, describe, describe and alter configs.
-pub const TOPIC_OPERATIONS: i32 = operations(&[3, 4, 5, 6, 7, 8, 10, 11]);
-
-/// All cluster operations: create, alter, describe, act as a broker, describe and alter configs,
-/// write idempotently.
-pub const CLUSTER_OPERATIONS: i32 = operations(&[5, 7, 8, 9, 10, 11, 12]);
-
-/// All group operations: read, delete, describe, describe and alter configs.
-pub const GROUP_OPERATIONS: i32 = operations(&[3, 6, 8, 10, 11]);
-
-const fn operations(numbers: &[u32]) -> i32 {
-    let mut bits = 0;
-    let mut at = 0;
-    while at < numbers.len() {
-        bits |= 1 << numbers[at];
-        at += 1;
-    }
-    bits
-}
-
 /// One image seen through one listener.
 #[derive(Debug, Clone, Copy)]
 pub struct ListenerView<'a> {

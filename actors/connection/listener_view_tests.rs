@@ -87,10 +87,3 @@ fn the_controller_is_a_broker_the_client_reaches() {
     let empty = MetadataImage::default();
     assert_eq!(ListenerView::new(&empty, "PLAINTEXT").controller_id(Some(NodeId(1))), -1);
 }
-
-#[test]
-fn operations_are_kafkas_bits() {
-    assert_eq!(TOPIC_OPERATIONS, 3576);
-    assert_eq!(CLUSTER_OPERATIONS, 8096);
-    assert_eq!(GROUP_OPERATIONS, 3400);
-}

@@ -14,12 +14,14 @@ use protocol::messages::metadata_response::{
 use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, MetadataRequest, MetadataResponse,
 };
+use raft::acl::{CLUSTER_NAME, Operation, ResourceType};
 use raft::{MetadataImage, TopicImage};
 
+use super::access::{Access, Denial};
 use super::admin;
 use super::await_topics::wait_until_served;
 use super::context::RequestContext;
-use super::listener_view::{CLUSTER_OPERATIONS, ListenerView, TOPIC_OPERATIONS, VisiblePartition};
+use super::listener_view::{ListenerView, VisiblePartition};
 use crate::coordinators::locate::automatic_topic;
 
 /// First version that can request topics by id.
@@ -46,23 +48,31 @@ enum TopicKey {
 
 /// Handles a Metadata request.
 pub async fn metadata(context: RequestContext, request: MetadataRequest) -> MetadataResponse {
-    let Some(selection) = selection(&request, context.version) else {
+    let Some(mut selection) = selection(&request, context.version) else {
         return invalid_request(request);
     };
     // As in Kafka, an automatically created topic is still missing in this response. By the time
     // the client retries, the partition leaders know the topic too.
     let image = context.broker.host.image();
-    if request.allow_auto_topic_creation
-        && context.broker.host.config.auto_create_topics_enable
-        && let Selection::Topics(topics) = &selection
-    {
-        create_missing(&context, &image, topics).await;
+    let access = context.access();
+    let creates =
+        request.allow_auto_topic_creation && context.broker.host.config.auto_create_topics_enable;
+    let mut denied = Vec::new();
+    if let Selection::Topics(topics) = &mut selection {
+        denied.extend(topics.extract_if(.., |it| check(&access, &image, it, creates).is_err()));
+        if creates {
+            create_missing(&context, &image, topics).await;
+        }
     }
     let view = ListenerView::new(&image, &context.listener_name);
-    let operations = request.include_topic_authorized_operations;
-    let describe = |topic: &TopicImage| topic_response(&context, view, topic, operations);
-    let topics = match selection {
-        Selection::All => image.topics.iter_by_name().map(|topic| describe(topic)).collect(),
+    let describe = |topic: &TopicImage| topic_response(&context, view, topic);
+    let mut topics: Vec<MetadataResponseTopic> = match selection {
+        Selection::All => image
+            .topics
+            .iter_by_name()
+            .filter(|topic| access.allows(Operation::Describe, ResourceType::Topic, &topic.name))
+            .map(|topic| describe(topic))
+            .collect(),
         Selection::Topics(topics) => topics
             .into_iter()
             .map(|topic| match find(&image, &topic) {
@@ -71,6 +81,17 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             })
             .collect(),
     };
+    for topic in topics.iter_mut().filter(|_| request.include_topic_authorized_operations) {
+        if let Some(name) = &topic.name {
+            topic.topic_authorized_operations =
+                access.authorized_operations(ResourceType::Topic, name);
+        }
+    }
+    topics.extend(denied.into_iter().map(|topic| MetadataResponseTopic {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        is_internal: false,
+        ..unknown(topic)
+    }));
     let mut response = MetadataResponse {
         brokers: brokers(view),
         cluster_id: image.cluster.id().map(str::to_owned),
@@ -79,9 +100,30 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
         ..MetadataResponse::default()
     };
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        response.cluster_authorized_operations =
+            access.authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
     }
     response
+}
+
+/// Checks the rights to a requested topic; `creates` says whether a missing one would be created.
+fn check(
+    access: &Access<'_>,
+    image: &MetadataImage,
+    topic: &TopicKey,
+    creates: bool,
+) -> Result<(), Denial> {
+    let found = find(image, topic);
+    let name = match (found, topic) {
+        (Some(found), _) => &found.name,
+        (None, TopicKey::Name(name)) => name,
+        (None, TopicKey::Id(_)) => return Ok(()),
+    };
+    access.check(Operation::Describe, ResourceType::Topic, name)?;
+    if creates && found.is_none() && !access.allows_on_cluster(Operation::Create) {
+        access.check(Operation::Create, ResourceType::Topic, name)?;
+    }
+    Ok(())
 }
 
 /// The topics that the request selects; `None` if it breaks the rules of its version.
@@ -149,10 +191,9 @@ fn topic_response(
     context: &RequestContext,
     view: ListenerView<'_>,
     topic: &TopicImage,
-    operations: bool,
 ) -> MetadataResponseTopic {
     let partitions = topic.partitions.iter();
-    let mut answer = MetadataResponseTopic {
+    MetadataResponseTopic {
         name: Some(topic.name.to_string()),
         topic_id: topic.id.0,
         is_internal: raft::is_internal(&topic.name),
@@ -162,11 +203,7 @@ fn topic_response(
             })
             .collect(),
         ..MetadataResponseTopic::default()
-    };
-    if operations {
-        answer.topic_authorized_operations = TOPIC_OPERATIONS;
     }
-    answer
 }
 
 fn partition_response(mut partition: VisiblePartition, version: i16) -> MetadataResponsePartition {

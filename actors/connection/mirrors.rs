@@ -18,7 +18,8 @@ mod topic_notes;
 use std::time::Duration;
 
 use mirror::MirroringState;
-use protocol::error_code::ErrorCode;
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::messages::describe_mirrors_response::DescribedMirror;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::list_mirrors_response::ListedMirror;
@@ -27,10 +28,11 @@ use protocol::messages::{
     DescribeMirrorsRequest, DescribeMirrorsResponse, ListMirrorsResponse, StopMirrorTopicsRequest,
     StopMirrorTopicsResponse,
 };
+use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MetadataImage, MirrorDesired, ResourceKind, TopicImage};
 
-use super::admin;
 use super::context::RequestContext;
+use super::{admin, merging};
 use crate::log_limit::Shortened;
 use crate::mirrors::source;
 
@@ -274,6 +276,36 @@ pub async fn describe_or_check(
         let source = Box::pin(source_check::check(context, request)).await;
         return DescribeMirrorsResponse { source, ..DescribeMirrorsResponse::default() };
     }
+    let (access, of) = (context.access(), ResourceType::ClusterMirror);
+    let (mirror_names, denied): (Vec<String>, Vec<String>) = if request.mirror_names.is_empty() {
+        let image = context.broker.host.image();
+        let all = image.mirror_names().map(|name| name.to_string());
+        (all.filter(|name| access.allows(Operation::Describe, of, name)).collect(), Vec::new())
+    } else {
+        let named = merging::names(request.mirror_names).into_iter();
+        named.partition(|name| access.check(Operation::Describe, of, name).is_ok())
+    };
+    let shows_operations = request.include_authorized_operations;
+    let mut response = DescribeMirrorsResponse::default();
+    if !mirror_names.is_empty() {
+        let request = DescribeMirrorsRequest { mirror_names, ..request };
+        response = describe_after_stops(context, request).await;
+    }
+    for mirror in response.mirrors.iter_mut().filter(|_| shows_operations) {
+        mirror.authorized_operations = access.authorized_operations(of, &mirror.mirror_name);
+    }
+    response.mirrors.extend(denied.into_iter().map(|mirror_name| DescribedMirror {
+        error_code: MirrorErrorCode::MirrorAuthorizationFailed.code(),
+        mirror_name,
+        ..DescribedMirror::default()
+    }));
+    response
+}
+
+async fn describe_after_stops(
+    context: &RequestContext,
+    request: DescribeMirrorsRequest,
+) -> DescribeMirrorsResponse {
     if let (Ok(wait_ms @ 1..), [mirror]) =
         (u64::try_from(request.await_stops_ms), &request.mirror_names[..])
     {
@@ -297,7 +329,11 @@ fn is_writable(topic: &TopicImage) -> bool {
 /// Handles a ListMirrors request.
 pub fn list(context: &RequestContext) -> ListMirrorsResponse {
     let image = context.broker.host.image();
-    let listed = image.mirror_names().map(|name| {
+    let access = context.access();
+    let visible = image
+        .mirror_names()
+        .filter(|name| access.allows(Operation::Describe, ResourceType::ClusterMirror, name));
+    let listed = visible.map(|name| {
         let settings = image.configs.mirror(&name);
         let bootstrap = settings.and_then(|settings| settings.get("bootstrap.servers"));
         ListedMirror {

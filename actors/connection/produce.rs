@@ -7,7 +7,7 @@ use std::time::Duration;
 use protocol::batch::{ProduceRules, RefusedBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -15,10 +15,12 @@ use protocol::messages::produce_response::{
 };
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use raft::MetadataImage;
+use raft::acl::{Operation, ResourceType};
 use storage::Origin;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::access::Denial;
 use super::context::RequestContext;
 use super::listener_view::leader_endpoints;
 use super::started_request::{Answer, StartedRequest};
@@ -28,6 +30,9 @@ use crate::partition::{Acks, AppendRequest, AppendResult};
 
 /// First version whose response names the current leaders and their endpoints.
 const ENDPOINTS_FROM: i16 = 10;
+
+/// First version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 13;
 
 /// Starts a Produce request. On return every batch is queued in its partition's mailbox, so the
 /// requests of one connection keep their order.
@@ -44,11 +49,11 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
     let timeout = (acks == Some(Acks::All)).then_some(timeout);
     let image = context.broker.host.image();
     let mut topics = Vec::with_capacity(request.topic_data.len());
-    let transactional = request.transactional_id.is_some();
+    let transactional_id = request.transactional_id.as_deref();
     let mut validation = Validation::new(&context.broker.long_work);
     for topic in request.topic_data {
         topics.push(
-            begin_topic(&context, &image, &mut validation, topic, acks, transactional).await,
+            begin_topic(&context, &image, &mut validation, topic, acks, transactional_id).await,
         );
     }
     StartedRequest::later(async move {
@@ -113,9 +118,9 @@ async fn begin_topic(
     validation: &mut Validation<'_>,
     topic: TopicProduceData,
     acks: Option<Acks>,
-    transactional: bool,
+    transactional_id: Option<&str>,
 ) -> PendingTopic {
-    let by_id = context.version >= 13;
+    let by_id = context.version >= TOPIC_IDS_FROM;
     let found = if by_id {
         image.topics.by_id(TopicId(topic.topic_id))
     } else {
@@ -127,10 +132,12 @@ async fn begin_topic(
         None => Some(unknown),
         Some(_) if acks.is_none() => Some(ErrorCode::InvalidRequiredAcks),
         // There is no transaction coordinator, so no transactional producer has an id here.
-        Some(_) if transactional => Some(ErrorCode::InvalidProducerIdMapping),
+        Some(_) if transactional_id.is_some() => Some(ErrorCode::InvalidProducerIdMapping),
         Some(found) if raft::is_internal(&found.name) => Some(ErrorCode::InvalidTopicException),
         Some(_) => None,
     };
+    let checked = check_rights(context, transactional_id, found.map(|it| &it.name), &topic.name);
+    let refusal = checked.err().map(Denial::code).or(refusal);
     let topic_id = found.map_or(TopicId(topic.topic_id), |found| found.id);
     let rules = found.map(|found| rules(context, &found.name)).unwrap_or_default();
     let mut partitions = Vec::with_capacity(topic.partition_data.len());
@@ -147,6 +154,24 @@ async fn begin_topic(
         partitions.push((index, pending));
     }
     PendingTopic { name: topic.name, topic_id, partitions }
+}
+
+/// A missing topic is checked by its name too, so that the error does not reveal which exist.
+fn check_rights(
+    context: &RequestContext,
+    transactional_id: Option<&str>,
+    found: Option<&TopicName>,
+    requested: &str,
+) -> Result<(), Denial> {
+    let access = context.access();
+    if let Some(id) = transactional_id {
+        access.check(Operation::Write, ResourceType::TransactionalId, id)?;
+    }
+    match found {
+        Some(name) => access.check_cached(Operation::Write, name),
+        None if context.version >= TOPIC_IDS_FROM => Ok(()),
+        None => access.check(Operation::Write, ResourceType::Topic, requested),
+    }
 }
 
 async fn begin_partition(

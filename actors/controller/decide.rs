@@ -150,6 +150,8 @@ fn decide_request(
             };
             image.decide_create_topics(request, args).map(Response::from)
         }
+        Request::CreateAcls(request) => image.decide_create_acls(request).map(Response::from),
+        Request::DeleteAcls(request) => image.decide_delete_acls(request).map(Response::from),
         Request::DeleteTopics(request) => image.decide_delete_topics(request).map(Response::from),
         Request::CreatePartitions(request) => {
             image.decide_create_partitions(request, authority, inputs.seed).map(Response::from)

@@ -147,7 +147,6 @@ fn risk(key: &Key, raw: &str) -> Option<&'static str> {
     // A limit of zero connections is how Kafka's users lock addresses out.
     let is_zero = |limit: &String| limit.rsplit(':').next().map(str::trim) == Some("0");
     match key.name {
-        "authorizer.class.name" => Some("every client would be allowed everything"),
         "alter.config.policy.class.name" | "create.topic.policy.class.name" => {
             Some("requests that the policy forbids would succeed")
         }

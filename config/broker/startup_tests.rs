@@ -102,11 +102,21 @@ fn metadata_is_in_the_log_directory_by_default() {
 }
 
 #[test]
+fn the_standard_authorizer_turns_acls_on() {
+    let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    assert_eq!(read(BROKER, "super.users=User:a").unwrap().authorizer, None);
+    let config = read(BROKER, &format!("{on} super.users=User:CN=b,O=c;User:a;")).unwrap();
+    let authorizer = config.authorizer.unwrap();
+    assert!(!authorizer.allow_everyone_if_no_acl_found);
+    assert_eq!(Vec::from_iter(authorizer.super_users), ["User:CN=b,O=c", "User:a"]);
+    assert_refused(BROKER, &format!("{on} super.users=admin"), "User:admin");
+}
+
+#[test]
 fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
     let known = [
         "num.io.threads",
         "ssl.keystore.password",
-        "super.users",
         "max.connections.per.ip",
         "rsm.config.secret",
         "listener.name.plaintext.max.connections",

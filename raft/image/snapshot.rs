@@ -28,6 +28,7 @@ impl MetadataImage {
                 .values()
                 .map(|broker| MetadataRecord::RegisterBroker((**broker).clone())),
         );
+        records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
         for topic in self.topics.iter() {
             push_topic(&mut records, topic);
         }

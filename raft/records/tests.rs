@@ -3,6 +3,7 @@
 use bincode::Options;
 
 use super::*;
+use crate::acl::{Operation, PatternType, Permission, ResourceType};
 
 /// One of each record, with no field at its default.
 #[expect(clippy::too_many_lines, reason = "a flat list of one literal for each variant")]
@@ -50,6 +51,8 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             key: "bootstrap.servers".to_owned(),
             value: Some("h:1".to_owned()),
         }),
+        MetadataRecord::Acl(acl()),
+        MetadataRecord::RemoveAcl(acl()),
         MetadataRecord::ProducerIds(ProducerIds {
             broker: NodeId(1),
             broker_epoch: BrokerEpoch(5),
@@ -116,6 +119,18 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             },
         }),
     ]
+}
+
+fn acl() -> Acl {
+    Acl {
+        resource_type: ResourceType::ClusterMirror,
+        pattern_type: PatternType::Prefixed,
+        name: "m".to_owned(),
+        principal: "User:a".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Alter,
+        permission: Permission::Deny,
+    }
 }
 
 pub(crate) fn registration() -> BrokerRegistration {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::api::{ApiKey, Request, Response};
+use protocol::error_code::ErrorCode;
 use protocol::frame::{read_response, request_frame};
 use protocol::ids::NodeId;
 use protocol::messages::{ApiVersionsResponse, OpenLinkRequest};
@@ -439,6 +440,10 @@ async fn open_link<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         return unreachable("it is not a Heliograph node's listener for other nodes".to_owned());
     };
     let (_, response) = read_response(frame.bytes, ApiKey::OpenLink, 0).map_err(invalid)?;
+    if response.error_code() == ErrorCode::ClusterAuthorizationFailed.code() {
+        let advice = "add the principal that its log names to 'super.users'";
+        return unreachable(format!("node {node} denies this node CLUSTER_ACTION: {advice}"));
+    }
     if response.error_code() != 0 {
         return unreachable(format!("the node that listens there is not node {node}"));
     }

@@ -552,7 +552,19 @@ pub struct OpenConnection {
 impl OpenConnection {
     /// Connects to a node's client listener.
     pub async fn open(node: &Broker) -> OpenConnection {
-        OpenConnection { stream: TcpStream::connect(address(node)).await.unwrap(), requests: 0 }
+        OpenConnection::to(address(node)).await.unwrap()
+    }
+
+    /// `None` if nothing listens there.
+    pub async fn to(address: SocketAddr) -> Option<OpenConnection> {
+        Some(OpenConnection { stream: TcpStream::connect(address).await.ok()?, requests: 0 })
+    }
+
+    /// Sends a request in the given version; `None` if the connection is closed.
+    pub async fn call(&mut self, version: i16, request: &Request) -> Option<Response> {
+        let frame =
+            self.exchange(&request_frame(request, version, 1, Some("it")).unwrap()).await?;
+        Some(read_response(frame.into(), request.api_key(), version).unwrap().1)
     }
 
     /// Requests the API versions on this connection. Returns false if it is closed.

@@ -11,6 +11,7 @@ mod disguise;
 mod fixture;
 mod mirror_commands;
 
+mod acls;
 mod admin_apis;
 mod among_brokers;
 mod damaged_replica;

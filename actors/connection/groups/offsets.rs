@@ -23,6 +23,7 @@ use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 use raft::MetadataImage;
+use raft::acl::{Operation, ResourceType};
 use uuid::Uuid;
 
 use super::{CALL_DEADLINE, call_coordinator};
@@ -121,9 +122,13 @@ async fn fetch_group(
     context: &RequestContext,
     mut group: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup {
+    let access = context.access();
+    if let Err(denial) = access.check(Operation::Describe, ResourceType::Group, &group.group_id) {
+        return refused(&group, denial.code(), context.version);
+    }
     let image = context.broker.host.image();
     let by_id = context.version >= TOPIC_IDS_VERSION;
-    let mut unknown = Vec::new();
+    let mut failed = Vec::new();
     for topic in group.topics.iter_mut().flatten().filter(|_| !by_id) {
         topic.topic_id = image.topics.id_of(&topic.name).map_or(Uuid::nil(), |id| id.0);
     }
@@ -134,9 +139,15 @@ async fn fetch_group(
                 true
             }
             None => {
-                unknown.push(unknown_topic(topic));
+                failed.push(failed_topic(topic, ErrorCode::UnknownTopicId));
                 false
             }
+        });
+    }
+    if let Some(topics) = &mut group.topics {
+        topics.retain(|topic| {
+            let checked = access.check(Operation::Describe, ResourceType::Topic, &topic.name);
+            checked.map_err(|denial| failed.push(failed_topic(topic, denial.code()))).is_ok()
         });
     }
     let command = GroupCommand::FetchOffsets(group.clone());
@@ -148,9 +159,10 @@ async fn fetch_group(
     let OffsetFetchResponseGroup { group_id, mut topics, error_code } = answer;
     if group.topics.is_none() {
         keep_existing(&image, &mut topics);
+        topics.retain(|it| access.allows(Operation::Describe, ResourceType::Topic, &it.name));
     }
     if error_code == 0 {
-        topics.extend(unknown);
+        topics.extend(failed);
     }
     OffsetFetchResponseGroup { group_id, topics, error_code }
 }
@@ -167,13 +179,13 @@ fn keep_existing(image: &MetadataImage, topics: &mut Vec<OffsetFetchResponseTopi
     });
 }
 
-fn unknown_topic(topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
+fn failed_topic(topic: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetchResponseTopics {
     let partitions = topic.partition_indexes.iter().map(|index| OffsetFetchResponsePartitions {
         partition_index: *index,
         committed_offset: -1,
         committed_leader_epoch: -1,
         metadata: Some(String::new()),
-        error_code: ErrorCode::UnknownTopicId.code(),
+        error_code: code.code(),
     });
     OffsetFetchResponseTopics {
         name: topic.name.clone(),

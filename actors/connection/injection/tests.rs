@@ -128,11 +128,16 @@ async fn every_api_has_the_filters_it_claims_and_loses_no_item_when_it_is_split(
                     count.replace(count.get() + 1) % 2 == half
                 })
             });
-            let refuse = |request| RefusedPart { request, code: CODE, by_topic: true };
+            let refuse = |request| RefusedPart {
+                request,
+                code: CODE,
+                message: String::new(),
+                by_topic: true,
+            };
             if let [Some(one), Some(other)] = halves.map(|half| half.map(refuse))
                 && api != ApiKey::Fetch
             {
-                let merged = errors::merge(one.response(version), other.response(version));
+                let merged = item_errors::merge(one.response(version), other.response(version));
                 assert_eq!(errors_in(&merged, version), count.get(), "v{version} {merged:?}");
             }
         }

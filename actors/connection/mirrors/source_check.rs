@@ -6,6 +6,7 @@ use std::time::Duration;
 use protocol::messages::describe_mirrors_response::SourceStatus;
 use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 use raft::MetadataImage;
+use raft::acl::{Operation, ResourceType};
 use tokio::time::Instant;
 
 use crate::connection::context::RequestContext;
@@ -35,6 +36,9 @@ async fn try_check(
     let [name] = &request.mirror_names[..] else {
         return Err("a check of the source must name one mirror".to_owned());
     };
+    // It is part of a stop: it commits offsets, and shows what the mirror's login sees.
+    let checked = context.access().check(Operation::Alter, ResourceType::ClusterMirror, name);
+    checked.map_err(|denial| denial.to_string())?;
     let (host, check) = (&context.broker.host, &request.source_check);
     let timeout = Duration::from_millis(check.timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX);
     let until = Instant::now() + timeout;

@@ -1,5 +1,5 @@
-//! Builds responses with injected errors where clients read them, and merges them with the
-//! response to the rest of a request.
+//! Builds responses with denials or injected errors where clients read them, and merges them with
+//! the response to the rest of a request.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,6 @@ use crate::connection::find_coordinator::MANY_KEYS_VERSION;
 use crate::connection::refusals;
 use crate::error::Error;
 
-const MESSAGE: &str = "A chaos rule injected this error.";
-
 /// First version of Fetch with sessions.
 const SESSIONS_FROM: i16 = 7;
 
@@ -26,6 +24,7 @@ const LOG_DIRS_CODE_FROM: i16 = 3;
 pub(super) struct RefusedPart {
     pub(super) request: Request,
     pub(super) code: i16,
+    pub(super) message: String,
     /// They were chosen by topic or partition, so their group or request must not fail as a whole.
     pub(super) by_topic: bool,
 }
@@ -73,10 +72,10 @@ impl RefusedPart {
     /// The response to these items alone.
     #[expect(clippy::too_many_lines, reason = "one flat match over the APIs")]
     pub(super) fn response(self, version: i16) -> Response {
-        let RefusedPart { request, code, by_topic } = self;
-        let (known, message) = (ErrorCode::from_code(code), || Some(MESSAGE.to_owned()));
+        let RefusedPart { request, code, message: text, by_topic } = self;
+        let (known, message) = (ErrorCode::from_code(code), || Some(text.clone()));
         let in_partitions = by_topic || is_of_partition(known);
-        let refused = |request| refusals::refused(&request, &Error::answer_with(known, MESSAGE));
+        let refused = |request| refusals::refused(&request, &Error::answer_with(known, &*text));
         match request {
             Request::Produce(it) => build(|out: &mut ProduceResponse| {
                 each(it.topic_data, &mut out.responses, |it, out| {
@@ -197,7 +196,7 @@ impl RefusedPart {
                 });
             }),
             // Mirroring has codes of its own.
-            it if it.api_key().is_mirroring() => Response::refusal(it.api_key(), code, MESSAGE),
+            it if it.api_key().is_mirroring() => Response::refusal(it.api_key(), code, &text),
             other => refused(other),
         }
     }

@@ -7,15 +7,16 @@ use protocol::ids::TopicId;
 use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::describe_topic_partitions_request::TopicRequest;
 use protocol::messages::metadata_request::MetadataRequestTopic;
-use raft::MetadataImage;
+use raft::acl::{CLUSTER_NAME, Operation, ResourceType};
+use raft::{MetadataImage, ResourceKind};
 use uuid::Uuid;
 
 use crate::connection::context::RequestContext;
 use crate::connection::fetch;
-use crate::connection::find_coordinator::{GROUP_TYPE, MANY_KEYS_VERSION};
+use crate::connection::find_coordinator::{GROUP_TYPE, MANY_KEYS_VERSION, TRANSACTION_TYPE};
 
-/// The resource type of topics in requests about settings.
-const TOPIC_RESOURCE: i8 = 2;
+/// The resource type of groups in requests about settings.
+const GROUP_RESOURCE: i8 = 32;
 
 /// The filters that can match the items of an API.
 pub fn filters(api: ApiKey) -> &'static [&'static str] {
@@ -45,8 +46,10 @@ pub(super) struct Item<'a> {
     pub(super) group: Option<&'a str>,
     pub(super) topic: Option<&'a str>,
     /// Nil in versions that use names.
-    topic_id: Uuid,
+    pub(super) topic_id: Uuid,
     pub(super) partition: Option<i32>,
+    /// Any other resource, as ACLs name it.
+    pub(super) resource: Option<(ResourceType, &'a str)>,
 }
 
 impl Item<'_> {
@@ -71,13 +74,31 @@ fn topic_or_id(topic: Option<&str>, topic_id: Uuid) -> Item<'_> {
 }
 
 fn resource(kind: i8, name: &str) -> Item<'_> {
-    if kind == TOPIC_RESOURCE { topic(name) } else { Item::default() }
+    let resource = match ResourceKind::from_code(kind) {
+        Some(ResourceKind::Topic) => return topic(name),
+        Some(ResourceKind::Mirror) => (ResourceType::ClusterMirror, name),
+        _ if kind == GROUP_RESOURCE => (ResourceType::Group, name),
+        _ => (ResourceType::Cluster, CLUSTER_NAME),
+    };
+    Item { resource: Some(resource), ..Item::default() }
+}
+
+fn coordinator_key(key_type: i8, key: &str) -> Item<'_> {
+    match key_type {
+        GROUP_TYPE => group(key),
+        TRANSACTION_TYPE => {
+            Item { resource: Some((ResourceType::TransactionalId, key)), ..Item::default() }
+        }
+        _ => Item::default(),
+    }
 }
 
 /// Adds the items that a request only implies: all topics, or the partitions of its session.
 pub(super) fn spelled_out(context: &RequestContext, mut request: Request) -> Request {
     let image = context.broker.host.image();
+    let access = context.access();
     let names = image.topics.names().map(ToString::to_string);
+    let names = names.filter(|name| access.allows(Operation::Describe, ResourceType::Topic, name));
     match &mut request {
         Request::Fetch(request) => fetch::add_session_partitions(context, request),
         Request::Metadata(request) => {
@@ -186,9 +207,12 @@ pub(super) fn select(
                 None => keep(group),
             }
         }),
-        Request::FindCoordinator(it) if it.key_type != GROUP_TYPE => keep(whole),
-        Request::FindCoordinator(it) if version < MANY_KEYS_VERSION => keep(group(&it.key)),
-        Request::FindCoordinator(it) => retain(&mut it.coordinator_keys, |id| keep(group(id))),
+        Request::FindCoordinator(it) if version < MANY_KEYS_VERSION => {
+            keep(coordinator_key(it.key_type, &it.key))
+        }
+        Request::FindCoordinator(it) => {
+            retain(&mut it.coordinator_keys, |key| keep(coordinator_key(it.key_type, key)))
+        }
         Request::DescribeGroups(it) => retain(&mut it.groups, |id| keep(group(id))),
         Request::DeleteGroups(it) => retain(&mut it.groups_names, |id| keep(group(id))),
         Request::JoinGroup(it) => keep(group(&it.group_id)),

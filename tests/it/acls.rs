@@ -1,0 +1,264 @@
+//! ACLs in a running cluster. The fixture's client is anonymous and a super user; other users call
+//! a node's API table directly, as their connection would after a login.
+
+mod cases;
+mod kafka;
+mod matrix;
+
+use std::sync::Arc;
+
+use actors::connection::apis;
+use actors::connection::broker::Broker;
+use actors::connection::context::RequestContext;
+use actors::connection::listener_purpose::ListenerPurpose;
+use actors::connection::session::Session;
+use actors::connection::started_request::Answer;
+use actors::controller_client::forward;
+use actors::peers::LinkMode;
+use bytes::BytesMut;
+use protocol::Reader;
+use protocol::api::{ApiKey, Request, Response};
+use protocol::ids::NodeId;
+use protocol::messages::create_acls_request::AclCreation;
+use protocol::messages::*;
+use raft::acl::Operation::*;
+use raft::acl::ResourceType::*;
+use raft::acl::{CLUSTER_NAME, PatternType, Permission};
+
+use crate::fixture::{Fixture, OpenConnection, PATIENCE, eventually};
+use cases::{Inputs, Right};
+
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const ADMIN: &str = "admin";
+
+// Rights are granted on the names with these prefixes.
+const TOPIC: &str = "orders";
+const GROUP: &str = "readers";
+const MIRROR: &str = "standby";
+
+fn build<T: Default>(fill: impl FnOnce(&mut T)) -> T {
+    let mut value = T::default();
+    fill(&mut value);
+    value
+}
+
+/// Appends an element for each item, which `fill` sets up from the defaults.
+fn each<T: Default, I>(
+    list: &mut Vec<T>,
+    items: impl IntoIterator<Item = I>,
+    fill: impl Fn(&mut T, I),
+) {
+    list.extend(items.into_iter().map(|item| build(|element| fill(element, item))));
+}
+
+fn allow(user: &str, (resource_type, operation): Right) -> AclCreation {
+    let (pattern_type, name) = match resource_type {
+        Cluster => (PatternType::Literal, CLUSTER_NAME),
+        Topic => (PatternType::Prefixed, TOPIC),
+        ClusterMirror => (PatternType::Prefixed, MIRROR),
+        _ => (PatternType::Prefixed, GROUP),
+    };
+    AclCreation {
+        resource_type: resource_type.code(),
+        resource_name: name.to_owned(),
+        resource_pattern_type: pattern_type.code(),
+        principal: format!("User:{user}"),
+        host: "127.0.0.0/8".to_owned(),
+        operation: operation.code(),
+        permission_type: Permission::Allow.code(),
+    }
+}
+
+/// Deletes all ACLs of a user.
+fn revoke(user: &str) -> DeleteAclsRequest {
+    let filter = delete_acls_request::DeleteAclsFilter {
+        resource_type_filter: 1,
+        resource_name_filter: None,
+        pattern_type_filter: 1,
+        principal_filter: Some(format!("User:{user}")),
+        host_filter: None,
+        operation: 1,
+        permission_type: 1,
+    };
+    DeleteAclsRequest { filters: vec![filter] }
+}
+
+async fn secured(name: &str, nodes: usize, links: LinkMode, more: &[(&str, &str)]) -> Fixture {
+    let own =
+        [("authorizer.class.name", AUTHORIZER), ("super.users", "User:admin;User:ANONYMOUS")];
+    Fixture::start(name, nodes, links, &[&own, more].concat()).await
+}
+
+async fn grant(fixture: &Fixture, user: &str, rights: &[Right]) {
+    let creations = rights.iter().map(|right| allow(user, *right)).collect();
+    let created: CreateAclsResponse = fixture.ask(1, CreateAclsRequest { creations }).await;
+    assert!(created.results.iter().all(|result| result.error_code == 0), "{created:?}");
+}
+
+/// A user's connection to the controller's listener, or to one that clients and brokers share.
+fn caller(node: &Arc<Broker>, user: &str, to_controller: bool) -> RequestContext {
+    let (purpose, name) = match to_controller {
+        true => (ListenerPurpose::Controller, "CONTROLLER"),
+        false => (ListenerPurpose::InterBroker, "PLAINTEXT"),
+    };
+    let address = [127, 0, 0, 1].into();
+    let mut context = RequestContext::of_client(Arc::clone(node), purpose, name.into(), address);
+    context.session = Arc::new(Session::of_user(user, address));
+    context
+}
+
+/// Passes a request and its response through the codec. `None` if the connection would be closed.
+async fn call(caller: &RequestContext, version: i16, request: Request) -> Option<Response> {
+    let (api, mut bytes) = (request.api_key(), BytesMut::new());
+    assert!(apis::serves(caller, api), "{api:?}");
+    request.encode(version, &mut bytes).unwrap();
+    let request = Request::decode(api, version, &mut Reader::new(bytes.split())).unwrap();
+    let started = apis::begin(caller.with_request(version, None), request).await;
+    let Answer::Response(response) = started.finish().await else { return None };
+    response.encode(version, &mut bytes).unwrap();
+    Some(Response::decode(api, version, &mut Reader::new(bytes)).unwrap())
+}
+
+/// The matrix's first request for an API.
+fn sample(fixture: &Fixture, api: ApiKey, version: i16) -> Request {
+    let topics = vec![(TOPIC.to_owned(), fixture.id(TOPIC, 0).topic_id)];
+    cases::cases(api, &Inputs { version, topics, groups: vec![GROUP.to_owned()] })
+        .remove(0)
+        .request
+}
+
+fn produce_code(response: Option<Response>) -> i16 {
+    let response = ProduceResponse::try_from(response.unwrap()).unwrap();
+    response.responses[0].partition_responses[0].error_code
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_connections_and_fetch_sessions_lose_revoked_rights() {
+    let fixture = secured("acl-revoked", 1, LinkMode::Local, &[]).await;
+    fixture.create(TOPIC, 1, 1).await;
+    let alice = caller(fixture.any(), "alice", false);
+    let write = async |who: &RequestContext| {
+        produce_code(call(who, 13, sample(&fixture, ApiKey::Produce, 13)).await)
+    };
+    let fetch = async |request: FetchRequest| {
+        FetchResponse::try_from(call(&alice, 17, request.into()).await.unwrap()).unwrap()
+    };
+    assert_eq!(write(&alice).await, 29);
+    grant(&fixture, "alice", &[(Topic, Read), (Topic, Write)]).await;
+    assert_eq!(write(&alice).await, 0);
+    let mut after_login = alice.clone();
+    after_login.session = Arc::new(Session::of_user("bob", alice.session.address));
+    assert_eq!(write(&after_login).await, 29);
+    let full = FetchRequest::try_from(sample(&fixture, ApiKey::Fetch, 17)).unwrap();
+    let opened = fetch(FetchRequest { session_epoch: 0, ..full }).await;
+    assert_eq!(opened.responses[0].partitions[0].error_code, 0);
+
+    let _: DeleteAclsResponse = fixture.ask(1, revoke("alice")).await;
+    assert_eq!(write(&alice).await, 29);
+    assert_eq!(fixture.produce(fixture.id(TOPIC, 0), "secret").await, 1);
+    let (session_id, max_wait_ms) = (opened.session_id, 30_000);
+    let next = FetchRequest {
+        session_id,
+        session_epoch: 1,
+        max_wait_ms,
+        min_bytes: 1,
+        ..Default::default()
+    };
+    let partition = &fetch(next).await.responses[0].partitions[0];
+    assert_eq!((partition.error_code, partition.records.as_deref()), (29, Some(&[][..])));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_controller_checks_a_forwarded_request_as_its_sender() {
+    let fixture = secured("acl-forwarded", 3, LinkMode::Tcp, &[]).await;
+    grant(&fixture, "alice", &[(Topic, Create), (Cluster, Describe)]).await;
+    let mut nodes = fixture.cluster.brokers().values();
+    let node = nodes.find(|it| it.host.quorum_leader() != Some(it.host.node_id())).unwrap();
+    let request = Request::from(build(|it: &mut CreateTopicsRequest| {
+        each(&mut it.topics, [TOPIC, "other"], |it, name| {
+            (it.name, it.num_partitions, it.replication_factor) = (name.to_owned(), 1, 1);
+        });
+    }));
+    // As a broker with outdated ACLs would send it.
+    for (client_host, expected) in [("10.0.0.1", [29, 29]), ("127.0.0.9", [0, 29])] {
+        let mut forwarding = caller(node, "alice", false).forwarding();
+        forwarding.client_host = client_host.to_owned();
+        let response = Box::pin(forward(&node.host, forwarding, &request)).await.unwrap();
+        let topics = CreateTopicsResponse::try_from(response).unwrap().topics;
+        assert_eq!(Vec::from_iter(topics.iter().map(|topic| topic.error_code)), expected);
+    }
+    fixture.wait_for_replicas(TOPIC, 1).await;
+    assert!(node.host.image().topics.by_name("other").is_none());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_voter_serves_only_super_users_until_it_has_caught_up() {
+    let open = [("allow.everyone.if.no.acl.found", "true")];
+    let mut fixture = secured("acl-loaded", 3, LinkMode::Local, &open).await;
+    let code = async |node: &Arc<Broker>, user: &str| {
+        let request = ListPartitionReassignmentsRequest::default().into();
+        call(&caller(node, user, true), 0, request).await.unwrap().error_code()
+    };
+    let leader = fixture.any().host.quorum_leader().unwrap();
+    let others = Vec::from_iter((1..=3).map(NodeId).filter(|id| *id != leader));
+    let [checked, unchecked] = [0, 1].map(|at| Arc::clone(fixture.node(others[at])));
+    eventually("a follower serves alice", async || code(&checked, "alice").await == 0).await;
+    for node in [leader, others[0]] {
+        fixture.cluster.crash_node(node).await;
+    }
+    assert_eq!((code(&unchecked, "alice").await, code(&unchecked, ADMIN).await), (31, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resources_without_acls_can_be_open_and_acls_survive_a_restart() {
+    let settings = [("allow.everyone.if.no.acl.found", "true"), ("super.users", "")];
+    let mut fixture = secured("acl-open", 1, LinkMode::Local, &settings).await;
+    fixture.create(TOPIC, 1, 1).await;
+    let write = sample(&fixture, ApiKey::Produce, 9);
+    let mut connection = OpenConnection::open(fixture.any()).await;
+    assert_eq!(produce_code(connection.call(9, &write).await), 0);
+    grant(&fixture, "bob", &[(Topic, Read), (Cluster, Describe)]).await;
+    assert_eq!(produce_code(connection.call(9, &write).await), 29);
+
+    fixture.cluster.crash_node(NodeId(1)).await;
+    fixture.cluster.start_node(NodeId(1)).await.unwrap();
+    fixture.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    let mut connection = OpenConnection::open(fixture.any()).await;
+    assert_eq!(produce_code(connection.call(9, &write).await), 29);
+    let addresses = fixture.any().host.peers.neighbours().addresses(NodeId(1));
+    let mut link = OpenConnection::to(addresses.control.unwrap()).await.unwrap();
+    let opened = link.call(0, &OpenLinkRequest { node_id: 1 }.into()).await;
+    assert_eq!(opened.unwrap().error_code(), 31);
+    assert!(!link.answers().await, "a refused link is closed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_needs_no_acls_of_its_own() {
+    let source = Fixture::start("acl-source", 1, LinkMode::Local, &[]).await;
+    source.create(TOPIC, 1, 1).await;
+    source.produce(source.id(TOPIC, 0), "first").await;
+    source.commit(GROUP, TOPIC, 1).await;
+    let only_admin = [("super.users", "User:admin")];
+    let fixture = secured("acl-standby", 1, LinkMode::Local, &only_admin).await;
+    let rights = [(ClusterMirror, Create), (ClusterMirror, Alter), (Topic, AlterConfigs)];
+    let rights = rights.into_iter().chain([(Group, Describe), (Topic, Describe)]);
+    let mut creations = Vec::from_iter(rights.map(|right| allow("ANONYMOUS", right)));
+    creations.push(allow("node", (Cluster, ClusterAction)));
+    call(&caller(fixture.any(), ADMIN, false), 3, CreateAclsRequest { creations }.into()).await;
+    fixture.create_mirror_named(MIRROR, &crate::fixture::address(source.any()).to_string()).await;
+    fixture.start_mirroring_in(MIRROR, TOPIC).await;
+    eventually("the offset is copied", async || fixture.committed(GROUP, TOPIC).await.0 == 1)
+        .await;
+
+    // From another process, the same commit needs CLUSTER_ACTION, which opens nothing else.
+    for (user, api, is_denied) in [
+        ("node", ApiKey::OffsetCommit, false),
+        ("alice", ApiKey::OffsetCommit, true),
+        ("node", ApiKey::DeleteGroups, true),
+    ] {
+        let mut link = caller(fixture.any(), user, false);
+        link.claimed_node = Some(NodeId(2));
+        let response = format!("{:?}", call(&link, 2, sample(&fixture, api, 2)).await);
+        assert_eq!(response.contains("error_code: 30"), is_denied, "{user}: {response}");
+    }
+}

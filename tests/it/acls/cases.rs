@@ -1,0 +1,422 @@
+//! Requests for every API, each with the rights that it needs. The rights are written down here
+//! independently of the API table. Requests can be repeated, except where they delete a topic.
+
+use protocol::api::{ApiKey, Request};
+use protocol::batch::BatchBuilder;
+use protocol::ids::{TimestampMs, TopicId};
+use protocol::messages::*;
+use raft::acl::Operation::{self, *};
+use raft::acl::ResourceType::{self, *};
+
+use super::{GROUP, MIRROR, TOPIC, build, each};
+use crate::mirror_commands;
+
+pub type Right = (ResourceType, Operation);
+
+/// What a request is made from.
+pub struct Inputs {
+    pub version: i16,
+    /// Existing topics. The matrix grants rights only on the first topic and the first group.
+    pub topics: Vec<(String, TopicId)>,
+    pub groups: Vec<String>,
+}
+
+pub struct Case {
+    pub needs: Vec<Right>,
+    /// In a listing, the name that is left out in place of an error.
+    pub hides: Option<&'static str>,
+    pub to_controller: bool,
+    pub request: Request,
+}
+
+fn case(needs: &[Right], request: impl Into<Request>) -> Case {
+    Case { needs: needs.to_vec(), hides: None, to_controller: false, request: request.into() }
+}
+
+fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> Case {
+    Case { hides: Some(name), ..case(needs, request) }
+}
+
+/// The cases of one version of an API.
+pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
+    let areas =
+        [records, offsets, topics, metadata, groups, commits, configs, cluster, mirrors, nodes];
+    let all = areas.into_iter().flat_map(|area| area(of));
+    all.filter(|case| case.request.api_key() == api).collect()
+}
+
+/// A resource that the matrix's ACLs match, but that does not exist.
+fn missing(prefix: &str) -> String {
+    format!("{prefix}-missing")
+}
+
+fn records(of: &Inputs) -> Vec<Case> {
+    let mut batch = BatchBuilder::new();
+    batch.append(TimestampMs(1), None, Some(b"a record"), &[]);
+    let batch = batch.build();
+    let produce = |topics: &[(String, TopicId)]| {
+        build(|it: &mut ProduceRequest| {
+            (it.acks, it.timeout_ms) = (1, 30_000);
+            each(&mut it.topic_data, topics, |it, (name, id)| {
+                (it.name, it.topic_id) = (name.clone(), id.0);
+                each(&mut it.partition_data, [batch.clone()], |it, batch| {
+                    it.records = Some(batch)
+                });
+            });
+        })
+    };
+    let fetch = |topics: &[(String, TopicId)]| {
+        build(|it: &mut FetchRequest| {
+            each(&mut it.topics, topics, |it, (name, id)| {
+                (it.topic, it.topic_id) = (name.clone(), id.0);
+                it.partitions.push(Default::default());
+            });
+        })
+    };
+    let mut as_follower = fetch(&of.topics[..1]);
+    as_follower.topics[0].partitions[0].partition = 9;
+    match of.version {
+        ..15 => as_follower.replica_id = 1,
+        _ => as_follower.replica_state.replica_id = 1,
+    }
+    let init = || InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    let mut cases = vec![
+        case(&[(Topic, Write)], produce(&of.topics)),
+        case(&[(Topic, Read)], fetch(&of.topics)),
+        case(&[(Cluster, ClusterAction)], as_follower),
+        case(&[(Topic, Write)], init()),
+        case(&[(Cluster, IdempotentWrite)], init()),
+    ];
+    if of.version < 13 {
+        let unknown = [(missing(TOPIC), TopicId::ZERO)];
+        cases.push(case(&[(Topic, Write)], produce(&unknown)));
+        cases.push(case(&[(Topic, Read)], fetch(&unknown)));
+    }
+    cases
+}
+
+fn offsets(of: &Inputs) -> Vec<Case> {
+    let list = build(|it: &mut ListOffsetsRequest| {
+        it.replica_id = -1;
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            it.name = name.clone();
+            each(&mut it.partitions, [-1], |it, latest| it.timestamp = latest);
+        });
+    });
+    let epochs = |topics: &[(String, TopicId)]| {
+        build(|it: &mut OffsetForLeaderEpochRequest| {
+            each(&mut it.topics, topics, |it, (name, _)| {
+                (it.topic, it.partitions) = (name.clone(), vec![Default::default()]);
+            });
+        })
+    };
+    let delete = build(|it: &mut DeleteRecordsRequest| {
+        it.timeout_ms = 30_000;
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            (it.name, it.partitions) = (name.clone(), vec![Default::default()]);
+        });
+    });
+    vec![
+        case(&[(Topic, Describe)], list),
+        case(&[(Topic, Describe)], epochs(&of.topics)),
+        case(&[(Cluster, ClusterAction)], epochs(&of.topics[..1])),
+        case(&[(Topic, Delete)], delete),
+    ]
+}
+
+fn topics(of: &Inputs) -> Vec<Case> {
+    let create = |topics: &[(String, TopicId)]| {
+        build(|it: &mut CreateTopicsRequest| {
+            it.validate_only = true;
+            each(&mut it.topics, topics, |it, (name, _)| {
+                (it.name, it.num_partitions, it.replication_factor) = (missing(name), 1, 1);
+            });
+        })
+    };
+    let grow = build(|it: &mut CreatePartitionsRequest| {
+        (it.validate_only, it.timeout_ms) = (true, 30_000);
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            (it.name, it.count, it.assignments) = (name.clone(), 3, None);
+        });
+    });
+    let delete = |topics: &[(String, TopicId)]| {
+        build(|it: &mut DeleteTopicsRequest| {
+            it.timeout_ms = 30_000;
+            match of.version {
+                ..6 => it.topic_names.extend(topics.iter().map(|(name, _)| name.clone())),
+                _ => each(&mut it.topics, topics, |it, (name, id)| {
+                    (it.name, it.topic_id) = (id.is_zero().then(|| name.clone()), id.0);
+                }),
+            }
+        })
+    };
+    let unknown = [(missing(TOPIC), TopicId::ZERO)];
+    let mut cases = vec![
+        case(&[(Topic, Create)], create(&of.topics)),
+        case(&[(Cluster, Create)], create(&of.topics[..1])),
+        case(&[(Topic, Alter)], grow),
+        case(&[(Topic, Delete)], delete(&of.topics)),
+        case(&[(Topic, Describe)], delete(&unknown)),
+        case(&[(Cluster, Delete)], delete(&unknown)),
+    ];
+    if of.version >= 5 {
+        let needs = [(Topic, Create), (Topic, DescribeConfigs)];
+        cases.push(listing("cleanup.policy", &needs, create(&of.topics[..1])));
+    }
+    cases
+}
+
+fn metadata(of: &Inputs) -> Vec<Case> {
+    let all = MetadataRequest {
+        topics: (of.version == 0).then(Vec::new),
+        allow_auto_topic_creation: true,
+        include_topic_authorized_operations: of.version >= 8,
+        include_cluster_authorized_operations: (8..=10).contains(&of.version),
+    };
+    let named = |topics: &[(String, TopicId)]| {
+        let mut it = all.clone();
+        each(it.topics.insert(Vec::new()), topics, |it, (name, id)| match of.version {
+            13.. if !id.is_zero() => (it.name, it.topic_id) = (None, id.0),
+            _ => it.name = Some(name.clone()),
+        });
+        it
+    };
+    let partitions = build(|it: &mut DescribeTopicPartitionsRequest| {
+        each(&mut it.topics, &of.topics, |it, (name, _)| it.name = name.clone());
+    });
+    // The name is invalid, so that the topic is never created.
+    let new = [(format!("{TOPIC}?"), TopicId::ZERO)];
+    vec![
+        case(&[(Topic, Describe)], named(&of.topics)),
+        case(&[(Topic, Describe), (Topic, Create)], named(&new)),
+        case(&[(Topic, Describe), (Cluster, Create)], named(&new)),
+        listing(TOPIC, &[(Topic, Describe)], all.clone()),
+        case(&[(Topic, Describe)], partitions),
+        listing(TOPIC, &[(Topic, Describe)], DescribeTopicPartitionsRequest::default()),
+    ]
+}
+
+fn groups(of: &Inputs) -> Vec<Case> {
+    let find = |key_type, keys: &[String]| {
+        build(|it: &mut FindCoordinatorRequest| {
+            it.key_type = key_type;
+            match of.version {
+                ..4 => it.key = keys[0].clone(),
+                _ => it.coordinator_keys = keys.to_vec(),
+            }
+        })
+    };
+    let stranger = || (missing(GROUP), "member".to_owned());
+    let join = build(|it: &mut JoinGroupRequest| {
+        (it.group_id, it.member_id) = stranger();
+        it.session_timeout_ms = 30_000;
+    });
+    let sync = build(|it: &mut SyncGroupRequest| {
+        (it.group_id, it.member_id) = stranger();
+        (it.protocol_type, it.protocol_name) = (Some("consumer".into()), Some("range".into()));
+    });
+    let heartbeat = build(|it: &mut HeartbeatRequest| (it.group_id, it.member_id) = stranger());
+    let leave = build(|it: &mut LeaveGroupRequest| match of.version {
+        ..3 => (it.group_id, it.member_id) = stranger(),
+        _ => (it.group_id, it.members) = (missing(GROUP), vec![Default::default()]),
+    });
+    let include_authorized_operations = of.version >= 3;
+    let describe =
+        DescribeGroupsRequest { groups: of.groups.clone(), include_authorized_operations };
+    let groups_names = of.groups.iter().map(|group| missing(group)).collect();
+    let mut cases = vec![
+        case(&[(Group, Describe)], find(0, &of.groups)),
+        case(&[(Group, Read)], join),
+        case(&[(Group, Read)], sync),
+        case(&[(Group, Read)], heartbeat),
+        case(&[(Group, Read)], leave),
+        case(&[(Group, Describe)], describe),
+        case(&[(Group, Delete)], DeleteGroupsRequest { groups_names }),
+        listing(GROUP, &[(Group, Describe)], ListGroupsRequest::default()),
+        listing(GROUP, &[(Cluster, Describe)], ListGroupsRequest::default()),
+    ];
+    if of.version >= 7 {
+        cases.push(case(&[(TransactionalId, Describe)], find(1, &of.groups)));
+        cases.push(case(&[(Cluster, ClusterAction)], find(3, &[MIRROR.to_owned()])));
+    }
+    cases
+}
+
+fn commits(of: &Inputs) -> Vec<Case> {
+    let commit = build(|it: &mut OffsetCommitRequest| {
+        it.group_id = GROUP.to_owned();
+        each(&mut it.topics, &of.topics, |it, (name, id)| {
+            (it.name, it.topic_id, it.partitions) = (name.clone(), id.0, vec![Default::default()]);
+        });
+    });
+    let delete = build(|it: &mut OffsetDeleteRequest| {
+        it.group_id = GROUP.to_owned();
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            it.name = name.clone();
+            each(&mut it.partitions, [1], |it, index| it.partition_index = index);
+        });
+    });
+    let fetch = |all: bool| {
+        build(|it: &mut OffsetFetchRequest| {
+            if of.version < 8 {
+                it.group_id = GROUP.to_owned();
+                each(it.topics.insert(Vec::new()), &of.topics, |it, (name, _)| {
+                    (it.name, it.partition_indexes) = (name.clone(), vec![0]);
+                });
+                it.topics.take_if(|_| all);
+                return;
+            }
+            each(&mut it.groups, &of.groups, |it, group| {
+                it.group_id = group.clone();
+                each(it.topics.insert(Vec::new()), &of.topics, |it, (name, id)| {
+                    (it.name, it.topic_id, it.partition_indexes) = (name.clone(), id.0, vec![0]);
+                });
+                it.topics.take_if(|_| all);
+            });
+        })
+    };
+    let describe = [(Group, Describe), (Topic, Describe)];
+    let mut cases = vec![
+        case(&[(Group, Read), (Topic, Read)], commit),
+        case(&[(Group, Delete), (Topic, Read)], delete),
+        case(&describe, fetch(false)),
+    ];
+    cases.extend((of.version >= 2).then(|| listing("committed_offset", &describe, fetch(true))));
+    cases
+}
+
+fn configs(of: &Inputs) -> Vec<Case> {
+    let topics = Vec::from_iter(of.topics.iter().map(|(name, _)| name.as_str()));
+    let mut cases = Vec::new();
+    for (of, kind, names) in
+        [(Topic, 2, topics), (Cluster, 4, vec![""]), (ClusterMirror, 64, vec![MIRROR])]
+    {
+        macro_rules! request {
+            ($type:ident $(, $flag:ident)?) => {
+                build(|it: &mut $type| {
+                    $(it.$flag = true;)?
+                    each(&mut it.resources, &names, |it, name| {
+                        (it.resource_type, it.resource_name) = (kind, name.to_string());
+                    });
+                })
+            };
+        }
+        cases.extend([
+            case(&[(of, DescribeConfigs)], request!(DescribeConfigsRequest)),
+            case(&[(of, AlterConfigs)], request!(AlterConfigsRequest, validate_only)),
+            case(&[(of, AlterConfigs)], request!(IncrementalAlterConfigsRequest, validate_only)),
+        ]);
+    }
+    let quotas = build(|it: &mut AlterClientQuotasRequest| it.entries.push(Default::default()));
+    cases.extend([
+        case(&[(Cluster, DescribeConfigs)], ListConfigResourcesRequest::default()),
+        case(&[(Cluster, DescribeConfigs)], DescribeClientQuotasRequest::default()),
+        case(&[(Cluster, AlterConfigs)], quotas),
+    ]);
+    cases
+}
+
+fn cluster(of: &Inputs) -> Vec<Case> {
+    let (describe, alter) = ([(Cluster, Describe)], [(Cluster, Alter)]);
+    let quorum = build(|it: &mut DescribeQuorumRequest| {
+        each(&mut it.topics, ["__cluster_metadata"], |it, name| {
+            (it.topic_name, it.partitions) = (name.to_owned(), vec![Default::default()]);
+        });
+    });
+    let elect = build(|it: &mut ElectLeadersRequest| {
+        each(it.topic_partitions.insert(Vec::new()), [TOPIC], |it, name| {
+            (it.topic, it.partitions) = (name.to_owned(), vec![0]);
+        });
+    });
+    let features = build(|it: &mut UpdateFeaturesRequest| {
+        each(&mut it.feature_updates, ["unknown"], |it, name| {
+            (it.feature, it.max_version_level) = (name.to_owned(), 1);
+        });
+    });
+    let describe_acls = build(|it: &mut DescribeAclsRequest| {
+        (it.resource_type_filter, it.operation, it.permission_type) = (1, 1, 1);
+    });
+    let credentials = build(|it: &mut AlterUserScramCredentialsRequest| {
+        each(&mut it.deletions, ["nobody"], |it, name| (it.name, it.mechanism) = (name.into(), 1));
+    });
+    let nodes = |endpoint_type| DescribeClusterRequest {
+        endpoint_type,
+        include_cluster_authorized_operations: true,
+        ..Default::default()
+    };
+    let creations = vec![super::allow("nobody", (Topic, Read))];
+    let mut cases = vec![
+        case(&describe, quorum.clone()),
+        Case { to_controller: true, ..case(&describe, quorum) },
+        listing(TOPIC, &describe, DescribeLogDirsRequest { topics: None }),
+        case(&describe, ListPartitionReassignmentsRequest::default()),
+        case(&describe, describe_acls),
+        case(&describe, DescribeUserScramCredentialsRequest::default()),
+        case(&alter, CreateAclsRequest { creations }),
+        case(&alter, super::revoke("stranger")),
+        case(&alter, credentials),
+        case(&alter, elect),
+        case(&alter, features),
+        case(&alter, UnregisterBrokerRequest { broker_id: 99 }),
+        case(&[], nodes(1)),
+        listing("cluster_authorized_operations: 256", &describe, nodes(1)),
+    ];
+    cases
+        .extend((of.version >= 1).then(|| Case { to_controller: true, ..case(&alter, nodes(2)) }));
+    cases
+}
+
+fn mirrors(_: &Inputs) -> Vec<Case> {
+    let name = || missing(MIRROR);
+    let (describe, change) =
+        ([(ClusterMirror, Describe)], [(ClusterMirror, Alter), (Topic, AlterConfigs)]);
+    let named =
+        || build(|it: &mut DescribeMirrorsRequest| it.mirror_names.push(MIRROR.to_owned()));
+    let with_operations =
+        DescribeMirrorsRequest { include_authorized_operations: true, ..named() };
+    let mut check = DescribeMirrorsRequest { mirror_names: vec![name()], ..named() };
+    check.source_check.timeout_ms = 1;
+    let (mut pause, mut resume) = (mirror_commands::pause(TOPIC), mirror_commands::resume(TOPIC));
+    (pause.mirror_name, resume.mirror_name) = (name(), name());
+    let create = CreateMirrorRequest { mirror_name: name(), ..Default::default() };
+    vec![
+        listing(MIRROR, &describe, ListMirrorsRequest::default()),
+        listing(MIRROR, &describe, DescribeMirrorsRequest::default()),
+        listing("authorized_operations: 256", &describe, with_operations),
+        listing("is not running", &[(ClusterMirror, Alter)], check),
+        case(&describe, named()),
+        case(&[(ClusterMirror, Create)], create),
+        case(&[(ClusterMirror, Alter)], DeleteMirrorRequest { mirror_name: name() }),
+        case(&change, mirror_commands::start(&name(), TOPIC)),
+        case(&change, mirror_commands::stop(&name(), TOPIC)),
+        case(&change, pause),
+        case(&change, resume),
+    ]
+}
+
+fn nodes(_: &Inputs) -> Vec<Case> {
+    macro_rules! empty {
+        ($($request:ident)*) => {
+            [$(case(&[(Cluster, ClusterAction)], $request::default())),*]
+        };
+    }
+    let of_brokers = empty! {
+        LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
+        ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
+    };
+    let of_controllers = empty! {
+        QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest
+        BrokerRegistrationRequest
+        RecordMirrorEventsRequest RecordMirrorStopsRequest RecordSourceClusterIdRequest
+    };
+    let (broker_id, topics) = (1, vec![Default::default()]);
+    let stale: [Request; 3] = [
+        AlterPartitionRequest { broker_id, topics, ..Default::default() }.into(),
+        BrokerHeartbeatRequest { broker_id, ..Default::default() }.into(),
+        AllocateProducerIdsRequest { broker_id, ..Default::default() }.into(),
+    ];
+    let stale = stale.map(|request| case(&[(Cluster, ClusterAction)], request));
+    let of_controllers =
+        of_controllers.into_iter().chain(stale).map(|case| Case { to_controller: true, ..case });
+    of_brokers.into_iter().chain(of_controllers).collect()
+}
