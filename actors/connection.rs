@@ -18,7 +18,6 @@ pub mod admin;
 pub mod api_versions;
 pub mod await_topics;
 mod delete_records;
-mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
 mod describe_log_dirs;
@@ -50,10 +49,12 @@ mod listener_view;
 mod merging;
 mod refusals;
 mod response_writer;
+mod throttle;
 mod traffic;
 mod validation;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -82,6 +83,7 @@ use holding::{Held, Holding};
 use listener_purpose::ListenerPurpose;
 use response_writer::ResponseWriter;
 use started_request::{Answer, StartedRequest};
+use throttle::Throttle;
 use traffic::{Counted, Traffic};
 
 /// Why a connection ends, other than by the client closing it.
@@ -195,8 +197,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
         let frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
         let idle_max = broker.host.config.network.connections_max_idle;
-        let holding = Holding::default();
-        let reads = read_requests(frames, context, route, queue, holding.clone());
+        let (holding, throttle) = (Holding::default(), Throttle::default());
+        let reads = read_requests(frames, context, route, queue, holding.clone(), &throttle);
         let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
         let writes = write_responses(writer, waiting);
         let serve = async {
@@ -210,9 +212,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 idle = until_idle(&traffic, idle_max) => idle,
             }
         };
+        let serve = pin!(serve);
         let ended = tokio::select! {
             biased;
-            ended = serve => ended,
+            ended = throttle.timed(serve) => ended,
             () = closed.cancelled() => Ok(()),
             () = broker.host.stopped.cancelled() => Ok(()),
         };
@@ -259,6 +262,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     route: Arc<RouteSlot>,
     queue: mpsc::Sender<InFlight>,
     holding: Holding,
+    throttle: &Throttle,
 ) -> Result<(), Error> {
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
@@ -275,7 +279,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         }
         is_link |= key == Some(ApiKey::OpenLink);
         // A frame that waits for a place in the queue holds memory, too.
-        let _waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
+        let waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
         if let Some(route) = unset_route.take() {
             injection::identify(&mut context, frame.bytes.clone(), &route).await?;
         }
@@ -284,9 +288,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Ok(place) => place,
             Err(_writer_gone) => return Ok(()),
         };
-        let request = begin(frame, &context, &holding).await?;
+        // A response may have muted the connection while this frame was awaited.
+        throttle.until_unmuted().await;
+        let request = begin(frame, &context, &holding, throttle).await?;
         is_closing = matches!(request.started, StartedRequest::Closing(_));
         place.send(request);
+        drop(waiting);
+        throttle.until_unmuted().await;
     }
     drop(queue);
     tokio::time::sleep(ANSWERS_AFTER_CLOSE).await;
@@ -297,6 +305,7 @@ async fn begin(
     frame: Frame,
     context: &RequestContext,
     holding: &Holding,
+    throttle: &Throttle,
 ) -> Result<InFlight, Error> {
     let Frame { bytes, grant } = frame;
     // A request that overdraws the budget would wait for itself.
@@ -347,11 +356,13 @@ async fn begin(
         }
         Err(error) => return Err(Error::Malformed { key, version, error }),
     };
+    let metered = throttle.meter(&context, api, frame_bytes);
     let started = if context.broker.host.peers.injected().rules.are_armed() {
         Box::pin(injection::begin(context, request)).await
     } else {
         apis::begin(context, request).await
     };
+    let started = if let Some(metered) = metered { metered.wrap(started) } else { started };
     // A Produce holds its records only until this node has stored them. Other requests wait for
     // their turn, and thus for their client to read.
     let is_frame_in_use =

@@ -8,6 +8,7 @@ pub mod decide;
 pub mod formats;
 pub mod leader;
 pub mod metadata_publisher;
+mod mutation_quotas;
 pub mod returning;
 pub mod sessions;
 pub mod transport;

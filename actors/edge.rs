@@ -4,6 +4,7 @@
 //! The node keeps the sockets, so they survive this actor. Connections are tasks of their own, and
 //! survive the end of their listener.
 
+pub mod address_gate;
 pub mod listener;
 pub mod sockets;
 

@@ -72,6 +72,8 @@ pub mod tree;
 
 pub mod admission;
 
+pub mod quota_usage;
+
 pub mod batcher;
 
 pub mod backoff;

@@ -12,6 +12,7 @@ mod ignored;
 pub(crate) mod mirror;
 pub(crate) mod network;
 pub(crate) mod quorum;
+pub(crate) mod quotas;
 pub(crate) mod security;
 
 use std::collections::BTreeMap;
@@ -176,8 +177,9 @@ impl BrokerConfig {
         };
         config.check_required(&mut faults);
         config.check_together(&mut faults);
-        let topics = DynamicConfig::at_start(&config).topic_defaults;
-        cleaner::check(&config.cleaner, &topics, &mut faults);
+        let dynamic = DynamicConfig::at_start(&config);
+        faults.extend(dynamic.address_limits.check().err());
+        cleaner::check(&config.cleaner, &dynamic.topic_defaults, &mut faults);
         Error::from_faults(faults).map(|()| config)
     }
 

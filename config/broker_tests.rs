@@ -100,6 +100,19 @@ fn every_fault_is_reported_at_once() {
 }
 
 #[test]
+fn dynamic_connection_limit_that_admits_nobody_is_reported_and_not_applied() {
+    let applied = |overrides| {
+        let (config, faults) = DynamicConfig::with_readable_changes(
+            &broker(&[("max.connections.per.ip", "7")]),
+            settings(&[("max.connections.per.ip", "0")]),
+            settings(&[("max.connections.per.ip.overrides", overrides)]),
+        );
+        (config.address_limits.connections_max, faults.len())
+    };
+    assert_eq!([applied(""), applied("a:0"), applied("a:1")], [(7, 1), (7, 1), (0, 0)]);
+}
+
+#[test]
 fn dynamic_values_come_before_static_ones() {
     let config = DynamicConfig::with_changes(
         &broker(&[("message.max.bytes", "2000")]),

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::broker::quotas::AddressLimits;
 use crate::broker::{BrokerConfig, ChangeScope, validate_broker_change};
 use crate::broker_keys;
 use crate::describe::{Described, broker_synonyms, synonym};
@@ -22,6 +23,8 @@ pub struct DynamicConfig {
     pub producer_id_expiration: Duration,
     /// `mirror.replication.throttled.rate`, in bytes per second.
     pub mirror_throttled_rate: u64,
+    /// `max.connections.per.ip` and its overrides.
+    pub address_limits: AddressLimits,
     pub(crate) topic_values: TopicValues,
     /// Whether logs delete and compact nothing, because a setting about that is not readable.
     pub(crate) keeps_records: bool,
@@ -67,6 +70,10 @@ impl DynamicConfig {
         own.retain(|name, raw| is_readable(ChangeScope::Broker, name, raw));
         let changed = DynamicConfig::with_changes(broker, cluster, own);
         let mut config = changed.unwrap_or_else(|_| DynamicConfig::at_start(broker));
+        if let Err(fault) = config.address_limits.check() {
+            faults.push(fault);
+            config.address_limits = DynamicConfig::at_start(broker).address_limits;
+        }
         config.keeps_records = keeps_records;
         if keeps_records {
             config.topic_defaults.keep_records();
@@ -83,6 +90,7 @@ impl DynamicConfig {
             mirror_throttled_rate: values
                 .number("mirror.replication.throttled.rate")
                 .unsigned_abs(),
+            address_limits: AddressLimits::read(&values),
             topic_values,
             keeps_records: false,
             layers,

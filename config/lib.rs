@@ -43,6 +43,7 @@ pub use broker::groups::GroupConfig;
 pub use broker::mirror::MirrorBrokerConfig;
 pub use broker::network::NetworkConfig;
 pub use broker::quorum::{Roles, Voter};
+pub use broker::quotas::{AddressLimits, QuotaWindows};
 pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use client_files::{ignored_keys_note, is_ignored_client_key};
@@ -53,8 +54,8 @@ pub use host_port::HostPort;
 pub use listener::{ListenerConfig, ListenerKind};
 pub use listener_prefix::listener_of_store_key;
 pub use mirror::{
-    MirrorConfig, check_mirror_change, describe_mirror, groups_sync_interval, loggable,
-    mirror_keys, needs_reconnect, throttled_by_mirror,
+    MirrorConfig, check_mirror_change, client_security, describe_mirror, groups_sync_interval,
+    loggable, mirror_keys, needs_reconnect, throttled_by_mirror,
 };
 pub use principal_rules::PrincipalRules;
 pub use properties::{Properties, parse_properties};

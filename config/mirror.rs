@@ -50,10 +50,7 @@ impl MirrorConfig {
         }
         // Settings that are invalid by themselves are reported once.
         let combined = if faults.is_empty() {
-            let values = settings
-                .iter()
-                .map(|(name, raw)| (name.clone(), canonical(name, raw).into_owned()));
-            SourceSecurity::from_settings(&values.collect())
+            combined_security(settings)
         } else {
             Ok(SourceSecurity::default())
         };
@@ -79,6 +76,22 @@ impl MirrorConfig {
         };
         Error::from_faults(faults).map(|()| config)
     }
+}
+
+/// Reads TLS and SASL from the properties of a Java client, such as a tool's `--command-config`.
+///
+/// # Errors
+/// A setting is unknown or invalid, or does not go with the others.
+pub fn client_security(settings: &BTreeMap<String, String>) -> Result<SourceSecurity, Error> {
+    let faults = settings.iter().filter_map(|(name, raw)| check_mirror_setting(name, raw).err());
+    Error::from_faults(faults.collect())?;
+    Ok(combined_security(settings)?)
+}
+
+fn combined_security(settings: &BTreeMap<String, String>) -> Result<SourceSecurity, Fault> {
+    let values =
+        settings.iter().map(|(name, raw)| (name.clone(), canonical(name, raw).into_owned()));
+    SourceSecurity::from_settings(&values.collect())
 }
 
 /// The replicas that a mirror throttles in each of its topics. Reads no other setting, because it

@@ -4,6 +4,7 @@
 //! Owns the vocabulary of the three tables and the parsing of one value. It never decides what a
 //! table holds.
 
+use crate::broker::quotas::host_counts;
 use crate::error::Fault;
 use crate::throttled_replicas::ThrottledReplicas;
 
@@ -89,6 +90,8 @@ pub enum Valid {
     NotEmpty,
     /// `partition:broker` pairs, or `*`.
     Replicas,
+    /// `host:count` pairs.
+    HostCounts,
 }
 
 /// One setting.
@@ -278,6 +281,7 @@ impl Key {
             (Valid::NotEmpty, Value::List(entries)) if entries.is_empty() => {
                 Err("it needs at least one entry".to_owned())
             }
+            (Valid::HostCounts, Value::Text(text)) => host_counts(text).map(drop),
             (Valid::Replicas, Value::List(entries)) => ThrottledReplicas::parse(entries).map(drop),
             _ => Ok(()),
         }

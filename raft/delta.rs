@@ -88,6 +88,7 @@ impl MetadataDelta {
             MetadataRecord::ProducerIds(_)
             | MetadataRecord::Acl(_)
             | MetadataRecord::RemoveAcl(_)
+            | MetadataRecord::ClientQuota(_)
             | MetadataRecord::RequestAnswered(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}
             MetadataRecord::MirrorSourceClusterId(r) => {

@@ -81,6 +81,9 @@ pub enum Error {
     /// More new partitions than one request may create.
     #[error("One request may create {max} partitions, but this one asks for {count}: split it.")]
     TooManyPartitions { count: i64, max: i64 },
+    /// The client has created or deleted too many partitions recently.
+    #[error("The client's controller_mutation_rate is exceeded: retry after the throttle time.")]
+    MutationQuotaExceeded,
     /// The partition already has the requested leader.
     #[error("Partition {partition} of topic '{topic}' needs no election.")]
     ElectionNotNeeded { topic: TopicName, partition: PartitionIndex },
@@ -210,6 +213,7 @@ impl Error {
             Self::InconsistentTopicId { .. } => ErrorCode::InconsistentTopicId.code(),
             Self::InvalidTopic { .. } => ErrorCode::InvalidTopicException.code(),
             Self::InvalidPartitions { .. } => ErrorCode::InvalidPartitions.code(),
+            Self::MutationQuotaExceeded => ErrorCode::ThrottlingQuotaExceeded.code(),
             Self::ElectionNotNeeded { .. } => ErrorCode::ElectionNotNeeded.code(),
             Self::PreferredLeaderNotAvailable { .. } => {
                 ErrorCode::PreferredLeaderNotAvailable.code()

@@ -29,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::AclsImage;
 use crate::delta::MetadataDelta;
 use crate::error::ReplayError;
+use crate::quotas::QuotasImage;
 use crate::records::MetadataRecord;
 
 /// The metadata of the cluster after some record of the controller log.
@@ -45,6 +46,8 @@ pub struct MetadataImage {
     pub configs: ConfigsImage,
     /// The ACLs. Images share this pointer for as long as they do not change.
     pub acls: Arc<AclsImage>,
+    /// Client quotas.
+    pub quotas: QuotasImage,
     /// Data on mirrors beyond their configuration.
     pub mirrors: MirrorsImage,
     /// Finalized feature levels by name; level 0 is left out.
@@ -85,6 +88,7 @@ impl MetadataImage {
             MetadataRecord::Config(r) => self.replay_config(r),
             MetadataRecord::Acl(r) => edit(&mut self.acls, |acls| acls.insert(r)),
             MetadataRecord::RemoveAcl(r) => edit(&mut self.acls, |acls| acls.remove(r)),
+            MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,

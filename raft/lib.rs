@@ -19,6 +19,7 @@ mod numbered;
 mod partitions;
 mod placement;
 mod producer_ids;
+mod quotas;
 mod records;
 mod topics;
 mod working_image;
@@ -41,6 +42,10 @@ pub use mirror_name::MirrorName;
 pub use mirrors::{MirrorEventKind, StartArgs};
 pub use partitions::ELECTIONS_MAX;
 pub use producer_ids::PRODUCER_IDS_BLOCK;
+pub use quotas::{
+    ClientQuota, EntityName, MutationAllowance, Quota, QuotaEntity, QuotaGroup, QuotaKey,
+    QuotaValue, QuotasImage,
+};
 pub use records::*;
 pub use topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, NEW_PARTITIONS_MAX,

@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use crate::acl::Acl;
 use crate::mirror_name::MirrorName;
+use crate::quotas::ClientQuota;
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub enum MetadataRecord {
     Acl(Acl),
     /// An ACL was deleted.
     RemoveAcl(Acl),
+    /// A quota was set or removed.
+    ClientQuota(ClientQuota),
     /// A block of producer ids was allocated to a broker.
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.

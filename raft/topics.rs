@@ -22,6 +22,7 @@ pub use growth::Authority;
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::{ExplicitSettings, MetadataImage};
+use crate::quotas::MutationAllowance;
 use crate::records::{ConfigRecord, MetadataRecord, PartitionRecord, ResourceKind, TopicRecord};
 
 /// The topic that holds the state of group coordinators.
@@ -165,6 +166,7 @@ impl MetadataImage {
         &self,
         request: &CreateTopicsRequest,
         args: CreationArgs<'_>,
+        mut allowance: MutationAllowance,
     ) -> Decision<CreateTopicsResponse> {
         assert!(args.topic_ids.len() >= request.topics.len(), "an id for each topic");
         let mut name_counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -186,6 +188,8 @@ impl MetadataImage {
                 let args = CreationArgs { seed: args.seed.wrapping_add(step), ..args };
                 check_room(records.len()).and_then(|()| scratch.new_topic(topic, *fresh_id, args))
             };
+            let outcome =
+                outcome.and_then(|new| allowance.spend(new.assignments.len()).map(|()| new));
             if let Ok(new) = &outcome {
                 let made = new.records();
                 scratch.replay_batch(&made).expect("a topic decided on the scratch image replays");
@@ -196,6 +200,7 @@ impl MetadataImage {
         if request.validate_only {
             records.clear();
         }
+        response.throttle_time_ms = allowance.throttle_time_ms();
         Decision::new(records, response)
     }
 

@@ -14,11 +14,12 @@ use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use protocol::messages::update_features_response::UpdatableFeatureResult;
 use protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest,
+    AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest,
+    ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    ListPartitionReassignmentsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MetadataImage, ResourceKind};
@@ -273,6 +274,20 @@ pub async fn update_features(
 /// progress.
 pub fn list_partition_reassignments() -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse { error_message: None, ..Default::default() }
+}
+
+/// Handles an AlterClientQuotas request.
+pub async fn alter_client_quotas(
+    context: RequestContext,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let response: AlterClientQuotasResponse = forward(&context, request.clone()).await;
+    if response.entries.iter().any(|entry| entry.error_code == 0) {
+        let is_applied =
+            |image: &MetadataImage| image.quotas.decide_alter(&request).records.is_empty();
+        wait_until_seen(&context.broker.host, is_applied).await;
+    }
+    response
 }
 
 /// Handles an AlterConfigs request.

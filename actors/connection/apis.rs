@@ -13,9 +13,9 @@ use super::listener_purpose::ListenerPurpose;
 use super::mirrors::summary::Summary;
 use super::started_request::{Answer, StartedRequest};
 use super::{
-    acls, admin, api_versions, delete_records, describe_client_quotas, describe_cluster,
-    describe_configs, describe_log_dirs, describe_quorum, describe_topic_partitions, epochs,
-    fetch, find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
+    acls, admin, api_versions, delete_records, describe_cluster, describe_configs,
+    describe_log_dirs, describe_quorum, describe_topic_partitions, epochs, fetch,
+    find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
     locate_offsets, metadata, mirrors, produce, quorum, sasl,
 };
 use crate::coordinators::served_states;
@@ -163,7 +163,9 @@ apis! {
         CreateAcls, Everybody, Cluster(Alter): acls::create(&context, request).await;
         DeleteAcls, Everybody, Cluster(Alter): acls::delete(&context, request).await;
         DescribeClientQuotas, Clients, Cluster(DescribeConfigs):
-            describe_client_quotas::describe_client_quotas(&request);
+            context.broker.host.image().quotas.describe(&request);
+        AlterClientQuotas, Everybody, Cluster(AlterConfigs):
+            admin::alter_client_quotas(context, request).await;
 
         FindCoordinator, Clients, CoordinatorKeys(Describe):
             find_coordinator::find_coordinator(&context, request).await;

@@ -20,6 +20,7 @@ use crate::coordinators::Shards;
 use crate::host::Host;
 use crate::mirrors::RunningMirrors;
 use crate::partition::Partitions;
+use crate::quota_usage::QuotaUsage;
 
 /// A node as request handlers see it.
 #[derive(Debug)]
@@ -36,6 +37,8 @@ pub struct Broker {
     pub mirrors: RunningMirrors,
     /// Fetch sessions of clients and followers.
     pub fetch_sessions: FetchSessions,
+    /// What clients have used of their quotas here.
+    pub quota_usage: QuotaUsage,
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
@@ -73,6 +76,7 @@ impl Broker {
             shards,
             mirrors,
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
+            quota_usage: QuotaUsage::new(network.quota_windows),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
             append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),

@@ -27,6 +27,7 @@ use super::fetch_session_cache::{
 };
 use super::listener_view::leader_endpoints;
 use super::serving_replica::{AllowedReplicas, serving_replica};
+use super::throttle::FetchQuota;
 use read::{Read, ReadOptions, Room, read_partition};
 
 /// First version that names topics by id.
@@ -99,14 +100,22 @@ pub(super) async fn fetch_except(
         return FetchResponse { error_code, ..FetchResponse::default() };
     }
     let deadline = Instant::now() + max_wait(&request);
-    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
-    let options = ReadOptions::of(&context, &request, replica);
+    let quota = if replica.is_none() { FetchQuota::of(&context) } else { None };
+    let allowed_bytes = quota.as_ref().map_or(usize::MAX, FetchQuota::bytes_max);
+    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(allowed_bytes);
+    let mut options = ReadOptions::of(&context, &request, replica);
+    options.bytes_max = options.bytes_max.min(allowed_bytes);
     let (kind, session) = match open_session(&context, request) {
         Ok(opened) => opened,
         Err(code) => {
             return FetchResponse { error_code: code.code(), ..FetchResponse::default() };
         }
     };
+    let spend = |bytes| quota.as_ref().map_or(0, |quota| quota.spend(bytes));
+    if allowed_bytes == 0 {
+        let session_id = if let SessionKind::Incremental(id) = kind { id } else { 0 };
+        return FetchResponse { throttle_time_ms: spend(0), session_id, ..Default::default() };
+    }
     let (mut due, moves, mut may_wait) = {
         let mut content = session.lock();
         (content.due(), content.moves(), !content.is_empty())
@@ -137,7 +146,9 @@ pub(super) async fn fetch_except(
         };
         due = session.lock().moved();
     }
-    respond(&context, replica.map(|(follower, _)| follower), kind, session, reads)
+    let throttle_time_ms = spend(reads.records_len);
+    let follower = replica.map(|(follower, _)| follower);
+    FetchResponse { throttle_time_ms, ..respond(&context, follower, kind, session, reads) }
 }
 
 impl ReadOptions {

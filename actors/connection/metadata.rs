@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::names::name_fault;
+use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
 use protocol::messages::metadata_response::{
@@ -271,7 +272,10 @@ async fn create_missing(
 async fn create(context: &RequestContext, names: &[&TopicName]) {
     let topics = names.iter().map(|name| automatic_topic(&context.broker.host.config, name));
     let request = CreateTopicsRequest { topics: topics.collect(), ..Default::default() };
-    let response: CreateTopicsResponse = admin::forward(context, request).await;
+    // In the newest version, topics beyond the client's quota are refused.
+    let version = *ApiKey::CreateTopics.versions().end();
+    let creator = context.with_request(version, context.client_id.clone());
+    let response: CreateTopicsResponse = admin::forward(&creator, request).await;
     let mut expected = Vec::new();
     for topic in response.topics {
         match ErrorCode::from_code(topic.error_code) {

@@ -2,6 +2,7 @@
 //! each item they named, so every item gets it.
 
 use protocol::api::{Request, Response};
+use protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
 use protocol::messages::create_acls_response::AclCreationResult;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use protocol::messages::create_topics_response::CreatableTopicResult;
@@ -10,8 +11,8 @@ use protocol::messages::delete_topics_response::DeletableTopicResult;
 use protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    AlterConfigsResponse, CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse,
-    DeleteAclsResponse, DeleteTopicsResponse, ElectLeadersResponse,
+    AlterClientQuotasResponse, AlterConfigsResponse, CreateAclsResponse, CreatePartitionsResponse,
+    CreateTopicsResponse, DeleteAclsResponse, DeleteTopicsResponse, ElectLeadersResponse,
     IncrementalAlterConfigsResponse, alter_configs_response,
 };
 
@@ -79,6 +80,20 @@ pub fn refused(request: &Request, error: &Error) -> Response {
                 ..Default::default()
             }
             .into()
+        }
+        Request::AlterClientQuotas(request) => {
+            let entries = request.entries.iter().map(|entry| {
+                let entity = entry.entity.iter().map(|part| EntityData {
+                    entity_type: part.entity_type.clone(),
+                    entity_name: part.entity_name.clone(),
+                });
+                EntryData {
+                    error_code,
+                    error_message: error_message.clone(),
+                    entity: entity.collect(),
+                }
+            });
+            AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }.into()
         }
         Request::AlterConfigs(request) => {
             let resources = request.resources.iter().map(|resource| {

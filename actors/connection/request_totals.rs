@@ -2,6 +2,7 @@
 //! of one process are not among them.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::api::ApiKey;
 
@@ -16,6 +17,8 @@ pub struct ApiTotals {
     pub request_bytes: Counter,
     /// Bytes of the responses.
     pub response_bytes: Counter,
+    /// Microseconds for which quotas muted connections after these requests.
+    pub throttle_micros: Counter,
 }
 
 /// The totals of every API.
@@ -44,6 +47,13 @@ impl RequestTotals {
     pub fn on_response(&self, api: ApiKey, bytes: usize) {
         if let Some(totals) = self.by_api.get(&api) {
             totals.response_bytes.add(bytes as u64);
+        }
+    }
+
+    /// Counts the time for which a request mutes its connection.
+    pub fn on_throttle(&self, api: ApiKey, time: Duration) {
+        if let Some(totals) = self.by_api.get(&api) {
+            totals.throttle_micros.add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         }
     }
 

@@ -15,7 +15,8 @@ use protocol::messages::{
 };
 use raft::{
     Authority, CreationArgs, Decision, ExplicitSettings, InternalTopic, MetadataImage,
-    MetadataRecord, RegistrationArgs, RequestAnswered, StartArgs, TopicDefaults,
+    MetadataRecord, MutationAllowance, RegistrationArgs, RequestAnswered, StartArgs,
+    TopicDefaults,
 };
 
 use crate::controller_client::{codec_error, mirror_sizes};
@@ -36,6 +37,8 @@ pub struct Inputs {
     pub broker_epoch: BrokerEpoch,
     /// Whether the registering broker's earlier session has not expired.
     pub session_alive: bool,
+    /// What the client's quota still allows.
+    pub mutations: MutationAllowance,
 }
 
 /// A request to the controller, taken out of its envelope if a broker forwarded it.
@@ -68,6 +71,11 @@ impl IncomingRequest {
     /// The request itself.
     pub fn request(&self) -> &Request {
         &self.request
+    }
+
+    /// What the forwarding broker added; `None` if the request was not forwarded.
+    pub fn envelope(&self) -> Option<&ForwardRequest> {
+        self.forward.as_ref()
     }
 
     /// How many new topic ids it may need: one for each of its topics, and one for an internal
@@ -148,17 +156,20 @@ fn decide_request(
                 topic_ids: &inputs.topic_ids,
                 seed: inputs.seed,
             };
-            image.decide_create_topics(request, args).map(Response::from)
+            image.decide_create_topics(request, args, inputs.mutations).map(Response::from)
         }
         Request::CreateAcls(request) => image.decide_create_acls(request).map(Response::from),
         Request::DeleteAcls(request) => image.decide_delete_acls(request).map(Response::from),
-        Request::DeleteTopics(request) => image.decide_delete_topics(request).map(Response::from),
-        Request::CreatePartitions(request) => {
-            image.decide_create_partitions(request, authority, inputs.seed).map(Response::from)
+        Request::DeleteTopics(request) => {
+            image.decide_delete_topics(request, inputs.mutations).map(Response::from)
         }
+        Request::CreatePartitions(request) => image
+            .decide_create_partitions(request, authority, inputs.seed, inputs.mutations)
+            .map(Response::from),
         Request::IncrementalAlterConfigs(request) => {
             image.decide_incremental_alter_configs(request, authority, &voters()).map(Into::into)
         }
+        Request::AlterClientQuotas(request) => image.quotas.decide_alter(request).map(Into::into),
         Request::AlterConfigs(request) => {
             image.decide_alter_configs(request, &voters()).map(Response::from)
         }
@@ -376,6 +387,7 @@ mod tests {
                 now: TimestampMs(0),
                 broker_epoch: BrokerEpoch(5),
                 session_alive: false,
+                mutations: MutationAllowance::UNLIMITED,
             };
             let incoming = IncomingRequest::open(request).unwrap();
             let decision = decide(&self.image, &incoming, &inputs).unwrap();

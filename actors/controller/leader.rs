@@ -16,6 +16,7 @@ use raft::{BrokerRegistration, Decision, ELECTIONS_MAX, MetadataRecord, WorkingI
 use tokio::time::Instant;
 
 use super::decide::{self, IncomingRequest, Inputs};
+use super::mutation_quotas::MutationQuotas;
 use super::returning::Returning;
 use super::sessions::Sessions;
 use crate::children::NotReady;
@@ -111,6 +112,7 @@ pub struct ControllerLeaderState {
     proposed: u64,
     committed: u64,
     sessions: Sessions,
+    mutation_quotas: MutationQuotas,
     /// Registrations on hold until it is known which other brokers are alive.
     returning: Returning<(IncomingRequest, Reply)>,
     /// When automatic leader elections were last considered.
@@ -160,6 +162,7 @@ impl Actor for ControllerLeader {
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         myself.send_interval(session / 10, || ControllerLeaderMsg::Tick);
         Ok(ControllerLeaderState {
+            mutation_quotas: MutationQuotas::new(host.config.network.controller_quota_windows),
             host,
             consensus,
             term,
@@ -240,7 +243,10 @@ impl ControllerLeaderState {
                 respond(reply, Err(Refusal::BadRequest(why.to_owned()).into()));
                 Ok(())
             }
-            Ok(Decision { records, response }) => self.propose(records, Some((response, reply))),
+            Ok(Decision { records, response }) => {
+                self.mutation_quotas.spend(self.working.image(), incoming, &records);
+                self.propose(records, Some((response, reply)))
+            }
             Err(error) => {
                 respond(reply, Err(error));
                 Ok(())
@@ -265,6 +271,7 @@ impl ControllerLeaderState {
             now: self.host.clock.wall_time(),
             broker_epoch: BrokerEpoch(-1),
             session_alive: false,
+            mutations: self.mutation_quotas.allowance(self.working.image(), incoming),
         };
         if let Request::BrokerRegistration(registration) = incoming.request() {
             let id = NodeId(registration.broker_id);

@@ -136,7 +136,11 @@ async fn accept(
             peer,
             closed: closed.clone(),
         };
+        let gate = Arc::clone(&sockets.address_gate);
         runtime.spawn(async move {
+            let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
+                return;
+            };
             connection.run().await;
             drop(permit);
         });

@@ -13,6 +13,7 @@ use protocol::ids::NodeId;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use super::address_gate::AddressGate;
 use crate::connection::listener_purpose::ListenerPurpose;
 use crate::peers::NodeAddresses;
 use crate::ports::{Ports, reachable};
@@ -96,6 +97,8 @@ pub struct Sockets {
     client_limits: AcceptLimits,
     broker_limits: AcceptLimits,
     controller_limits: AcceptLimits,
+    /// The limits per address, over all listeners.
+    pub address_gate: Arc<AddressGate>,
 }
 
 impl Sockets {
@@ -130,6 +133,7 @@ impl Sockets {
             released: tokio::sync::Mutex::new(released),
             opened: CancellationToken::new(),
             closed: CancellationToken::new(),
+            address_gate: Arc::default(),
             client_limits: AcceptLimits::new(config.network.max_connections),
             broker_limits: AcceptLimits::new(config.network.max_connections),
             controller_limits: AcceptLimits::new(config.network.max_connections),

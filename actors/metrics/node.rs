@@ -37,6 +37,12 @@ const OFFLINE_PARTITIONS: Definition = Definition {
     labels: &[],
 };
 
+const THROTTLE_SECONDS: Definition = Definition {
+    name: "heliograph_throttle_seconds_total",
+    help: "Time for which quotas muted connections.",
+    labels: &["request"],
+};
+
 const REQUESTS: Definition = Definition {
     name: "heliograph_requests_total",
     help: "Requests received over sockets.",
@@ -80,6 +86,7 @@ pub fn collect(broker: &Broker, families: &mut Families) {
         families.add(&REQUESTS, &labels, totals.requests.get() as f64);
         families.add(&REQUEST_BYTES, &labels, totals.request_bytes.get() as f64);
         families.add(&RESPONSE_BYTES, &labels, totals.response_bytes.get() as f64);
+        families.add(&THROTTLE_SECONDS, &labels, totals.throttle_micros.get() as f64 / 1e6);
     }
 }
 

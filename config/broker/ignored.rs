@@ -8,7 +8,7 @@ use crate::error::{Fault, nearest};
 use crate::listener::{ListenerKind, Listeners};
 use crate::listener_prefix::ListenerKey;
 use crate::properties::Properties;
-use crate::schema::{Function, Key, Scope, split_list};
+use crate::schema::{Function, Key, Scope};
 
 /// Kafka passes settings with these prefixes on to plugins.
 const PLUGIN_PREFIXES: [&str; 4] =
@@ -144,8 +144,6 @@ fn risk(key: &Key, raw: &str) -> Option<&'static str> {
     if raw.trim().is_empty() || key.is_default(raw) {
         return None;
     }
-    // A limit of zero connections is how Kafka's users lock addresses out.
-    let is_zero = |limit: &String| limit.rsplit(':').next().map(str::trim) == Some("0");
     match key.name {
         "alter.config.policy.class.name" | "create.topic.policy.class.name" => {
             Some("requests that the policy forbids would succeed")
@@ -154,11 +152,6 @@ fn risk(key: &Key, raw: &str) -> Option<&'static str> {
         "ssl.engine.factory.class" => Some("its checks of certificates would not run"),
         "config.providers" => Some("placeholders in other settings would be taken literally"),
         "remote.log.storage.system.enable" => Some("records would never reach tiered storage"),
-        "max.connections.per.ip" | "max.connections.per.ip.overrides"
-            if split_list(raw).iter().any(is_zero) =>
-        {
-            Some("addresses that are allowed no connection would get one")
-        }
         _ => None,
     }
 }

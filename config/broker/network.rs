@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::quotas::{self, QuotaWindows};
 use crate::layers::Resolved;
 
 /// Bounds on sockets and requests.
@@ -13,6 +14,10 @@ pub struct NetworkConfig {
     pub listen_backlog: u32,
     /// `max.connections`.
     pub max_connections: usize,
+    /// `quota.window.*`.
+    pub quota_windows: QuotaWindows,
+    /// `controller.quota.window.*`.
+    pub controller_quota_windows: QuotaWindows,
     /// `connections.max.idle.ms`; `None` means never.
     pub connections_max_idle: Option<Duration>,
     /// `queued.max.request.bytes`; `None` lets the node choose.
@@ -34,6 +39,8 @@ pub(super) fn read(values: &Resolved) -> NetworkConfig {
         listen_backlog: u32::try_from(values.number("socket.listen.backlog.size"))
             .expect("the table says INT, at least 1"),
         max_connections: values.size("max.connections"),
+        quota_windows: quotas::windows("quota.window", values),
+        controller_quota_windows: quotas::windows("controller.quota.window", values),
         connections_max_idle: (idle >= 0).then(|| Duration::from_millis(idle.unsigned_abs())),
         queued_max_request_bytes: usize::try_from(values.number("queued.max.request.bytes")).ok(),
         fetch_session_slots: values.size("max.incremental.fetch.session.cache.slots"),

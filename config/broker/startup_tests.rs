@@ -117,7 +117,7 @@ fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
     let known = [
         "num.io.threads",
         "ssl.keystore.password",
-        "max.connections.per.ip",
+        "max.connection.creation.rate",
         "rsm.config.secret",
         "listener.name.plaintext.max.connections",
         "listener.name.unused.principal.builder.class",
@@ -148,7 +148,7 @@ fn settings_that_protect_data_or_restrict_access_are_refused() {
         "config.providers=file",
         "remote.log.storage.system.enable=true",
         "max.connections.per.ip=0",
-        "max.connections.per.ip.overrides=a:5,b:0",
+        "max.connections.per.ip.overrides=a:5,b",
         "security.inter.broker.protocol=SSL",
         "log.dirs=/a,/b",
         "log.dir=/a,/b",

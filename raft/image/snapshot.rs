@@ -32,6 +32,7 @@ impl MetadataImage {
         for topic in self.topics.iter() {
             push_topic(&mut records, topic);
         }
+        records.extend(self.quotas.records());
         self.push_configs(&mut records);
         self.push_mirrors(&mut records);
         let answers = self.answers.iter();

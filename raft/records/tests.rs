@@ -4,6 +4,7 @@ use bincode::Options;
 
 use super::*;
 use crate::acl::{Operation, PatternType, Permission, ResourceType};
+use crate::quotas::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
 
 /// One of each record, with no field at its default.
 #[expect(clippy::too_many_lines, reason = "a flat list of one literal for each variant")]
@@ -53,6 +54,15 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
         }),
         MetadataRecord::Acl(acl()),
         MetadataRecord::RemoveAcl(acl()),
+        MetadataRecord::ClientQuota(ClientQuota {
+            entity: QuotaEntity {
+                user: EntityName::Exact("u".into()),
+                client_id: EntityName::Default,
+                ip: EntityName::Absent,
+            },
+            key: QuotaKey::ConsumerByteRate,
+            value: Some(QuotaValue(1024.0)),
+        }),
         MetadataRecord::ProducerIds(ProducerIds {
             broker: NodeId(1),
             broker_epoch: BrokerEpoch(5),

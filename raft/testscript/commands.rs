@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::features::{bootstrap_records, registration_features};
 use crate::image::ExplicitSettings;
 use crate::mirrors::StartArgs;
+use crate::quotas::MutationAllowance;
 use crate::topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, TopicDefaults,
 };
@@ -289,7 +290,8 @@ fn create(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         topic_ids: &topic_ids,
         seed: args.get("seed").unwrap_or(0),
     };
-    let decision = script.image.decide_create_topics(&request, creation);
+    let decision =
+        script.image.decide_create_topics(&request, creation, MutationAllowance::UNLIMITED);
     finish(script, Ok(decision), |response| {
         let result = |t: &create_topics_response::CreatableTopicResult| {
             outcome(&t.name, t.error_code, t.error_message.as_deref())
@@ -321,7 +323,7 @@ fn delete(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     });
     let request =
         DeleteTopicsRequest { topics: by_name.chain(by_id).collect(), ..Default::default() };
-    let decision = script.image.decide_delete_topics(&request);
+    let decision = script.image.decide_delete_topics(&request, MutationAllowance::UNLIMITED);
     finish(script, Ok(decision), |response| {
         let result = |t: &delete_topics_response::DeletableTopicResult| {
             let name = t.name.as_deref().unwrap_or("?");
@@ -347,7 +349,12 @@ fn grow(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         ..CreatePartitionsRequest::default()
     };
     let authority = authority(args);
-    let decision = script.image.decide_create_partitions(&request, authority, 0);
+    let decision = script.image.decide_create_partitions(
+        &request,
+        authority,
+        0,
+        MutationAllowance::UNLIMITED,
+    );
     finish(script, Ok(decision), |response| {
         let result = |t: &create_partitions_response::CreatePartitionsTopicResult| {
             outcome(&t.name, t.error_code, t.error_message.as_deref())

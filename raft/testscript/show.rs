@@ -41,6 +41,7 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
             let value = r.value.as_deref().map_or("(removed)".to_owned(), |v| format!("= {v}"));
             format!("Config {:?} '{}' {} {value}", r.resource, r.name, r.key)
         }
+        MetadataRecord::ClientQuota(r) => format!("{r:?}"),
         MetadataRecord::ProducerIds(r) => {
             format!("ProducerIds broker={} next={}", r.broker, r.next_producer_id)
         }

@@ -11,6 +11,7 @@ use super::MIRROR_STATE;
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::{MetadataImage, TopicImage};
+use crate::quotas::MutationAllowance;
 use crate::records::{Listing, MetadataRecord, MirrorTopicListing, RemoveTopic};
 
 /// How a request names a topic.
@@ -36,6 +37,7 @@ impl MetadataImage {
     pub fn decide_delete_topics(
         &self,
         request: &DeleteTopicsRequest,
+        mut allowance: MutationAllowance,
     ) -> Decision<DeleteTopicsResponse> {
         let mut records = Vec::new();
         let mut response = DeleteTopicsResponse::default();
@@ -44,13 +46,16 @@ impl MetadataImage {
                 let reason = "The topic appears more than once in the request.".to_owned();
                 Err(Error::InvalidRequest { reason })
             } else {
-                found.and_then(|topic| self.check_not_needed(topic))
+                found
+                    .and_then(|topic| self.check_not_needed(topic))
+                    .and_then(|topic| allowance.spend(topic.partitions.len()).map(|()| topic))
             };
             if let Ok(topic) = &outcome {
                 records.extend(removal(topic));
             }
             response.responses.push(result(mention, &outcome));
         }
+        response.throttle_time_ms = allowance.throttle_time_ms();
         Decision::new(records, response)
     }
 

@@ -15,6 +15,7 @@ use super::{
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::{MetadataImage, TopicImage};
+use crate::quotas::MutationAllowance;
 use crate::records::{MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop};
 
 /// On whose behalf topics are changed.
@@ -33,6 +34,7 @@ impl MetadataImage {
         request: &CreatePartitionsRequest,
         authority: Authority,
         seed: u64,
+        mut allowance: MutationAllowance,
     ) -> Decision<CreatePartitionsResponse> {
         let too_many = check_new_partitions(self.added_partitions(request)).err();
         let mut seen: BTreeSet<&str> = BTreeSet::new();
@@ -47,6 +49,11 @@ impl MetadataImage {
             } else {
                 Err(Error::InvalidRequest { reason: "Duplicate topic name.".to_owned() })
             };
+            let outcome = outcome.and_then(|added| {
+                let partitions =
+                    added.iter().filter(|it| matches!(it, MetadataRecord::Partition(_)));
+                allowance.spend(partitions.count()).map(|()| added)
+            });
             let (error_code, error_message) = match outcome {
                 Ok(added) => {
                     records.extend(added);
@@ -60,6 +67,7 @@ impl MetadataImage {
         if request.validate_only {
             records.clear();
         }
+        response.throttle_time_ms = allowance.throttle_time_ms();
         Decision::new(records, response)
     }
 

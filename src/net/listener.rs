@@ -215,6 +215,14 @@ pub async fn host_name() -> io::Result<String> {
     tokio::task::spawn_blocking(look_up).await?
 }
 
+/// The IP addresses of a host name, or the address that `host` spells.
+///
+/// # Errors
+/// The name cannot be resolved.
+pub async fn addresses_of(host: &str) -> io::Result<Vec<IpAddr>> {
+    Ok(lookup_host((host, 0)).await?.map(|address| address.ip().to_canonical()).collect())
+}
+
 fn bind(address: SocketAddr) -> io::Result<BoundSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_reuse_address(true)?;

@@ -21,7 +21,7 @@ use raft::ResourceKind;
 use crate::fixture::{Fixture, OpenConnection, eventually};
 
 /// Sends a request in the given version, which a client would choose itself.
-async fn ask<T>(fixture: &Fixture, node: i32, version: i16, request: impl Into<Request>) -> T
+pub async fn ask<T>(fixture: &Fixture, node: i32, version: i16, request: impl Into<Request>) -> T
 where
     T: TryFrom<Response, Error = protocol::Error>,
 {

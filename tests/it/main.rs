@@ -37,6 +37,7 @@ mod mirror_successors;
 mod mirror_supervision;
 mod mirror_sync;
 mod mirror_topologies;
+mod mutation_quota;
 mod replication;
 mod serving;
 mod supervision;

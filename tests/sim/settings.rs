@@ -53,12 +53,15 @@ const SETTINGS: [(Option<&str>, &str, &str); 22] = [
 
 /// Settings without an effect on this workload. Controllers read the first from the metadata at
 /// each election. The second needs several replicas: actors/partition/min_isr_tests.rs changes it.
-/// The others limit mirrors, and tests/interop/test_throttles.py changes them.
-const OTHERS: [&str; 4] = [
+/// The others limit mirrors and connections: tests/interop/test_throttles.py and test_quotas.py
+/// change them.
+const OTHERS: [&str; 6] = [
     "unclean.leader.election.enable",
     "min.insync.replicas",
     "mirror.replication.throttled.rate",
     "mirror.replication.throttled.replicas",
+    "max.connections.per.ip",
+    "max.connections.per.ip.overrides",
 ];
 
 /// Codes of a topic and of a broker in AlterConfigs.

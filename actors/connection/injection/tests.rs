@@ -46,6 +46,7 @@ fn samples(api: ApiKey) -> Vec<(i16, Request)> {
                 .iter_mut()
                 .zip(0..)
                 .for_each(|(topic, number)| topic.name = Some(format!("t{number}"))),
+            Request::AlterClientQuotas(it) => it.entries.push(Default::default()),
             Request::CreateAcls(it) if it.creations.is_empty() => return None,
             Request::DeleteAcls(it) if it.filters.is_empty() => return None,
             _ => {}

@@ -1,0 +1,110 @@
+//! The settings for quotas and for connection limits per address. The quotas themselves are in
+//! the cluster's metadata.
+
+use std::time::Duration;
+
+use crate::error::Fault;
+use crate::layers::Resolved;
+use crate::schema::{Key, Kind, Valid, split_list};
+
+pub(crate) const KEYS: &[Key] = &[
+    Key::new(
+        "controller.quota.window.num",
+        Kind::Int,
+        Some("11"),
+        "For how many windows a client can save up its controller_mutation_rate.",
+    )
+    .at_least(1),
+    Key::new(
+        "controller.quota.window.size.seconds",
+        Kind::Int,
+        Some("1"),
+        "The length of a window for controller_mutation_rate.",
+    )
+    .at_least(1),
+    Key::new(
+        "max.connections.per.ip",
+        Kind::Int,
+        Some("2147483647"),
+        "Maximum number of connections from one address. 0 admits only those with an override.",
+    )
+    .at_least(0)
+    .cluster_wide(),
+    Key::new(
+        "max.connections.per.ip.overrides",
+        Kind::String,
+        Some(""),
+        "Other limits for some hosts or addresses, such as app-1:100,127.0.0.1:200.",
+    )
+    .valid(Valid::HostCounts)
+    .cluster_wide(),
+    Key::new(
+        "quota.window.num",
+        Kind::Int,
+        Some("11"),
+        "For how many windows a client can save up a quota that it does not use.",
+    )
+    .at_least(1),
+    Key::new(
+        "quota.window.size.seconds",
+        Kind::Int,
+        Some("1"),
+        "The length of a quota window. A new client may use one window's quota at once.",
+    )
+    .at_least(1),
+];
+
+/// The time over which the use of a quota is averaged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct QuotaWindows {
+    /// `quota.window.size.seconds`.
+    pub single: Duration,
+    /// That times `quota.window.num`.
+    pub total: Duration,
+}
+
+pub(super) fn windows(prefix: &str, values: &Resolved) -> QuotaWindows {
+    let single = Duration::from_secs(values.size32(&format!("{prefix}.size.seconds")).into());
+    QuotaWindows { single, total: single * values.size32(&format!("{prefix}.num")) }
+}
+
+/// How many connections an address may have.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AddressLimits {
+    /// `max.connections.per.ip`.
+    pub connections_max: usize,
+    /// `max.connections.per.ip.overrides`: host names or addresses, each with its limit.
+    pub overrides: Vec<(String, usize)>,
+}
+
+impl AddressLimits {
+    pub(crate) fn read(values: &Resolved) -> AddressLimits {
+        let overrides = values.text("max.connections.per.ip.overrides");
+        AddressLimits {
+            connections_max: values.size("max.connections.per.ip"),
+            overrides: overrides.and_then(|text| host_counts(&text).ok()).unwrap_or_default(),
+        }
+    }
+
+    /// Refuses limits under which nobody could connect, not even to change them.
+    pub(crate) fn check(&self) -> Result<(), Fault> {
+        if self.connections_max > 0 || self.overrides.iter().any(|(_, count)| *count > 0) {
+            return Ok(());
+        }
+        Err(Fault::conflict(
+            "'max.connections.per.ip' can be 0 only if 'max.connections.per.ip.overrides' admits \
+             an address",
+        ))
+    }
+}
+
+/// Parses `host:count,host:count`.
+pub(crate) fn host_counts(text: &str) -> Result<Vec<(String, usize)>, String> {
+    let pair = |entry: &String| {
+        let (host, count) = entry.rsplit_once(':')?;
+        let host = Some(host.trim().trim_matches(['[', ']'])).filter(|host| !host.is_empty())?;
+        Some((host.to_owned(), count.trim().parse().ok()?))
+    };
+    let pairs: Option<_> = split_list(text).iter().map(pair).collect();
+    pairs.ok_or_else(|| "it must be a list of host:count".to_owned())
+}
