@@ -1,6 +1,7 @@
 //! The command line: picks the subcommand, also by the name the binary was called under. Owns the
 //! list of subcommands; each does its work in a file of its own.
 
+mod acls;
 mod chaos;
 mod configs;
 mod demo;
@@ -34,8 +35,14 @@ use crate::folder;
 use crate::library::cluster::main_runtime;
 
 /// Called by one of these names, or with `.sh` after it, the binary is that tool alone.
-const TOOLS: [&str; 5] =
-    ["kafka-configs", "kafka-dump-log", "kafka-features", "kafka-mirrors", "kafka-storage"];
+const TOOLS: [&str; 6] = [
+    "kafka-acls",
+    "kafka-configs",
+    "kafka-dump-log",
+    "kafka-features",
+    "kafka-mirrors",
+    "kafka-storage",
+];
 
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
 #[derive(Parser)]
@@ -56,6 +63,8 @@ enum Command {
     KafkaMirrors(mirrors::Arguments),
     #[command(name = "kafka-configs", version)]
     KafkaConfigs(configs::Arguments),
+    #[command(name = "kafka-acls", version)]
+    KafkaAcls(acls::Arguments),
     #[command(name = "kafka-features", version)]
     KafkaFeatures(features::Arguments),
     #[command(name = "kafka-dump-log", version)]
@@ -77,6 +86,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::Chaos(arguments) }) => chaos::run(arguments),
         Ok(Arguments { command: Command::KafkaMirrors(arguments) }) => mirrors::run(&arguments),
         Ok(Arguments { command: Command::KafkaConfigs(arguments) }) => configs::run(&arguments),
+        Ok(Arguments { command: Command::KafkaAcls(arguments) }) => acls::run(&arguments),
         Ok(Arguments { command: Command::KafkaFeatures(arguments) }) => features::run(&arguments),
         Ok(Arguments { command: Command::KafkaDumpLog(arguments) }) => dump_log::run(&arguments),
         Ok(Arguments { command: Command::KafkaStorage(arguments) }) => {

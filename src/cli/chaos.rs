@@ -13,7 +13,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use console::Term;
 use control::ErrorKind;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use net::JsonApi;
 use serde::Serialize;
 
@@ -21,6 +20,7 @@ use self::action::Action;
 use self::processes::Processes;
 use super::columns::{printable, terminal_width};
 use super::interrupt::Interrupt;
+use super::progress::with_spinner;
 use super::say;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -161,21 +161,6 @@ impl Output {
         self.print(&error, "");
         eprintln!("heliograph chaos: {}", printable(&error.message));
     }
-}
-
-/// Shows a spinner on a terminal once `work` has taken a second.
-async fn with_spinner<T>(label: &str, work: impl Future<Output = T>) -> T {
-    let mut work = Box::pin(work);
-    if let Ok(result) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
-        return result;
-    }
-    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
-    let spinner = ProgressBar::new_spinner()
-        .with_style(style.expect("the template is valid"))
-        .with_message(label.to_owned())
-        .with_finish(ProgressFinish::AndClear);
-    spinner.enable_steady_tick(Duration::from_millis(100));
-    work.await
 }
 
 #[cfg(test)]

@@ -6,13 +6,18 @@ use std::fmt::Debug;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use config::HostPort;
+use anyhow::{Context, Result, anyhow, bail};
 use config::schema::split_list;
+use config::{HostPort, SourceSecurity};
 use net::{Client, ClientOptions, EndpointType};
 use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
 
 use super::columns::{paragraph, terminal_width};
+use super::progress::with_spinner;
+
+/// Time limit for a response, including the election of a controller.
+pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Time limit for finding a server that responds at all.
 pub const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
@@ -43,8 +48,10 @@ impl Bootstrap {
     }
 
     /// A client for these addresses. Does not connect yet.
-    pub fn client(self, client_id: &str) -> Client {
-        let options = ClientOptions::new(self.addresses, client_id, u64::from(std::process::id()));
+    pub fn client(self, settings: &ClientSettings) -> Client {
+        let seed = u64::from(std::process::id());
+        let options = ClientOptions::new(self.addresses, &settings.client_id, seed)
+            .secured(&settings.security);
         Client::new(ClientOptions { endpoint_type: self.endpoint_type, ..options })
     }
 }
@@ -79,36 +86,67 @@ pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>> {
     config::parse_properties(&text).with_context(|| path.display().to_string())
 }
 
-/// Reads the client id from `--command-config`; without one, it is the tool's name. Refuses
-/// security settings, which are not built yet, and prints a note on those that it ignores.
-pub fn client_id(command_config: Option<&Path>, tool: &str) -> Result<String> {
-    let mut client_id = tool.to_owned();
-    let Some(path) = command_config else {
-        return Ok(client_id);
-    };
-    let settings = read_properties(path)?;
-    for (key, value) in &settings {
-        match (key.as_str(), value.as_str()) {
-            ("client.id", value) => value.clone_into(&mut client_id),
-            ("security.protocol", value) if value.eq_ignore_ascii_case("PLAINTEXT") => {}
-            (key, _) if config::is_ignored_client_key(key) => {}
-            // The option decides, as in Kafka's tools.
-            ("bootstrap.servers", _) => {}
-            _ => bail!("{}: '{key}' is not built yet: remove it", path.display()),
-        }
-    }
-    if let Some(note) =
-        config::ignored_keys_note(settings.keys().filter(|key| *key != "client.id"))
-    {
-        eprint!("{}", paragraph(&note, terminal_width()));
-    }
-    Ok(client_id)
+/// What a tool calls itself, and how it logs in.
+#[derive(Debug, Clone)]
+pub struct ClientSettings {
+    /// `client.id`.
+    pub client_id: String,
+    /// `security.protocol`, `ssl.*` and `sasl.*`.
+    pub security: SourceSecurity,
 }
 
-/// A client for the cluster. Does not connect yet.
+impl ClientSettings {
+    /// Reads `--command-config`, and prints a note on the settings that it ignores. The client id
+    /// is the tool's name unless the file has one.
+    pub fn read(command_config: Option<&Path>, tool: &str) -> Result<ClientSettings> {
+        let Some(path) = command_config else { return Ok(ClientSettings::plain(tool)) };
+        let mut settings = read_properties(path)?;
+        let client_id = settings.remove("client.id").unwrap_or_else(|| tool.to_owned());
+        // The option decides, as in Kafka's tools.
+        settings.remove("bootstrap.servers");
+        if let Some(key) = settings.keys().find(|key| key.starts_with("mirror.")) {
+            bail!("{}: '{key}' is a setting of mirrors, not of clients", path.display());
+        }
+        let security =
+            config::client_security(&settings).with_context(|| path.display().to_string())?;
+        if let Some(note) = config::ignored_keys_note(settings.keys()) {
+            eprint!("{}", paragraph(&note, terminal_width()));
+        }
+        Ok(ClientSettings { client_id, security })
+    }
+
+    fn plain(client_id: &str) -> ClientSettings {
+        ClientSettings { client_id: client_id.to_owned(), security: SourceSecurity::default() }
+    }
+}
+
+/// A client without TLS or a login. Does not connect yet.
 pub fn client(bootstrap: &[String], client_id: &str) -> Client {
+    secured_client(bootstrap, &ClientSettings::plain(client_id))
+}
+
+/// A client for the cluster's brokers. Does not connect yet.
+pub fn secured_client(bootstrap: &[String], settings: &ClientSettings) -> Client {
     Bootstrap { addresses: bootstrap.to_vec(), endpoint_type: EndpointType::Brokers }
-        .client(client_id)
+        .client(settings)
+}
+
+/// Sends a request that any node can answer.
+pub async fn call<T>(client: &Client, request: impl Into<Request>) -> Result<T>
+where
+    T: TryFrom<Response, Error = protocol::Error>,
+{
+    let response = Box::pin(send_to_a_broker(client, request.into(), DEADLINE));
+    Ok(T::try_from(with_spinner("waiting for the cluster", response).await?)?)
+}
+
+/// Turns a response's error code into an error.
+pub fn check(code: i16, message: Option<&str>) -> Result<()> {
+    let known = ErrorCode::from_code(code);
+    if known.is_none() {
+        return Ok(());
+    }
+    Err(anyhow!(failure_text(&known, code, message, known.message())))
 }
 
 /// Tries the brokers, or the controllers, in turn until the request may have reached one of them.
@@ -169,14 +207,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_settings_that_are_not_built_are_refused() {
+    fn command_config_gives_the_login_and_refuses_settings_without_effect() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let text = "bootstrap.servers=a:1\nclient.id=me\nacks=1\nsecurity.protocol=PLAINTEXT\n";
-        std::fs::write(file.path(), text).unwrap();
-        assert_eq!(client_id(Some(file.path()), "tool").unwrap(), "me");
-        assert_eq!(client_id(None, "tool").unwrap(), "tool");
-        std::fs::write(file.path(), "sasl.mechanism=PLAIN\n").unwrap();
-        let message = client_id(Some(file.path()), "tool").unwrap_err().to_string();
-        assert!(message.contains("sasl.mechanism"), "{message}");
+        let read = |text: &str| {
+            std::fs::write(file.path(), text).unwrap();
+            ClientSettings::read(Some(file.path()), "tool")
+        };
+        let login = "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+                     required username=\"a\" password=\"b\";";
+        let settings = read(&format!("client.id=me\nacks=1\nsecurity.protocol=sasl_ssl\n{login}"));
+        let ClientSettings { client_id, security } = settings.unwrap();
+        assert!(client_id == "me" && security.tls.is_some() && security.sasl.is_some());
+        assert_eq!(read("bootstrap.servers=a:1").unwrap().client_id, "tool");
+        for line in [login, "ssl.nonsense=1", "mirror.groups.include=a"] {
+            let message = format!("{:#}", read(line).unwrap_err());
+            assert!(message.contains(line.split_once('=').unwrap().0), "{message}");
+        }
     }
 }

@@ -1,9 +1,12 @@
-//! `heliograph kafka-configs`: shows and changes the settings of topics, brokers and mirrors while
-//! they run, with the options and texts of Kafka's own tool. Owns the arguments, the lines printed
-//! and the exit code. Talks to brokers only over the wire, through [`admin`].
+//! `heliograph kafka-configs`: shows and changes settings, quotas and SCRAM credentials of a
+//! running cluster, with the options and texts of Kafka's own tool. Owns the arguments
+//! and the exit code. Talks to brokers only over the wire.
 
 mod admin;
+mod credentials;
+mod entity_names;
 mod plan;
+mod quotas;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,6 +16,7 @@ use protocol::messages::describe_configs_response::DescribeConfigsResourceResult
 
 use super::{cluster, say};
 use admin::ConfigAdmin;
+use entity_names::EntityNames;
 use plan::{Action, Entity, Plan};
 
 const EXAMPLES: &str = "\
@@ -27,14 +31,25 @@ Examples:
       --add-config retention.ms=86400000 --delete-config segment.ms
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --entity-type brokers --entity-default --describe
+  heliograph kafka-configs --bootstrap-server localhost:9092 \\
+      --user alice --client shop --alter --add-config consumer_byte_rate=1048576
+  heliograph kafka-configs --bootstrap-server localhost:9092 \\
+      --user alice --alter --add-config 'SCRAM-SHA-512=[password=secret]'
+
+Quotas of users and clients:
+  producer_byte_rate, consumer_byte_rate  bytes per second, on each broker
+  request_percentage        percent of a thread's time, on each broker
+  controller_mutation_rate  partitions created or deleted per second
+Quotas of ips:
+  connection_creation_rate  connections per second, on each broker
 
 A change takes effect at once. A mirror with a new address connects to it.
 
 Exit codes:
   0  done; also --describe of a topic or broker that does not exist
-  1  invalid usage, a refused change (nothing is changed then), or no response";
+  1  invalid usage, a refused change, or no response";
 
-/// Show and change the settings of topics, brokers and mirrors.
+/// Show and change settings, quotas and SCRAM credentials.
 #[derive(clap::Args, Default)]
 #[command(after_help = EXAMPLES, override_usage = "heliograph kafka-configs [OPTIONS]")]
 #[command(arg_required_else_help = true)]
@@ -57,15 +72,11 @@ pub struct Arguments {
     /// With --describe: also those that were not set at run time
     #[arg(long)]
     all: bool,
-    /// topics, brokers or mirrors
+    /// topics, brokers, mirrors, users, clients or ips; users and clients can be combined
     #[arg(long, value_name = "TYPE")]
-    entity_type: Option<String>,
-    /// Name of the topic or mirror, or id of the broker
-    #[arg(long, value_name = "NAME")]
-    entity_name: Option<String>,
-    /// The default of all brokers
-    #[arg(long)]
-    entity_default: bool,
+    entity_type: Vec<String>,
+    #[command(flatten)]
+    entity_names: EntityNames,
     /// Short for --entity-type topics --entity-name NAME
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
@@ -75,6 +86,24 @@ pub struct Arguments {
     /// Short for --entity-type brokers --entity-default
     #[arg(long)]
     broker_defaults: bool,
+    /// Short for --entity-type users --entity-name NAME
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Short for --entity-type users --entity-default
+    #[arg(long)]
+    user_defaults: bool,
+    /// Short for --entity-type clients --entity-name ID
+    #[arg(long, value_name = "ID")]
+    client: Option<String>,
+    /// Short for --entity-type clients --entity-default
+    #[arg(long)]
+    client_defaults: bool,
+    /// Short for --entity-type ips --entity-name ADDRESS
+    #[arg(long, value_name = "ADDRESS")]
+    ip: Option<String>,
+    /// Short for --entity-type ips --entity-default
+    #[arg(long)]
+    ip_defaults: bool,
     // Not a doc comment: rustdoc takes the brackets for a link.
     #[arg(
         long,
@@ -110,12 +139,31 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 async fn execute(arguments: &Arguments, plan: Plan) -> Result<()> {
-    let client_id = cluster::client_id(arguments.command_config.as_deref(), "kafka-configs")?;
-    let admin = ConfigAdmin::new(plan.bootstrap.client(&client_id));
+    let settings =
+        cluster::ClientSettings::read(arguments.command_config.as_deref(), "kafka-configs")?;
+    let client = plan.bootstrap.client(&settings);
+    let admin = ConfigAdmin::new(client.clone());
     match plan.action {
         Action::Alter { entity, add, delete } => {
             admin.alter(&entity, add, delete).await?;
-            say(&altered(&entity));
+            say(&altered(entity.kind.plural(), &entity.name));
+        }
+        Action::AlterQuotas { parts, add, delete } => {
+            quotas::alter(&client, &parts, add, delete).await?;
+            let (kind, name) = &parts[0];
+            say(&altered(kind.plural, name.as_deref().unwrap_or_default()));
+        }
+        Action::AlterCredentials { user, add, delete } => {
+            credentials::alter(&client, &user, &add, &delete).await?;
+            say(&altered(quotas::USERS.plural, &user));
+        }
+        Action::DescribeQuotas { parts } => {
+            say(&quotas::describe(&client, &parts).await?);
+            if let [(quotas::USERS, user)] = parts.as_slice()
+                && user.as_deref() != Some("")
+            {
+                say(&credentials::describe(&client, user.as_deref()).await?);
+            }
         }
         Action::Describe { kind, name: Some(name), all } => {
             describe(&admin, &Entity { kind, name }, all).await?;
@@ -145,12 +193,11 @@ async fn describe(admin: &ConfigAdmin, entity: &Entity, all: bool) -> Result<()>
     Ok(())
 }
 
-fn altered(entity: &Entity) -> String {
-    let (kind, name) = (entity.kind, &entity.name);
+fn altered(plural: &str, name: &str) -> String {
     if name.is_empty() {
-        format!("Completed updating default config for {} in the cluster.\n", kind.plural())
+        format!("Completed updating default config for {plural} in the cluster.\n")
     } else {
-        format!("Completed updating config for {} {name}.\n", kind.singular())
+        format!("Completed updating config for {} {name}.\n", plural.trim_end_matches('s'))
     }
 }
 
@@ -229,7 +276,7 @@ mod tests {
         let text = described(&all_brokers, settings(), false);
         assert_eq!(text, "Default configs for brokers in the cluster are:\n");
         let text = "Completed updating default config for brokers in the cluster.\n";
-        assert_eq!(altered(&all_brokers), text);
-        assert_eq!(altered(&mirror), "Completed updating config for mirror dr.\n");
+        assert_eq!(altered("brokers", ""), text);
+        assert_eq!(altered("mirrors", "dr"), "Completed updating config for mirror dr.\n");
     }
 }

@@ -166,8 +166,9 @@ async fn execute(arguments: &Arguments) -> Result<()> {
         arguments.bootstrap_server.as_deref(),
         arguments.bootstrap_controller.as_deref(),
     )?;
-    let client_id = cluster::client_id(arguments.command_config.as_deref(), "kafka-features")?;
-    let client = bootstrap.client(&client_id);
+    let settings =
+        cluster::ClientSettings::read(arguments.command_config.as_deref(), "kafka-features")?;
+    let client = bootstrap.client(&settings);
     let change = match &arguments.action {
         Action::Describe => {
             let features = describe(&client).await?;

@@ -256,8 +256,9 @@ fn report(outcome: &Outcome) -> ExitCode {
 }
 
 async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Outcome> {
-    let client_id = cluster::client_id(arguments.command_config.as_deref(), "kafka-mirrors")?;
-    let admin = MirrorAdmin::new(&plan.bootstrap, &client_id);
+    let settings =
+        cluster::ClientSettings::read(arguments.command_config.as_deref(), "kafka-mirrors")?;
+    let admin = MirrorAdmin::with_client(cluster::secured_client(&plan.bootstrap, &settings));
     dialect::check_options(&admin, arguments).await?;
     match &plan.action {
         Action::Create { mirror, config } => create(&admin, mirror, config).await,

@@ -4,7 +4,7 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 /// The progress of one step.
 #[derive(Debug)]
@@ -59,4 +59,19 @@ impl Progress {
             eprintln!();
         }
     }
+}
+
+/// Shows a spinner on a terminal once `work` has taken a second.
+pub async fn with_spinner<T>(label: &str, work: impl Future<Output = T>) -> T {
+    let mut work = Box::pin(work);
+    if let Ok(result) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
+        return result;
+    }
+    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
+    let spinner = ProgressBar::new_spinner()
+        .with_style(style.expect("the template is valid"))
+        .with_message(label.to_owned())
+        .with_finish(ProgressFinish::AndClear);
+    spinner.enable_steady_tick(Duration::from_millis(100));
+    work.await
 }

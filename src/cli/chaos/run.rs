@@ -21,6 +21,7 @@ use self::workload::Workload;
 use super::action::millis;
 use super::processes::Processes;
 use super::{Output, with_spinner};
+use crate::cli::cluster::ClientSettings;
 use crate::cli::interrupt::Interrupt;
 
 const EXIT_VIOLATION: u8 = 2;
@@ -47,6 +48,9 @@ pub struct Arguments {
     /// Produce and consume on a temporary topic meanwhile, and end with a verdict
     #[arg(long)]
     check: bool,
+    /// Client properties with which --check connects to the brokers
+    #[arg(long, value_name = "FILE", requires = "check")]
+    command_config: Option<PathBuf>,
     /// Only print the steps, in the format of a plan
     #[arg(long, conflicts_with = "check")]
     dry_run: bool,
@@ -70,7 +74,10 @@ pub async fn run(
     let mut workload = None;
     if arguments.check {
         let status = processes.status().await?;
-        workload = Some(with_spinner("creating a topic", Workload::start(&status)).await?);
+        let settings =
+            ClientSettings::read(arguments.command_config.as_deref(), workload::CLIENT_ID)?;
+        workload =
+            Some(with_spinner("creating a topic", Workload::start(&status, settings)).await?);
     }
     let applied = apply(processes, &steps, arguments.plan.is_none(), &interrupt, output).await;
     let undone = undo_all(processes, output).await.context("the cluster did not recover");

@@ -2,7 +2,6 @@
 //! prints nothing.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use net::{Client, Dialect, EndpointType};
@@ -19,11 +18,8 @@ use protocol::messages::{
 };
 
 use super::plan::{Entity, EntityType};
-use crate::cli::cluster;
+use crate::cli::cluster::{self, DEADLINE, check};
 use crate::cli::columns::{paragraph, terminal_width};
-
-/// Time limit for a response, including the election of a controller.
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The operations on a setting.
 const SET: i8 = 0;
@@ -155,12 +151,4 @@ impl ConfigAdmin {
             _ => cluster::send_to_a_broker(&self.client, request, DEADLINE).await,
         }
     }
-}
-
-fn check(code: i16, message: Option<&str>) -> Result<()> {
-    let known = ErrorCode::from_code(code);
-    if known.is_none() {
-        return Ok(());
-    }
-    Err(anyhow!(cluster::failure_text(&known, code, message, known.message())))
 }

@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
+use config::ScramMechanism;
 use config::schema::split_list;
 
 use super::Arguments;
+use super::quotas::{Part, QUOTA_TYPES, USERS};
 use crate::cli::cluster;
 
 /// A validated action on one cluster.
@@ -18,13 +20,19 @@ pub struct Plan {
     pub action: Action,
 }
 
-/// The two actions and their arguments.
+/// The actions and their arguments.
 #[derive(Debug, PartialEq)]
 pub enum Action {
     /// Changes settings of one entity.
     Alter { entity: Entity, add: BTreeMap<String, String>, delete: Vec<String> },
     /// Shows the settings of one entity or, without a name, of all.
     Describe { kind: EntityType, name: Option<String>, all: bool },
+    /// Changes quotas of one entity, which has at least one part.
+    AlterQuotas { parts: Vec<Part>, add: BTreeMap<String, String>, delete: Vec<String> },
+    /// Changes a user's SCRAM credentials.
+    AlterCredentials { user: String, add: BTreeMap<String, String>, delete: Vec<String> },
+    /// Shows quotas and, for users, credentials.
+    DescribeQuotas { parts: Vec<Part> },
 }
 
 /// What has settings.
@@ -56,8 +64,9 @@ pub enum EntityType {
 }
 
 /// Types of Kafka's tool whose settings are not served.
-const NOT_BUILT: [&str; 6] =
-    ["broker-loggers", "client-metrics", "clients", "groups", "ips", "users"];
+const NOT_BUILT: [&str; 3] = ["broker-loggers", "client-metrics", "groups"];
+
+const TYPES: &str = "topics, brokers, mirrors, users, clients or ips";
 
 impl EntityType {
     /// The name that `--entity-type` has for it.
@@ -88,9 +97,9 @@ impl EntityType {
         match all.into_iter().find(|kind| kind.plural() == name) {
             Some(kind) => Ok(kind),
             None if NOT_BUILT.contains(&name) => {
-                bail!("Settings of {name} are not built yet: use topics, brokers or mirrors")
+                bail!("Settings of {name} are not built yet: use {TYPES}")
             }
-            None => bail!("Invalid entity type {name}: it must be topics, brokers or mirrors"),
+            None => bail!("Invalid entity type {name}: it must be {TYPES}"),
         }
     }
 }
@@ -104,65 +113,103 @@ pub fn plan(arguments: &Arguments) -> Result<Plan> {
         arguments.bootstrap_server.as_deref(),
         arguments.bootstrap_controller.as_deref(),
     )?;
-    let (kind, name) = entity(arguments)?;
-    let action = if arguments.alter {
-        alter(arguments, kind, name)?
-    } else {
-        describe(arguments, kind, name)?
+    let changes = arguments.add_config.is_some()
+        || arguments.add_config_file.is_some()
+        || arguments.delete_config.is_some();
+    if changes && arguments.describe {
+        bail!("--add-config, --add-config-file and --delete-config are only valid with --alter");
+    }
+    let named = named_entities(arguments)?;
+    if arguments.alter
+        && let Some((kind, _)) = named.iter().find(|(_, name)| name.is_none())
+    {
+        let kind = kind.trim_end_matches('s');
+        bail!("--alter changes one entity: name the {kind} with --entity-name");
+    }
+    let parts = named.iter().map(|(plural, name)| {
+        Some((QUOTA_TYPES.into_iter().find(|kind| kind.plural == *plural)?, name.clone()))
+    });
+    let action = match (parts.collect::<Option<Vec<Part>>>(), named.as_slice()) {
+        (_, []) => bail!("--entity-type must be specified: {TYPES}"),
+        (Some(parts), [_] | [("users", _), ("clients", _)] | [("clients", _), ("users", _)]) => {
+            quota_action(arguments, parts)?
+        }
+        (None, [(kind, name)]) => {
+            settings_action(arguments, EntityType::parse(kind)?, name.clone())?
+        }
+        _ => bail!("Name one entity: only a user and a client can be combined"),
     };
     Ok(Plan { bootstrap, action })
 }
 
-/// The type and name of the entity; the name is empty for the default.
-fn entity(arguments: &Arguments) -> Result<(EntityType, Option<String>)> {
-    let short = [
-        arguments.topic.clone().map(|name| (EntityType::Topics, name)),
-        arguments.broker.clone().map(|id| (EntityType::Brokers, id)),
-        arguments.broker_defaults.then(|| (EntityType::Brokers, String::new())),
-    ];
-    let mut short = short.into_iter().flatten();
-    let long = arguments.entity_type.is_some()
-        || arguments.entity_name.is_some()
-        || arguments.entity_default;
-    let (kind, name) = match (short.next(), &arguments.entity_type) {
-        (Some(_), _) if long || short.next().is_some() => {
-            bail!("Name one entity: with --entity-type and --entity-name, or with a short option")
+/// The types and names on the command line; a name is empty for the default.
+fn named_entities(arguments: &Arguments) -> Result<Vec<(&str, Option<String>)>> {
+    let mut named = Vec::new();
+    for (kind, name, is_default) in [
+        ("topics", &arguments.topic, false),
+        ("brokers", &arguments.broker, arguments.broker_defaults),
+        ("clients", &arguments.client, arguments.client_defaults),
+        ("users", &arguments.user, arguments.user_defaults),
+        ("ips", &arguments.ip, arguments.ip_defaults),
+    ] {
+        if name.as_deref() == Some("") {
+            bail!("--{} needs a name that is not empty", kind.trim_end_matches('s'));
         }
-        (Some((kind, name)), _) => (kind, Some(name)),
-        (None, None) => bail!("--entity-type must be specified: topics, brokers or mirrors"),
-        (None, Some(_)) if arguments.entity_name.is_some() && arguments.entity_default => {
-            bail!("Only one of --entity-name and --entity-default can be specified")
+        let names = name.clone().into_iter().chain(is_default.then(String::new));
+        named.extend(names.map(|name| (kind, Some(name))));
+    }
+    let (kinds, names) = (&arguments.entity_type, &arguments.entity_names.0);
+    if !named.is_empty() && kinds.len() + names.len() > 0 {
+        bail!("Name one entity: with --entity-type and --entity-name, or with a short option");
+    }
+    if names.len() > kinds.len() {
+        bail!("Each --entity-name and --entity-default needs an --entity-type of its own");
+    }
+    let mut names = names.iter().cloned();
+    named.extend(kinds.iter().map(|kind| (kind.as_str(), names.next())));
+    Ok(named)
+}
+
+fn quota_action(arguments: &Arguments, parts: Vec<Part>) -> Result<Action> {
+    if arguments.describe {
+        return Ok(Action::DescribeQuotas { parts });
+    }
+    let (add, delete) = changes(arguments)?;
+    if add.keys().chain(&delete).all(|key| ScramMechanism::from_name(key).is_none()) {
+        return Ok(Action::AlterQuotas { parts, add, delete });
+    }
+    match parts.as_slice() {
+        [(USERS, Some(user))] if !user.is_empty() => {
+            Ok(Action::AlterCredentials { user: user.clone(), add, delete })
         }
-        (None, Some(kind)) => {
-            let default = arguments.entity_default.then(String::new);
-            (EntityType::parse(kind)?, arguments.entity_name.clone().or(default))
-        }
-    };
+        _ => bail!("SCRAM credentials belong to one user: name only that, with --user"),
+    }
+}
+
+fn settings_action(
+    arguments: &Arguments,
+    kind: EntityType,
+    name: Option<String>,
+) -> Result<Action> {
     let is_default = name.as_ref().is_some_and(String::is_empty);
     if is_default && kind != EntityType::Brokers {
-        bail!("Only brokers have a common default: name the {} instead", kind.singular());
+        bail!("There is no default for {}: name one instead", kind.plural());
     }
     let id = name.as_ref().filter(|_| kind == EntityType::Brokers && !is_default);
     if let Some(id) = id.filter(|id| id.parse::<i32>().is_err()) {
         bail!("The name of a broker must be its id, a number, but it is '{id}'");
     }
-    Ok((kind, name))
-}
-
-fn describe(arguments: &Arguments, kind: EntityType, name: Option<String>) -> Result<Action> {
-    let changes = arguments.add_config.is_some()
-        || arguments.add_config_file.is_some()
-        || arguments.delete_config.is_some();
-    if changes {
-        bail!("--add-config, --add-config-file and --delete-config are only valid with --alter");
+    match name {
+        Some(name) if arguments.alter => {
+            let (add, delete) = changes(arguments)?;
+            Ok(Action::Alter { entity: Entity { kind, name }, add, delete })
+        }
+        name => Ok(Action::Describe { kind, name, all: arguments.all }),
     }
-    Ok(Action::Describe { kind, name, all: arguments.all })
 }
 
-fn alter(arguments: &Arguments, kind: EntityType, name: Option<String>) -> Result<Action> {
-    let Some(name) = name else {
-        bail!("--alter changes one entity: name the {} with --entity-name", kind.singular());
-    };
+/// The settings to add, and the names of those to delete.
+fn changes(arguments: &Arguments) -> Result<(BTreeMap<String, String>, Vec<String>)> {
     if arguments.all {
         bail!("--all is only valid with --describe");
     }
@@ -178,7 +225,7 @@ fn alter(arguments: &Arguments, kind: EntityType, name: Option<String>) -> Resul
     if add.is_empty() && delete.is_empty() {
         bail!("--alter needs --add-config, --add-config-file or --delete-config");
     }
-    Ok(Action::Alter { entity: Entity { kind, name }, add, delete })
+    Ok((add, delete))
 }
 
 /// Parses `k1=v1,k2=[v1,v2]`. The first equals sign ends a key. Brackets around a value keep its
@@ -281,10 +328,26 @@ mod tests {
     }
 
     #[test]
+    fn names_and_defaults_belong_to_the_types_in_their_order() {
+        for (names, user, client) in [
+            ("--entity-default --entity-name a", Some(""), Some("a")),
+            ("--entity-name a --entity-default", Some("a"), Some("")),
+            ("--entity-default --entity-default", Some(""), Some("")),
+            ("--entity-name a", Some("a"), None),
+        ] {
+            let line = format!("--describe --entity-type users --entity-type clients {names}");
+            let names = [user, client].map(|name| name.map(str::to_owned));
+            let parts = QUOTA_TYPES.into_iter().zip(names).collect();
+            assert_eq!(parse(&line).unwrap(), Action::DescribeQuotas { parts });
+        }
+    }
+
+    #[test]
     fn an_entity_is_named_in_one_way() {
-        let describe = |line: &str| match parse(&format!("--describe {line}")).unwrap() {
-            Action::Describe { kind, name, .. } => (kind.plural(), name),
-            Action::Alter { .. } => panic!("--describe alters nothing"),
+        let describe = |line: &str| {
+            let action = parse(&format!("--describe {line}")).unwrap();
+            let Action::Describe { kind, name, .. } = action else { panic!("{action:?}") };
+            (kind.plural(), name)
         };
         let named = |name: &str| Some(name.to_owned());
         assert_eq!(describe("--entity-type mirrors"), ("mirrors", None));
@@ -299,9 +362,12 @@ mod tests {
             ("--describe --topic t --broker 1", "Name one entity"),
             ("--describe --topic t --entity-name u", "Name one entity"),
             ("--describe --entity-type topic", "Invalid entity type topic"),
-            ("--describe --entity-type users", "are not built yet"),
+            ("--describe --entity-type groups", "are not built yet"),
+            ("--describe --user a --ip ::1", "only a user and a client"),
+            ("--describe --user=", "not empty"),
+            ("--alter --user-defaults --delete-config SCRAM-SHA-256", "belong to one user"),
             ("--describe --broker one", "must be its id"),
-            ("--describe --entity-type mirrors --entity-default", "Only brokers have"),
+            ("--describe --entity-type mirrors --entity-default", "no default for mirrors"),
             ("--describe --topic t --add-config a=1", "only valid with --alter"),
             ("--alter --entity-type mirrors --add-config a=1", "name the mirror with"),
             ("--alter --topic t", "--alter needs --add-config"),

@@ -167,6 +167,11 @@ impl MirrorAdmin {
         MirrorAdmin { client: cluster::client(bootstrap, client_id) }
     }
 
+    /// Uses a client that may have TLS and a login.
+    pub fn with_client(client: Client) -> MirrorAdmin {
+        MirrorAdmin { client }
+    }
+
     /// Creates a mirror. Returns a note on ignored settings and on an unusable source.
     pub async fn create(
         &self,

@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::verdict::{Entry, History, Verdict};
-use crate::cli::cluster;
+use crate::cli::cluster::{self, ClientSettings};
 use crate::cli::topic::{self, Isolation, PartitionReader, Topic, WriteError};
 
-const CLIENT_ID: &str = "heliograph-chaos";
+pub const CLIENT_ID: &str = "heliograph-chaos";
 const BATCH_RECORDS: u8 = 2;
 /// Between the batches of a partition, and between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -30,6 +30,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Dropping it ends the clients.
 pub struct Workload {
     bootstrap: Vec<String>,
+    settings: ClientSettings,
     name: String,
     finishing: CancellationToken,
     partitions: JoinSet<(i32, History)>,
@@ -38,11 +39,11 @@ pub struct Workload {
 
 impl Workload {
     /// Creates the topic, with two leaders on each broker, and starts the clients.
-    pub async fn start(status: &control::Status) -> Result<Workload> {
+    pub async fn start(status: &control::Status, settings: ClientSettings) -> Result<Workload> {
         let bootstrap: Vec<String> =
             status.nodes.iter().filter_map(|node| node.address.clone()).collect();
         ensure!(!bootstrap.is_empty(), "--check needs the URL of a process with a broker");
-        let client = cluster::client(&bootstrap, CLIENT_ID);
+        let client = cluster::secured_client(&bootstrap, &settings);
         let brokers = i16::try_from(client.refresh(REQUEST_TIMEOUT).await?.brokers.len())?;
         let id = producer_id(&client).await?;
         let name = format!("{CLIENT_ID}-{:08x}", RandomState::new().hash_one(0) >> 32);
@@ -50,7 +51,8 @@ impl Workload {
         let count = definition.num_partitions;
         let writing = Topic::create_as(&client, definition).await?;
         // On the producers' connections, long polls would delay the writes.
-        let reading = Topic::find(&cluster::client(&bootstrap, CLIENT_ID), &name, count).await?;
+        let reading =
+            Topic::find(&cluster::secured_client(&bootstrap, &settings), &name, count).await?;
         let finishing = CancellationToken::new();
         let mut partitions = JoinSet::new();
         for partition in 0..count {
@@ -65,7 +67,14 @@ impl Workload {
             partitions.spawn(observe(producer, reading.clone(), finishing.clone()));
         }
         let trackers = [writing, reading].into_iter().map(Topic::track_leaders).collect();
-        Ok(Workload { bootstrap, name, finishing, partitions, _leader_trackers: trackers })
+        Ok(Workload {
+            bootstrap,
+            settings,
+            name,
+            finishing,
+            partitions,
+            _leader_trackers: trackers,
+        })
     }
 
     /// Ends the clients and reads the topic back. Call it once all faults are undone.
@@ -80,7 +89,7 @@ impl Workload {
             anyhow!("a partition still refuses writes {RECOVERY_TIMEOUT:?} after the last fault")
         })?;
         histories.sort_by_key(|(partition, _)| *partition);
-        let client = cluster::client(&self.bootstrap, CLIENT_ID);
+        let client = cluster::secured_client(&self.bootstrap, &self.settings);
         let topic = Topic::find(&client, &self.name, i32::try_from(histories.len())?).await?;
         let mut verdict = Verdict::new(&self.name);
         for (partition, history) in histories {
@@ -100,7 +109,7 @@ impl Workload {
     }
 
     pub async fn delete_topic(&self) -> Result<()> {
-        topic::delete(&cluster::client(&self.bootstrap, CLIENT_ID), &self.name).await
+        topic::delete(&cluster::secured_client(&self.bootstrap, &self.settings), &self.name).await
     }
 }
 
