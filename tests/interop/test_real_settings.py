@@ -18,7 +18,7 @@ pytestmark = pytest.mark.mirroring
 
 ENTRIES = json.loads(Path(__file__).with_name("settings.json").read_text())
 BROKERS = [entry for entry in ENTRIES if entry["kind"] == "broker"]
-SECURED = [entry for entry in BROKERS if "authorizer.class.name" in entry["settings"]]
+WITH_JAAS_FILE = [entry for entry in BROKERS if "sasl.enabled.mechanisms" in entry["settings"]]
 TOPICS = [entry for entry in ENTRIES if entry["kind"] == "topic"]
 CLIENTS = [entry["settings"] for entry in ENTRIES if entry["kind"] == "client"]
 PORT = re.compile(r"(?<=127\.0\.0\.1:)\d+")
@@ -45,7 +45,7 @@ def write_read_and_commit(cluster, topic):
         assert client.committed([TopicPartition(topic, index)], 30)[0].offset == offset + 1
 
 
-@pytest.mark.parametrize("entry", [entry for entry in BROKERS if entry not in SECURED])
+@pytest.mark.parametrize("entry", [entry for entry in BROKERS if entry not in WITH_JAAS_FILE])
 def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
     environment = {"CLUSTER_ID": entry["cluster_id"]} if "cluster_id" in entry else {}
     server = servers.Server([properties_file(entry, tmp_path)], tmp_path / "run", environment)
@@ -61,10 +61,10 @@ def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
         server.kill()
 
 
-@pytest.mark.parametrize("entry", SECURED)
-def test_broker_that_asks_for_security_is_refused(entry, tmp_path):
+@pytest.mark.parametrize("entry", WITH_JAAS_FILE)
+def test_broker_whose_users_are_in_a_jaas_file_is_refused(entry, tmp_path):
     done = servers.run("server", properties_file(entry, tmp_path))
-    assert done.returncode == 1 and "'authorizer.class.name' is not built" in done.stderr, done
+    assert done.returncode == 1 and "JAAS files are not read" in done.stderr, done
     assert not (tmp_path / "data").exists()
 
 
