@@ -9,6 +9,7 @@ pub mod authorization;
 pub mod broker;
 pub mod context;
 pub mod listener_purpose;
+pub mod login;
 pub mod request_totals;
 pub mod session;
 pub mod started_request;
@@ -17,6 +18,7 @@ mod acls;
 pub mod admin;
 pub mod api_versions;
 pub mod await_topics;
+mod delegation_tokens;
 mod delete_records;
 pub mod describe_cluster;
 pub mod describe_configs;
@@ -39,6 +41,7 @@ pub mod produce;
 pub mod producer_ids;
 pub mod quorum;
 pub mod sasl;
+mod scram_credentials;
 pub mod serving_replica;
 
 mod holding;
@@ -119,6 +122,12 @@ pub enum Error {
         /// How long.
         for_ms: u128,
     },
+    /// The listener uses SASL, and the client has not logged in.
+    #[error("no login within {for_ms} ms")]
+    NoLogin {
+        /// The deadline.
+        for_ms: u128,
+    },
     /// The client does not read its response.
     #[error("the client read no byte of a response for {for_ms} ms")]
     NotRead {
@@ -192,10 +201,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let (reading, writing) = tokio::io::split(stream);
         let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
         let node = Arc::clone(&broker);
-        let context = RequestContext::of_client(node, listener, listener_name, peer.ip());
+        let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
         let budget = broker.request_budget(listener);
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
-        let frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
+        let mut frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
+        let login_overdue = sasl::require_login(&mut context, &mut frames);
         let idle_max = broker.host.config.network.connections_max_idle;
         let (holding, throttle) = (Holding::default(), Throttle::default());
         let reads = read_requests(frames, context, route, queue, holding.clone(), &throttle);
@@ -204,6 +214,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let serve = async {
             tokio::select! {
                 biased;
+                overdue = login_overdue => Err(overdue),
                 read = reads => read,
                 written = writes => written,
                 held = holding.until_overdue(budget) => {
@@ -282,6 +293,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
         if let Some(route) = unset_route.take() {
             injection::identify(&mut context, frame.bytes.clone(), &route).await?;
+        }
+        if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
+            let step = sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding);
+            if Box::pin(step).await?.is_break() {
+                break;
+            }
+            continue;
         }
         let context = context.with_superseded(token);
         let place = match queue.reserve().await {

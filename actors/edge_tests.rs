@@ -36,6 +36,7 @@ fn broker(idle_ms: i64) -> Arc<Broker> {
     let host = Host::new(HostParts {
         identity: Identity {
             had_cluster: false,
+            initial_users: Default::default(),
             voter_id: DirectoryId(uuid::Uuid::from_u128(1)),
             cluster_id: None,
             node_id: NodeId(1),

@@ -9,6 +9,8 @@
 //! A voter with a separate `metadata.log.dir` keeps a copy of the file there, so that it stays a
 //! member of the quorum if either disk is replaced.
 
+pub mod initial_users;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -43,6 +43,8 @@ pub struct Identity {
     /// Whether its folder belonged to a cluster at startup. If so, the node is not new, whatever
     /// its metadata store says.
     pub had_cluster: bool,
+    /// The SCRAM users that its directory was formatted with.
+    pub initial_users: raft::ScramImage,
 }
 
 /// Called with every change, after the host has the new image.

@@ -26,6 +26,8 @@ const CAUSES_MAX: usize = 1_000;
 pub struct LogLimits {
     /// A producer asked for transactions.
     pub transactions: LogLimit,
+    /// A client failed to authenticate.
+    pub logins: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
     /// A caller lacked a right.

@@ -169,6 +169,7 @@ impl Actor for Node {
         let cluster_id = args.cluster_id.as_deref();
         let folder = Folder::open(&args.disk, &args.config, cluster_id, &args.entropy)?;
         let meta = folder.meta();
+        let initial_users = crate::folder::initial_users::read(&args.disk, &args.config)?;
         let node_id = NodeId(args.config.node_id);
         let runtimes = Arc::new(match args.data_threads {
             Some(threads) => {
@@ -183,6 +184,7 @@ impl Actor for Node {
                 directory_id: meta.directory_id,
                 voter_id: meta.voter_id,
                 had_cluster: meta.instance_id.is_some(),
+                initial_users,
             },
             config: Arc::clone(&args.config),
             clock: args.clock.clone(),

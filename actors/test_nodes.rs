@@ -73,6 +73,7 @@ impl TestNodes {
             let host = Arc::new(Host::new(HostParts {
                 identity: Identity {
                     had_cluster: false,
+                    initial_users: Default::default(),
                     voter_id: DirectoryId(uuid::Uuid::from_u128(1)),
                     cluster_id: None,
                     node_id: id,

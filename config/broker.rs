@@ -13,6 +13,7 @@ pub(crate) mod mirror;
 pub(crate) mod network;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
+pub(crate) mod sasl;
 pub(crate) mod security;
 
 use std::collections::BTreeMap;
@@ -28,6 +29,7 @@ use self::ignored::IgnoredSetting;
 use self::mirror::MirrorBrokerConfig;
 use self::network::NetworkConfig;
 use self::quorum::{Roles, Voter};
+use self::sasl::SaslListenerConfig;
 use self::security::{HTTP_LISTENER, ListenerTls, SecurityConfig};
 use crate::dynamic::DynamicConfig;
 use crate::error::{Error, Fault};
@@ -60,6 +62,8 @@ pub struct BrokerConfig {
     pub roles: Roles,
     /// `listeners` with `advertised.listeners` and `controller.listener.names`.
     pub listeners: Vec<ListenerConfig>,
+    /// How logins are checked, by the name of each listener with SASL.
+    pub sasl: BTreeMap<String, SaslListenerConfig>,
     /// `inter.broker.listener.name`, PLAINTEXT by default; `None` without the broker role.
     pub inter_broker_listener: Option<String>,
     /// `mirror.admin.listeners`; empty means every client listener.
@@ -137,6 +141,7 @@ impl BrokerConfig {
         let config = BrokerConfig {
             node_id: values.int("node.id"),
             roles,
+            sasl: sasl::read(&layers, &listeners.bound, &mut faults),
             voters: quorum::voters(&values, &listeners.bound, &mut faults),
             bootstrap_controller: quorum::bootstrap_controller(&values),
             security: security::read(&layers, &listeners, &mut faults),

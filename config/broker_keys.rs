@@ -3,7 +3,7 @@
 //! Owns their names, types, defaults, ranges and texts. It never reads a value; settings that
 //! Kafka has and this version does not act on are in `broker_not_built`.
 
-use crate::broker::{authorizer, quotas};
+use crate::broker::{authorizer, quotas, sasl};
 use crate::broker_not_built::BROKER_NOT_BUILT;
 use crate::listener_prefix::ListenerKey;
 use crate::log_keys::{CLEANER, LOG};
@@ -25,6 +25,7 @@ pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
         .into_iter()
         .flatten()
         .chain(quotas::KEYS)
+        .chain(sasl::KEYS)
         .chain(SECURITY)
 }
 

@@ -44,6 +44,9 @@ pub use broker::mirror::MirrorBrokerConfig;
 pub use broker::network::NetworkConfig;
 pub use broker::quorum::{Roles, Voter};
 pub use broker::quotas::{AddressLimits, QuotaWindows};
+pub use broker::sasl::{
+    EnabledMechanism, JwksLocation, JwtConfig, LoginCheck, SaslListenerConfig,
+};
 pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use client_files::{ignored_keys_note, is_ignored_client_key};
@@ -60,7 +63,8 @@ pub use mirror::{
 pub use principal_rules::PrincipalRules;
 pub use properties::{Properties, parse_properties};
 pub use scram::{
-    SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, SaltedPassword, ScramCredential, ScramMechanism,
+    SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, SCRAM_SALT_BYTES, SaltedPassword, ScramCredential,
+    ScramMechanism,
 };
 pub use secret::Secret;
 pub use security_protocol::SecurityProtocol;

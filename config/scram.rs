@@ -16,6 +16,8 @@ use crate::error::Fault;
 pub const SCRAM_ITERATIONS_MIN: i32 = 4_096;
 /// The most iterations that a broker accepts.
 pub const SCRAM_ITERATIONS_MAX: i32 = 16_384;
+/// The length of the salts that are generated here.
+pub const SCRAM_SALT_BYTES: usize = 24;
 
 /// A variant of SCRAM. The metadata log stores its position here, so new ones go last.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -166,6 +168,19 @@ pub struct ScramCredential {
     pub stored_key: Vec<u8>,
     /// Proves to the client that the broker knows the user.
     pub server_key: Vec<u8>,
+}
+
+impl ScramCredential {
+    /// A credential that no password matches, so that a login of an unknown user takes the same
+    /// steps as any other. Its salt is stable for one `secret`.
+    pub fn decoy(user: &str, mechanism: ScramMechanism, secret: &[u8]) -> ScramCredential {
+        ScramCredential {
+            iterations: SCRAM_ITERATIONS_MIN,
+            salt: mechanism.sign(secret, user.as_bytes())[..SCRAM_SALT_BYTES].to_vec(),
+            stored_key: vec![0; mechanism.hash_bytes()],
+            server_key: Vec::new(),
+        }
+    }
 }
 
 impl fmt::Debug for SaltedPassword {

@@ -405,9 +405,10 @@ impl Given<'_> {
     }
 }
 
-const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-const OAUTH_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+pub(crate) const OAUTH_MODULE: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 
 /// The names of Kafka's handler for client credentials, now and before Kafka 4.
 const OAUTH_HANDLERS: [&str; 2] = [
@@ -437,7 +438,7 @@ fn extension(option: &str, value: &str) -> Result<(String, String), Fault> {
     }
 }
 
-fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
+pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
     let url = raw.trim().parse::<http::Uri>().ok().filter(|url| {
         matches!(url.scheme_str(), Some("http" | "https"))
             && url.authority().is_some_and(|authority| !authority.as_str().contains('@'))

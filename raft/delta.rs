@@ -89,6 +89,7 @@ impl MetadataDelta {
             | MetadataRecord::Acl(_)
             | MetadataRecord::RemoveAcl(_)
             | MetadataRecord::ClientQuota(_)
+            | MetadataRecord::Scram(_)
             | MetadataRecord::RequestAnswered(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}
             MetadataRecord::MirrorSourceClusterId(r) => {

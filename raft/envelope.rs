@@ -51,6 +51,8 @@ pub enum Kind {
     Progress,
     /// Committed records, for a node that does not vote.
     Records,
+    /// The SCRAM credentials that a new cluster begins with.
+    InitialUsers,
 }
 
 impl Kind {
@@ -67,6 +69,7 @@ impl Kind {
             Kind::Response => 8,
             Kind::Progress => 9,
             Kind::Records => 10,
+            Kind::InitialUsers => 11,
         }
     }
 }

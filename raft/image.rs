@@ -31,6 +31,7 @@ use crate::delta::MetadataDelta;
 use crate::error::ReplayError;
 use crate::quotas::QuotasImage;
 use crate::records::MetadataRecord;
+use crate::scram::ScramImage;
 
 /// The metadata of the cluster after some record of the controller log.
 ///
@@ -50,6 +51,8 @@ pub struct MetadataImage {
     pub quotas: QuotasImage,
     /// Data on mirrors beyond their configuration.
     pub mirrors: MirrorsImage,
+    /// The users' SCRAM credentials.
+    pub scram: ScramImage,
     /// Finalized feature levels by name; level 0 is left out.
     pub features: OrdMap<Arc<str>, i16>,
     /// The first producer id that is not allocated yet.
@@ -89,6 +92,7 @@ impl MetadataImage {
             MetadataRecord::Acl(r) => edit(&mut self.acls, |acls| acls.insert(r)),
             MetadataRecord::RemoveAcl(r) => edit(&mut self.acls, |acls| acls.remove(r)),
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
+            MetadataRecord::Scram(r) => self.scram.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,

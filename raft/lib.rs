@@ -21,6 +21,7 @@ mod placement;
 mod producer_ids;
 mod quotas;
 mod records;
+mod scram;
 mod topics;
 mod working_image;
 
@@ -47,6 +48,7 @@ pub use quotas::{
     QuotaValue, QuotasImage,
 };
 pub use records::*;
+pub use scram::ScramImage;
 pub use topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, NEW_PARTITIONS_MAX,
     TopicDefaults, is_internal,

@@ -15,6 +15,7 @@ pub(crate) mod tests;
 
 use std::fmt;
 
+use config::{ScramCredential, ScramMechanism};
 use protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, MirrorIncarnation, NodeId, Offset, PartitionEpoch,
     PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
@@ -55,6 +56,8 @@ pub enum MetadataRecord {
     RemoveAcl(Acl),
     /// A quota was set or removed.
     ClientQuota(ClientQuota),
+    /// A user's SCRAM credential was set or deleted.
+    Scram(ScramRecord),
     /// A block of producer ids was allocated to a broker.
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.
@@ -85,6 +88,17 @@ pub struct ClusterCreated {
     pub cluster_id: String,
     /// Random, so that it distinguishes clusters with the same `cluster_id`.
     pub instance_id: Uuid,
+}
+
+/// The credential of one user for one SCRAM mechanism.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScramRecord {
+    /// The name, without `User:`.
+    pub user: String,
+    /// A user may have a credential for each mechanism.
+    pub mechanism: ScramMechanism,
+    /// `None` deletes it.
+    pub credential: Option<ScramCredential>,
 }
 
 /// The level of one finalized feature.

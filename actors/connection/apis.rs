@@ -13,10 +13,10 @@ use super::listener_purpose::ListenerPurpose;
 use super::mirrors::summary::Summary;
 use super::started_request::{Answer, StartedRequest};
 use super::{
-    acls, admin, api_versions, delete_records, describe_cluster, describe_configs,
-    describe_log_dirs, describe_quorum, describe_topic_partitions, epochs, fetch,
-    find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
-    locate_offsets, metadata, mirrors, produce, quorum, sasl,
+    acls, admin, api_versions, delegation_tokens, delete_records, describe_cluster,
+    describe_configs, describe_log_dirs, describe_quorum, describe_topic_partitions, epochs,
+    fetch, find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
+    locate_offsets, metadata, mirrors, produce, quorum, sasl, scram_credentials,
 };
 use crate::coordinators::served_states;
 
@@ -113,8 +113,16 @@ apis! {
     run in turn {
         ApiVersions, Everybody, Anyone:
             api_versions::answer(&context, &request, &advertised(&context));
-        SaslHandshake, Everybody, Anyone: sasl::handshake();
-        SaslAuthenticate, Everybody, Anyone: sasl::authenticate();
+        SaslHandshake, Everybody, Anyone: sasl::handshake(&context, &request);
+        SaslAuthenticate, Everybody, Anyone: sasl::authenticate(&context, &request).await;
+        DescribeUserScramCredentials, Clients, Cluster(Describe):
+            scram_credentials::describe(&context, &request);
+        AlterUserScramCredentials, Everybody, Cluster(Alter):
+            scram_credentials::alter(context, request).await;
+        CreateDelegationToken, Clients, Anyone: delegation_tokens::refuse(&context, request);
+        RenewDelegationToken, Clients, Anyone: delegation_tokens::refuse(&context, request);
+        ExpireDelegationToken, Clients, Anyone: delegation_tokens::refuse(&context, request);
+        DescribeDelegationToken, Clients, Anyone: delegation_tokens::refuse(&context, request);
 
         // A follower needs CLUSTER_ACTION instead.
         Fetch, Clients, InHandler(Topic, Read): fetch::fetch(context, request).await;

@@ -1,6 +1,7 @@
 //! What request handlers may use of their node. Owns the memory budgets that requests share;
 //! everything else belongs to other parts of the node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -9,6 +10,7 @@ use tokio::sync::OnceCell;
 
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
+use super::login::SaslListener;
 use super::producer_ids::ProducerIdSupply;
 use super::request_totals::RequestTotals;
 use crate::admission::{
@@ -55,6 +57,8 @@ pub struct Broker {
     pub(super) coordinators_awaited: OnceCell<()>,
     /// Set once this voter has caught up with the quorum, for its controller listener.
     pub(super) has_loaded_acls: AtomicBool,
+    /// The listeners that require a login, by name.
+    pub(super) sasl_listeners: BTreeMap<String, Arc<SaslListener>>,
     client_request_budget: ByteBudget,
     broker_request_budget: ByteBudget,
 }
@@ -70,6 +74,7 @@ impl Broker {
         let host = Arc::clone(&shards.host);
         let network = &host.config.network;
         let request_bytes = network.queued_max_request_bytes.unwrap_or(NODE_REQUEST_BYTES_MAX);
+        let sasl = host.config.sasl.clone().into_iter();
         Broker {
             controller,
             partitions,
@@ -85,6 +90,9 @@ impl Broker {
             request_totals: RequestTotals::default(),
             coordinators_awaited: OnceCell::new(),
             has_loaded_acls: AtomicBool::new(false),
+            sasl_listeners: sasl
+                .map(|(name, it)| (name, Arc::new(SaslListener::new(it))))
+                .collect(),
             client_request_budget: ByteBudget::new(request_bytes),
             broker_request_budget: ByteBudget::new(BROKER_REQUEST_BYTES_MAX),
             host,

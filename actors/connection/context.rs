@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::AccessCache;
 use super::broker::Broker;
 use super::listener_purpose::ListenerPurpose;
+use super::login::Login;
 use super::session::Session;
 use crate::controller_client::Forwarding;
 
@@ -24,6 +25,8 @@ pub struct RequestContext {
     pub listener: ListenerPurpose,
     /// That listener's name: responses give the brokers' endpoints on listeners of this name.
     pub listener_name: Arc<str>,
+    /// The state of the login, if the listener uses SASL.
+    pub login: Option<Arc<Login>>,
     /// The version of the request and its response.
     pub version: i16,
     /// The client id that the client sent.
@@ -56,6 +59,7 @@ impl RequestContext {
             listener,
             listener_name,
             version: 0,
+            login: None,
             client_id: None,
             client_host: Arc::from(format!("/{client}")),
             peer: None,
@@ -75,6 +79,7 @@ impl RequestContext {
             access_cache: None,
             broker,
             version,
+            login: None,
             client_id: None,
             client_host: Arc::from("/127.0.0.1"),
             peer: Some(peer),

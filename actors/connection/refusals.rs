@@ -1,8 +1,11 @@
 //! How each API reports that a whole request failed. Clients look for the error in the result of
 //! each item they named, so every item gets it.
 
+use std::collections::BTreeSet;
+
 use protocol::api::{Request, Response};
 use protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use protocol::messages::create_acls_response::AclCreationResult;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use protocol::messages::create_topics_response::CreatableTopicResult;
@@ -11,9 +14,10 @@ use protocol::messages::delete_topics_response::DeletableTopicResult;
 use protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    AlterClientQuotasResponse, AlterConfigsResponse, CreateAclsResponse, CreatePartitionsResponse,
-    CreateTopicsResponse, DeleteAclsResponse, DeleteTopicsResponse, ElectLeadersResponse,
-    IncrementalAlterConfigsResponse, alter_configs_response,
+    AlterClientQuotasResponse, AlterConfigsResponse, AlterUserScramCredentialsResponse,
+    CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse, DeleteAclsResponse,
+    DeleteTopicsResponse, ElectLeadersResponse, IncrementalAlterConfigsResponse,
+    alter_configs_response,
 };
 
 use crate::error::Error;
@@ -105,6 +109,17 @@ pub fn refused(request: &Request, error: &Error) -> Response {
                 }
             });
             AlterConfigsResponse { responses: resources.collect(), ..Default::default() }.into()
+        }
+        Request::AlterUserScramCredentials(request) => {
+            let mut users = BTreeSet::from_iter(request.deletions.iter().map(|it| &it.name));
+            users.extend(request.upsertions.iter().map(|it| &it.name));
+            let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
+                user: user.clone(),
+                error_code,
+                error_message: error_message.clone(),
+            });
+            AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+                .into()
         }
         Request::CreateAcls(request) => {
             let result = AclCreationResult { error_code, error_message };

@@ -8,15 +8,16 @@ use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use protocol::api::{ApiKey, Response};
 use protocol::error_code::ErrorCode;
 use protocol::fetch_response::fetch_response_chunks;
-use protocol::frame::response_frame;
+use protocol::frame::{put_frame, response_frame};
 use tokio::io::AsyncWrite;
 
 use super::apis::{Callers, callers};
 use super::broker::Broker;
+use super::sasl::BARE_VERSION;
 use super::started_request::Answer;
 use super::traffic::Traffic;
 use super::{Error, InFlight};
@@ -148,6 +149,14 @@ fn encode(
         // Clients read this error in version 0, whichever they have sent (KIP-511).
         Response::ApiVersions(it) if it.error_code == ErrorCode::UnsupportedVersion.code() => {
             response_frame(response, 0, correlation_id).map(|frame| vec![frame])
+        }
+        Response::SaslAuthenticate(it) if version == BARE_VERSION => {
+            let mut frame = BytesMut::new();
+            put_frame(&mut frame, |out| {
+                out.extend_from_slice(&it.auth_bytes);
+                Ok(())
+            })?;
+            Ok(vec![frame.freeze()])
         }
         other => response_frame(other, version, correlation_id).map(|frame| vec![frame]),
     }

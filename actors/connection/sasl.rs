@@ -1,22 +1,164 @@
-//! SaslHandshake and SaslAuthenticate. Both are refused: there is no authentication yet, so no
-//! listener uses SASL.
+//! SaslHandshake and SaslAuthenticate (keys 17 and 36), and the guard on the connections of a SASL
+//! listener. Until a client has logged in, it gets small frames, a short deadline, and no other
+//! API than these and ApiVersions.
 
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::{Frame, FrameReader, LoginError};
+use protocol::api::{ApiKey, Response};
 use protocol::error_code::ErrorCode;
-use protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use protocol::frame::{PREFIX_BYTES, request_frame};
+use protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use tokio::io::AsyncRead;
+use tokio::sync::mpsc;
 
-/// Refuses a SaslHandshake request.
-pub fn handshake() -> SaslHandshakeResponse {
-    SaslHandshakeResponse {
-        error_code: ErrorCode::IllegalSaslState.code(),
-        ..SaslHandshakeResponse::default()
+use super::context::RequestContext;
+use super::holding::Holding;
+use super::login::{Failure, Login, Stage, refusal};
+use super::scram_credentials::credential_of;
+use super::session::Session;
+use super::started_request::{Answer, StartedRequest};
+use super::{Error, InFlight, begin};
+
+/// How long a client has for its first login.
+const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
+
+/// Stands for the version of a SaslAuthenticate response of which only the message is sent.
+pub(super) const BARE_VERSION: i16 = -1;
+
+/// Handles a SaslHandshake request.
+pub fn handshake(
+    context: &RequestContext,
+    request: &SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
+    let Some(login) = &context.login else {
+        let error_code = ErrorCode::IllegalSaslState.code();
+        return SaslHandshakeResponse { error_code, mechanisms: Vec::new() };
+    };
+    login.handshake(&request.mechanism, context.version == 0)
+}
+
+/// Handles a SaslAuthenticate request.
+pub async fn authenticate(
+    context: &RequestContext,
+    request: &SaslAuthenticateRequest,
+) -> SaslAuthenticateResponse {
+    let Some(login) = &context.login else {
+        return refusal(ErrorCode::IllegalSaslState, "this listener does not use SASL");
+    };
+    let host = &context.broker.host;
+    login.authenticate(&request.auth_bytes, |user, scram| credential_of(host, user, scram)).await
+}
+
+/// Requires a login of a new connection, if its listener uses SASL. The returned future completes
+/// only if the login is overdue.
+pub(super) fn require_login<R: AsyncRead + Unpin>(
+    context: &mut RequestContext,
+    frames: &mut FrameReader<R>,
+) -> impl Future<Output = Error> + use<R> {
+    if let Some(listener) = context.broker.sasl_listeners.get(&*context.listener_name) {
+        frames.set_limits(listener.config.frame_bytes_max, listener.budget.clone());
+        context.login = Some(Arc::new(Login::new(Arc::clone(listener))));
+    }
+    let login = context.login.clone();
+    async move {
+        if let Some(login) = login {
+            tokio::time::sleep(LOGIN_DEADLINE).await;
+            if login.user().is_none() {
+                return Error::NoLogin { for_ms: LOGIN_DEADLINE.as_millis() };
+            }
+        }
+        std::future::pending().await
     }
 }
 
-/// Refuses a SaslAuthenticate request.
-pub fn authenticate() -> SaslAuthenticateResponse {
-    SaslAuthenticateResponse {
-        error_code: ErrorCode::IllegalSaslState.code(),
-        error_message: Some("this listener does not use SASL".to_owned()),
-        ..SaslAuthenticateResponse::default()
+/// Handles a frame that [`Login::admits`] did not admit. It is finished before the next one is
+/// read, so no request can overtake a login. Breaks if the connection is to be closed.
+///
+/// # Errors
+/// The frame is malformed.
+pub(super) async fn on_frame<R: AsyncRead + Unpin>(
+    frame: Frame,
+    key: Option<ApiKey>,
+    context: &mut RequestContext,
+    frames: &mut FrameReader<R>,
+    queue: &mpsc::Sender<InFlight>,
+    holding: &Holding,
+) -> Result<ControlFlow<()>, Error> {
+    let login = context.login.clone().expect("only a login holds frames back");
+    let is_first = login.user().is_none();
+    let mut response = respond(&login, frame, key, context, holding).await?;
+    let mut flow = ControlFlow::Continue(());
+    if let Stage::Failed(failure) = login.stage() {
+        flow = ControlFlow::Break(());
+        report(context, &failure);
+        // Clients retry after a closed connection, but give up after an error code.
+        let is_temporary = matches!(failure, Failure::Refused(LoginError::KeysUnavailable(_)));
+        response = response.filter(|it| !is_temporary && it.version != BARE_VERSION);
+        tokio::time::sleep(login.listener.config.failure_delay).await;
+    } else if let Some(user) = login.user().filter(|_| is_first) {
+        context.session = Arc::new(Session::of_user(user, context.session.address));
+        let budget = context.broker.request_budget(context.listener).clone();
+        frames.set_limits(context.broker.host.config.network.request_max_bytes, budget);
     }
+    let Some(response) = response else { return Ok(ControlFlow::Break(())) };
+    Ok(queue.send(response).await.map_or(ControlFlow::Break(()), |()| flow))
 }
+
+/// Runs the request if it fits the stage of the login. Other requests are not even decoded.
+async fn respond(
+    login: &Login,
+    mut frame: Frame,
+    key: Option<ApiKey>,
+    context: &RequestContext,
+    holding: &Holding,
+) -> Result<Option<InFlight>, Error> {
+    use ApiKey::{ApiVersions, SaslAuthenticate, SaslHandshake};
+    let stage = login.stage();
+    let is_bare = matches!(stage, Stage::Exchange { is_bare: true, .. });
+    match (stage, key) {
+        _ if is_bare => {
+            let request = SaslAuthenticateRequest { auth_bytes: frame.bytes }.into();
+            let wrapped = request_frame(&request, 0, 0, None).map_err(Error::Header)?;
+            frame.bytes = wrapped.slice(PREFIX_BYTES..);
+        }
+        (Stage::Start, Some(ApiVersions | SaslHandshake))
+        | (Stage::Exchange { .. }, Some(SaslHandshake | SaslAuthenticate))
+        | (Stage::LoggedIn { .. }, Some(SaslHandshake)) => {}
+        (Stage::LoggedIn { .. }, Some(SaslAuthenticate)) if login.admits(None) => {}
+        (Stage::Exchange { .. }, Some(ApiVersions)) => {
+            login.fail(Failure::OutOfOrder);
+            let refusal = Response::refusal(ApiVersions, ErrorCode::IllegalSaslState.code(), "");
+            let request = begin(frame, context, holding).await?;
+            return Ok(Some(InFlight { started: StartedRequest::Done(refusal), ..request }));
+        }
+        (stage, _) => {
+            let has_expired = matches!(stage, Stage::LoggedIn { .. });
+            login.fail(if has_expired { Failure::Expired } else { Failure::OutOfOrder });
+            return Ok(None);
+        }
+    }
+    let request = begin(frame, context, holding).await?;
+    let Answer::Response(response) = request.started.finish().await else { return Ok(None) };
+    let version = if is_bare { BARE_VERSION } else { request.version };
+    Ok(Some(InFlight { version, started: StartedRequest::Done(response), ..request }))
+}
+
+/// The line has no text from the client: people type passwords in place of their names.
+fn report(context: &RequestContext, failure: &Failure) {
+    let host = &context.broker.host;
+    host.log_limits.logins.admit(host.clock.now(), |suppressed| {
+        tracing::warn!(
+            client_host = %context.session.address, listener = %context.listener_name, suppressed,
+            "a client failed to authenticate: {failure}"
+        );
+    });
+}
+
+#[cfg(test)]
+#[path = "sasl_tests.rs"]
+mod tests;

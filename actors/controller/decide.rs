@@ -136,6 +136,9 @@ fn decide_request(
         Request::AllocateProducerIds(request) => {
             answer(key, image.decide_allocate_producer_ids(request))
         }
+        Request::AlterUserScramCredentials(request) => {
+            image.scram.decide_alter(request).map(Response::from)
+        }
         Request::BumpLeaderEpochs(request) => {
             image.decide_bump_leader_epochs(request).map(Response::from)
         }

@@ -150,7 +150,8 @@ impl Actor for ControllerLeader {
         if consensus.image().cluster.id().is_none() {
             let chosen = host.identity.cluster_id.clone();
             let cluster_id = chosen.unwrap_or_else(|| random_cluster_id(&host.entropy));
-            let records = raft::bootstrap_records(&cluster_id, host.entropy.next_uuid());
+            let mut records = raft::bootstrap_records(&cluster_id, host.entropy.next_uuid());
+            records.extend(host.identity.initial_users.records());
             consensus.propose_in_term(term, records).await.map_err(not_elected)?;
             tracing::info!(cluster_id, "created a new cluster");
         }

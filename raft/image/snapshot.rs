@@ -29,6 +29,7 @@ impl MetadataImage {
                 .map(|broker| MetadataRecord::RegisterBroker((**broker).clone())),
         );
         records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
+        records.extend(self.scram.records());
         for topic in self.topics.iter() {
             push_topic(&mut records, topic);
         }

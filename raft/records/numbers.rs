@@ -25,6 +25,7 @@ numbered!(MetadataRecord {
     17 => RequestAnswered(record),
     18 => DeletedMirrorTopics(record),
     19 => MirrorPartitionHistory(record),
+    20 => Scram(record),
     24 => ClientQuota(record),
     30 => Acl(record),
     31 => RemoveAcl(record),

@@ -107,6 +107,16 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             request_id: Uuid::from_u128(14),
             answer: vec![1, 2, 255],
         }),
+        MetadataRecord::Scram(ScramRecord {
+            user: "u".to_owned(),
+            mechanism: ScramMechanism::Sha512,
+            credential: Some(ScramCredential {
+                iterations: 4096,
+                salt: vec![1],
+                stored_key: vec![2],
+                server_key: vec![3],
+            }),
+        }),
         MetadataRecord::DeletedMirrorTopics(DeletedMirrorTopics {
             last_incarnation: MirrorIncarnation(6),
             last_leader_epoch: LeaderEpoch(14),

@@ -45,6 +45,7 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::ProducerIds(r) => {
             format!("ProducerIds broker={} next={}", r.broker, r.next_producer_id)
         }
+        MetadataRecord::Scram(r) => format!("{r:?}"),
         MetadataRecord::MirrorSourceClusterId(r) => {
             format!("MirrorSourceClusterId {} {}", r.mirror, r.cluster_id)
         }

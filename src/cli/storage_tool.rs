@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use actors::entropy::Entropy;
-use actors::folder::{self, MetaProperties};
-use anyhow::{Result, bail, ensure};
-use config::Properties;
+use actors::folder::{self, MetaProperties, initial_users};
+use anyhow::{Context, Result, bail, ensure};
+use config::{Properties, SaltedPassword};
 use storage::disk::Disk;
 
 use super::{node_settings, say};
@@ -16,6 +16,8 @@ const EXAMPLES: &str = "\
 Examples:
   id=$(heliograph kafka-storage random-uuid)
   heliograph kafka-storage format -t \"$id\" -c server.properties
+  heliograph kafka-storage format -t \"$id\" -c server.properties \\
+      --add-scram 'SCRAM-SHA-512=[name=admin,password=secret]'
   heliograph kafka-storage info -c server.properties
 
 Formatting is optional: 'heliograph server' does it at the first start.
@@ -70,7 +72,8 @@ struct FormatArguments {
     release_version: Option<String>,
     #[arg(short = 'I', long, hide = true)]
     initial_controllers: Option<String>,
-    #[arg(short = 'S', long, hide = true)]
+    /// A user that the new cluster begins with; repeatable. Give all controllers the same users
+    #[arg(short = 'S', long, value_name = "CREDENTIAL")]
     add_scram: Vec<String>,
     #[arg(short, long, hide = true)]
     feature: Vec<String>,
@@ -100,7 +103,9 @@ fn format(arguments: &FormatArguments) -> Result<String> {
         arguments.initial_controllers.is_none(),
         "--initial-controllers is not built yet: list them in 'controller.quorum.voters'"
     );
-    ensure!(arguments.add_scram.is_empty(), "--add-scram needs SASL, which is not built yet");
+    let parse = |text: &String| SaltedPassword::parse_user(text, net::scram_salt());
+    let users: Result<Vec<_>, _> = arguments.add_scram.iter().map(parse).collect();
+    let users = users.context("--add-scram")?;
     ensure!(
         arguments.feature.is_empty(),
         "--feature is not built: set features with 'kafka-features' once the cluster runs"
@@ -116,6 +121,16 @@ fn format(arguments: &FormatArguments) -> Result<String> {
     let (disk, path, id) = (Disk::os(), folder::path_of(&config), &arguments.cluster_id);
     let shown = path.display();
     let found = MetaProperties::of_node(&disk, &config, Some(id))?;
+    if !users.is_empty() {
+        if found.is_none() && config.roles.controller {
+            initial_users::write(&disk, &config, &users)?;
+        } else {
+            eprintln!(
+                "Warning: --add-scram is ignored: it applies only when a controller is first \
+                 formatted. Add users to a running cluster with kafka-configs."
+            );
+        }
+    }
     if found.is_some() {
         let done = format!("Log directory {shown} is already formatted");
         ensure!(arguments.ignore_formatted, "{done}: add --ignore-formatted to accept that");

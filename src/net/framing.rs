@@ -82,6 +82,11 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
     }
 
+    /// Replaces the arguments of [`FrameReader::new`]. Call it between two frames.
+    pub fn set_limits(&mut self, frame_bytes_max: usize, budget: ByteBudget) {
+        (self.decoder, self.budget) = (FrameDecoder::new(frame_bytes_max), budget);
+    }
+
     /// The bytes read so far, including those of an incomplete frame.
     pub(crate) fn received(&self) -> u64 {
         self.received

@@ -45,6 +45,7 @@ pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::{ReconnectBackoff, Reconnecting};
 pub use sasl::Sasl;
 pub use sasl::scram::scram_salt;
+pub use sasl::server::{LoginError, LoginProgress, SaslServer};
 pub use stream::{BoxedStream, Connector, Stream, TcpConnector};
 pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;

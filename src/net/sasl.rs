@@ -3,26 +3,27 @@
 //! Owns the exchange, and its repetition before the peer ends the session (KIP-368). It never puts
 //! a secret into an error or a log.
 
+mod endpoint;
 mod oauth;
 pub(crate) mod scram;
+pub(crate) mod server;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::{Credentials, SaslConfig};
+use config::{Credentials, SaslConfig, ScramMechanism};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use ring::{hmac, pbkdf2};
 
 use crate::connection::{Connection, WeakConnection};
 use crate::error::Error;
 use crate::stream::Connector;
 use oauth::TokenSource;
-use scram::{Mechanism, Scram};
+use scram::Scram;
 
 /// How much of a session's lifetime passes before the next login. A cached token is renewed
 /// earlier, so that the next login has a newer one.
@@ -43,7 +44,7 @@ pub struct Sasl {
 
 enum Login {
     Plain(Credentials),
-    Scram(Mechanism, Credentials),
+    Scram(ScramMechanism, Credentials),
     OAuthBearer(Box<TokenSource>),
 }
 
@@ -59,14 +60,12 @@ impl Sasl {
         let user = user.clone();
         let login = match config {
             SaslConfig::Plain(credentials) => Login::Plain(credentials),
-            SaslConfig::ScramSha256(credentials) => Login::Scram(
-                Mechanism { hmac: hmac::HMAC_SHA256, pbkdf2: pbkdf2::PBKDF2_HMAC_SHA256 },
-                credentials,
-            ),
-            SaslConfig::ScramSha512(credentials) => Login::Scram(
-                Mechanism { hmac: hmac::HMAC_SHA512, pbkdf2: pbkdf2::PBKDF2_HMAC_SHA512 },
-                credentials,
-            ),
+            SaslConfig::ScramSha256(credentials) => {
+                Login::Scram(ScramMechanism::Sha256, credentials)
+            }
+            SaslConfig::ScramSha512(credentials) => {
+                Login::Scram(ScramMechanism::Sha512, credentials)
+            }
             SaslConfig::OAuthBearer(client) => {
                 Login::OAuthBearer(Box::new(TokenSource::new(client, connector)))
             }
@@ -137,7 +136,7 @@ struct Exchange<'a> {
 /// Everything that a login needs.
 enum Ready<'a> {
     Plain(&'a Credentials),
-    Scram(Mechanism, &'a Credentials),
+    Scram(ScramMechanism, &'a Credentials),
     Token(&'a TokenSource, String),
 }
 

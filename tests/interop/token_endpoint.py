@@ -1,22 +1,39 @@
-"""An HTTPS endpoint that gives tokens for client credentials, as an OAuth server does.
-
-The tokens are not signed: Kafka accepts such ones with its standard classes, for tests.
-"""
+"""The HTTPS endpoints of an OAuth server."""
 
 import base64
 import http.server
 import json
 import ssl
+import subprocess
 import threading
 import time
 
 
 def encoded(value):
-    return base64.urlsafe_b64encode(json.dumps(value).encode()).decode().rstrip("=")
+    raw = value if isinstance(value, bytes) else json.dumps(value).encode()
+    return base64.urlsafe_b64encode(raw).decode().rstrip("=")
 
 
-class TokenEndpoint:
-    """Knows one client, whose tokens are those of `user`."""
+class Endpoint:
+    def __init__(self, identity, handler, path):
+        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(identity)
+        self.server.socket = context.wrap_socket(self.server.socket, server_side=True)
+        self.url = f"https://localhost:{self.server.server_port}{path}"
+
+    def __enter__(self):
+        threading.Thread(target=self.server.serve_forever, daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self.server.shutdown()
+        self.server.server_close()
+
+
+class TokenEndpoint(Endpoint):
+    """Knows one client, whose tokens are those of `user`. They are not signed: Kafka accepts
+    such ones with its standard classes, for tests."""
 
     def __init__(self, identity, user, client, secret, seconds=5):
         expected = "Basic " + base64.b64encode(f"{client}:{secret}".encode()).decode()
@@ -40,16 +57,32 @@ class TokenEndpoint:
             def log_message(self, *_):
                 pass
 
-        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.load_cert_chain(identity)
-        self.server.socket = context.wrap_socket(self.server.socket, server_side=True)
-        self.url = f"https://localhost:{self.server.server_port}/token"
+        super().__init__(identity, Handler, "/token")
 
-    def __enter__(self):
-        threading.Thread(target=self.server.serve_forever, daemon=True).start()
-        return self
 
-    def __exit__(self, *_):
-        self.server.shutdown()
-        self.server.server_close()
+class KeyEndpoint(Endpoint):
+    """Signs tokens with the RSA key of its identity, and serves the public key as a JWK set."""
+
+    def __init__(self, identity):
+        self.identity = identity
+        modulus = subprocess.check_output(
+            ["openssl", "rsa", "-in", identity, "-noout", "-modulus"], text=True).split("=")[1]
+        key = {"kty": "RSA", "kid": "one", "e": "AQAB", "n": encoded(bytes.fromhex(modulus))}
+        answer = json.dumps({"keys": [key]}).encode()
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_GET(self):
+                self.send_response(200)
+                self.send_header("content-length", str(len(answer)))
+                self.end_headers()
+                self.wfile.write(answer)
+
+        super().__init__(identity, Handler, "/keys")
+
+    def token(self, user, audience):
+        now = int(time.time())
+        claims = {"sub": user, "aud": audience, "iss": self.url, "iat": now, "exp": now + 3600}
+        text = f"{encoded({'alg': 'RS256', 'kid': 'one'})}.{encoded(claims)}"
+        signature = subprocess.check_output(
+            ["openssl", "dgst", "-sha256", "-sign", self.identity], input=text.encode())
+        return f"{text}.{encoded(signature)}"

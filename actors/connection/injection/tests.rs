@@ -47,6 +47,7 @@ fn samples(api: ApiKey) -> Vec<(i16, Request)> {
                 .zip(0..)
                 .for_each(|(topic, number)| topic.name = Some(format!("t{number}"))),
             Request::AlterClientQuotas(it) => it.entries.push(Default::default()),
+            Request::AlterUserScramCredentials(it) if it.upsertions.is_empty() => return None,
             Request::CreateAcls(it) if it.creations.is_empty() => return None,
             Request::DeleteAcls(it) if it.filters.is_empty() => return None,
             _ => {}

@@ -9,22 +9,19 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use config::{OAuthConfig, TlsConfig, TlsVersion};
+use config::OAuthConfig;
 use http_body_util::Full;
-use hyper::{Request, StatusCode, header};
+use hyper::{Method, StatusCode, header};
 use serde_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::http_client;
+use super::endpoint::Endpoint;
 use crate::stream::Connector;
-use crate::tls::{self, TlsConnector};
+use crate::tls;
 
 /// How much of a token's lifetime passes before another is requested.
 const TOKEN_SHARE: f64 = 0.8;
-
-/// Maximum size of a response in bytes.
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Why there is no token.
 #[derive(Debug, thiserror::Error)]
@@ -39,7 +36,7 @@ pub(super) enum Fault {
 /// Gets tokens from an endpoint.
 pub(super) struct TokenSource {
     client: OAuthConfig,
-    connector: Arc<dyn Connector>,
+    server: Endpoint,
     cached: Mutex<Option<Token>>,
 }
 
@@ -49,21 +46,9 @@ struct Token {
 }
 
 impl TokenSource {
-    /// An `https` endpoint is outside of the Kafka cluster, so it must always prove its name, and
-    /// may do so with a certificate that the system trusts.
     pub(super) fn new(client: OAuthConfig, connector: Arc<dyn Connector>) -> TokenSource {
-        let tls = || TlsConfig {
-            truststore: client.truststore.clone(),
-            keystore: None,
-            check_hostname: true,
-            versions: vec![TlsVersion::V1_2, TlsVersion::V1_3],
-            cipher_suites: Vec::new(),
-        };
-        let connector = match client.endpoint.scheme_str() {
-            Some("https") => Arc::new(TlsConnector::new(connector, tls()).trusting_system()),
-            _ => connector,
-        };
-        TokenSource { client, connector, cached: Mutex::new(None) }
+        let server = Endpoint::new(client.endpoint.clone(), client.truststore.clone(), connector);
+        TokenSource { client, server, cached: Mutex::new(None) }
     }
 
     /// The message that presents a valid token.
@@ -116,32 +101,20 @@ impl TokenSource {
     }
 
     async fn exchange(&self) -> io::Result<(StatusCode, Bytes)> {
-        let endpoint = &self.client.endpoint;
-        let port = if endpoint.scheme_str() == Some("https") { 443 } else { 80 };
-        let host = endpoint.host().unwrap_or_default();
-        let address = format!("{host}:{}", endpoint.port_u16().unwrap_or(port));
-        let stream = self.connector.connect(&address).await?;
-        http_client::exchange(stream, self.http_request()?, RESPONSE_BYTES_MAX).await
-    }
-
-    fn http_request(&self) -> io::Result<Request<Full<Bytes>>> {
-        let OAuthConfig { endpoint, client_id, client_secret, scope, .. } = &self.client;
-        let mut form = form_urlencoded::Serializer::new(String::new());
-        form.append_pair("grant_type", "client_credentials");
-        if let Some(scope) = scope {
-            form.append_pair("scope", scope);
-        }
+        let OAuthConfig { client_id, client_secret, scope, .. } = &self.client;
+        let form = form_urlencoded::Serializer::new(String::new())
+            .append_pair("grant_type", "client_credentials")
+            .extend_pairs(scope.iter().map(|scope| ("scope", scope)))
+            .finish();
         let credentials =
             BASE64_STANDARD.encode(format!("{client_id}:{}", client_secret.reveal()));
-        let path = endpoint.path_and_query().map_or("/", |path| path.as_str());
-        let host = endpoint.authority().map_or("", |authority| authority.as_str());
-        Request::post(path)
-            .header(header::HOST, host)
-            .header(header::ACCEPT, "application/json")
+        let request = self
+            .server
+            .request(Method::POST)
             .header(header::AUTHORIZATION, format!("Basic {credentials}"))
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-            .body(Full::from(form.finish()))
-            .map_err(io::Error::other)
+            .body(Full::from(form));
+        self.server.send(request.map_err(io::Error::other)?).await
     }
 
     /// The endpoint without its query, which may hold a secret.

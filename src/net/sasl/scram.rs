@@ -2,13 +2,11 @@
 //!
 //! Owns the messages, and the proof that the server knows the user too. It never sends anything.
 
-use std::num::NonZeroU32;
-
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use config::{Credentials, Secret};
+use config::{Credentials, SCRAM_SALT_BYTES, SaltedPassword, ScramMechanism, Secret};
 use ring::rand::{SecureRandom, SystemRandom};
-use ring::{digest, hmac, pbkdf2};
+use subtle::ConstantTimeEq;
 use tokio::task::spawn_blocking;
 
 /// Fewer would make the password easy to guess for whoever reads the exchange.
@@ -16,16 +14,9 @@ const ITERATIONS_MIN: u32 = 4_096;
 /// A server that demands more wants to keep us busy.
 const ITERATIONS_MAX: u32 = 1_000_000;
 
-/// The functions of one SCRAM mechanism.
-#[derive(Clone, Copy)]
-pub(super) struct Mechanism {
-    pub(super) hmac: hmac::Algorithm,
-    pub(super) pbkdf2: pbkdf2::Algorithm,
-}
-
 /// Random bytes for a salt or a nonce.
 pub fn scram_salt() -> Vec<u8> {
-    let mut random = vec![0; 24];
+    let mut random = vec![0; SCRAM_SALT_BYTES];
     SystemRandom::new().fill(&mut random).expect("the system provides random bytes");
     random
 }
@@ -45,7 +36,7 @@ pub(super) enum Fault {
 
 /// One exchange.
 pub(super) struct Scram {
-    mechanism: Mechanism,
+    mechanism: ScramMechanism,
     password: Secret,
     nonce: String,
     /// The first message without its header.
@@ -58,18 +49,15 @@ pub(super) struct Answer {
     pub(super) signature: ServerSignature,
 }
 
-/// What the server has to sign, with its key.
-pub(super) struct ServerSignature {
-    key: hmac::Key,
-    exchange: String,
-}
+/// The signature that the server has to send.
+pub(super) struct ServerSignature(Vec<u8>);
 
 impl Scram {
-    pub(super) fn new(mechanism: Mechanism, credentials: &Credentials) -> Scram {
+    pub(super) fn new(mechanism: ScramMechanism, credentials: &Credentials) -> Scram {
         Scram::with_nonce(mechanism, credentials, BASE64_STANDARD.encode(scram_salt()))
     }
 
-    fn with_nonce(mechanism: Mechanism, credentials: &Credentials, nonce: String) -> Scram {
+    fn with_nonce(mechanism: ScramMechanism, credentials: &Credentials, nonce: String) -> Scram {
         let user = credentials.username.replace('=', "=3D").replace(',', "=2C");
         let first = format!("n={user},r={nonce}");
         Scram { mechanism, password: credentials.password.clone(), nonce, first }
@@ -98,28 +86,22 @@ impl Scram {
         if nonce.len() <= self.nonce.len() || !nonce.starts_with(&self.nonce) {
             return Err(Fault::Malformed);
         }
-        let rounds = NonZeroU32::new(iterations)
-            .filter(|rounds| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(&rounds.get()))
-            .ok_or(Fault::Iterations(iterations))?;
-
-        let Mechanism { hmac, pbkdf2 } = self.mechanism;
-        let hash = hmac.digest_algorithm();
-        let mut salted = vec![0; hash.output_len()];
-        pbkdf2::derive(pbkdf2, rounds, &salt, self.password.reveal().as_bytes(), &mut salted);
-        let salted = hmac::Key::new(hmac, &salted);
-        let client_key = hmac::sign(&salted, b"Client Key");
-        let stored_key = hmac::Key::new(hmac, digest::digest(hash, client_key.as_ref()).as_ref());
-        let server_key = hmac::Key::new(hmac, hmac::sign(&salted, b"Server Key").as_ref());
+        if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
+            return Err(Fault::Iterations(iterations));
+        }
+        let (mechanism, password) = (self.mechanism, self.password.reveal());
+        let salted = SaltedPassword::new(mechanism, password, iterations.cast_signed(), salt);
+        let keys = salted.credential();
 
         // "biws" is the header of the first message in base64.
         let last = format!("c=biws,r={nonce}");
         let exchange = format!("{},{challenge},{last}", self.first);
-        let signature = hmac::sign(&stored_key, exchange.as_bytes());
-        let pairs = client_key.as_ref().iter().zip(signature.as_ref());
+        let signature = mechanism.sign(&keys.stored_key, exchange.as_bytes());
+        let pairs = salted.client_key().into_iter().zip(signature);
         let proof: Vec<u8> = pairs.map(|(key, signature)| key ^ signature).collect();
         Ok(Answer {
             message: format!("{last},p={}", BASE64_STANDARD.encode(proof)),
-            signature: ServerSignature { key: server_key, exchange },
+            signature: ServerSignature(mechanism.sign(&keys.server_key, exchange.as_bytes())),
         })
     }
 }
@@ -130,7 +112,7 @@ impl ServerSignature {
         let signature = message.strip_prefix(b"v=").ok_or(Fault::Impostor)?;
         let signature = signature.split(|byte| *byte == b',').next().unwrap_or_default();
         let signature = BASE64_STANDARD.decode(signature).map_err(|_| Fault::Impostor)?;
-        hmac::verify(&self.key, self.exchange.as_bytes(), &signature).map_err(|_| Fault::Impostor)
+        bool::from(self.0.ct_eq(&signature)).then_some(()).ok_or(Fault::Impostor)
     }
 }
 
@@ -138,13 +120,10 @@ impl ServerSignature {
 mod tests {
     use super::*;
 
-    const SHA_256: Mechanism =
-        Mechanism { hmac: hmac::HMAC_SHA256, pbkdf2: pbkdf2::PBKDF2_HMAC_SHA256 };
-
     fn scram(username: &str) -> Scram {
         let credentials =
             Credentials { username: username.to_owned(), password: Secret::new("pencil") };
-        Scram::with_nonce(SHA_256, &credentials, "rOprNGfwEbeRWgbNEkqO".to_owned())
+        Scram::with_nonce(ScramMechanism::Sha256, &credentials, "rOprNGfwEbeRWgbNEkqO".to_owned())
     }
 
     /// The example of RFC 7677.

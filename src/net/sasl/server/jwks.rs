@@ -1,0 +1,161 @@
+//! Caches the public keys of a token issuer (RFC 7517). A login loads them if they are too old or
+//! lack its token's key, so an issuer can rotate keys at any time. While the issuer is down, the
+//! known keys stay in use.
+
+use std::io::{self, Read};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use config::JwksLocation;
+use http_body_util::Full;
+use hyper::Method;
+use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
+use serde_json::Value;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::LoginError;
+use crate::sasl::endpoint::{Endpoint, RESPONSE_BYTES_MAX};
+use crate::stream::TcpConnector;
+
+/// Minimum interval between loads, because anyone can present a token with an unknown key.
+const LOAD_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Well below the deadline of a login.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long logins with known keys go without a load after one has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The keys of one issuer.
+#[derive(Debug)]
+pub(super) struct KeySet {
+    location: JwksLocation,
+    refresh: Duration,
+    cache: Mutex<Cache>,
+    /// Admits one load at a time. Logins with a cached key do not wait for it.
+    loading: Semaphore,
+}
+
+#[derive(Debug)]
+struct Cache {
+    keys: Vec<(Jwk, DecodingKey)>,
+    /// Counts finished loads, so that logins that wait together share one.
+    loads: u64,
+    next_load: Instant,
+    fresh_until: Option<Instant>,
+    /// Why the last load failed.
+    failure: Option<String>,
+}
+
+impl KeySet {
+    pub(super) fn new(location: JwksLocation, refresh: Duration) -> KeySet {
+        let cache = Cache {
+            keys: Vec::new(),
+            loads: 0,
+            next_load: Instant::now(),
+            fresh_until: None,
+            failure: None,
+        };
+        KeySet { location, refresh, cache: Mutex::new(cache), loading: Semaphore::new(1) }
+    }
+
+    /// The keys that may have signed a token with this header.
+    pub(super) async fn find(
+        &self,
+        algorithm: Algorithm,
+        id: Option<&str>,
+    ) -> Result<Vec<DecodingKey>, LoginError> {
+        let loads = {
+            let cache = self.cache();
+            let keys = cache.matching(algorithm, id);
+            if !keys.is_empty() && cache.fresh_until.is_some_and(|end| Instant::now() < end) {
+                return Ok(keys);
+            }
+            cache.loads
+        };
+        Box::pin(self.reload(loads)).await;
+        let cache = self.cache();
+        match (cache.matching(algorithm, id), &cache.failure) {
+            (keys, Some(why)) if keys.is_empty() => Err(LoginError::KeysUnavailable(why.clone())),
+            (keys, _) => Ok(keys),
+        }
+    }
+
+    /// Loads the keys, unless a load has finished since the caller counted `loads`.
+    async fn reload(&self, loads: u64) {
+        let _permit = self.loading.acquire().await;
+        if self.cache().loads != loads {
+            return;
+        }
+        let next_load = self.cache().next_load;
+        sleep_until(next_load).await;
+        self.cache().next_load = Instant::now() + LOAD_INTERVAL;
+        let read = timeout(LOAD_TIMEOUT, read(self.location.clone())).await;
+        let loaded = read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let loaded = loaded.and_then(|text| parse(&text));
+        let mut cache = self.cache();
+        cache.loads += 1;
+        let fresh_for =
+            if loaded.is_ok() { self.refresh } else { RETRY_INTERVAL.min(self.refresh) };
+        cache.fresh_until = Instant::now().checked_add(fresh_for);
+        match loaded {
+            Ok(keys) => (cache.keys, cache.failure) = (keys, None),
+            Err(error) => {
+                if cache.failure.replace(error.to_string()).is_none() {
+                    tracing::warn!("{}", LoginError::KeysUnavailable(error.to_string()));
+                }
+            }
+        }
+    }
+
+    fn cache(&self) -> MutexGuard<'_, Cache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Cache {
+    fn matching(&self, algorithm: Algorithm, id: Option<&str>) -> Vec<DecodingKey> {
+        let matching = self.keys.iter().filter(|(Jwk { common, .. }, key)| {
+            key.family() == algorithm.family()
+                && common.key_algorithm.is_none_or(|own| own == KeyAlgorithm::from(algorithm))
+                && (id.is_none() || id == common.key_id.as_deref())
+        });
+        matching.map(|(_, key)| key.clone()).collect()
+    }
+}
+
+async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
+    match location {
+        JwksLocation::File(path) => {
+            let read = move || {
+                let (file, mut text) = (std::fs::File::open(path)?, Vec::new());
+                file.take(RESPONSE_BYTES_MAX as u64).read_to_end(&mut text).map(|_| text)
+            };
+            tokio::task::spawn_blocking(read).await?
+        }
+        JwksLocation::Http(url, truststore) => {
+            let endpoint = Endpoint::new(url, truststore, Arc::new(TcpConnector));
+            let request = endpoint.request(Method::GET).body(Full::default());
+            match endpoint.send(request.map_err(io::Error::other)?).await? {
+                (status, body) if status.is_success() => Ok(body.into()),
+                (status, _) => Err(io::Error::other(format!("it answered {status}"))),
+            }
+        }
+    }
+}
+
+/// Skips keys of unknown types, as the RFC recommends, and symmetric ones, with which everyone
+/// who can read the set could sign.
+fn parse(text: &[u8]) -> io::Result<Vec<(Jwk, DecodingKey)>> {
+    let set: Value = serde_json::from_slice(text).unwrap_or_default();
+    let keys = set["keys"].as_array().ok_or_else(|| io::Error::other("it is not a JWK set"))?;
+    let usable = keys.iter().filter_map(|key| {
+        let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
+        let key = DecodingKey::from_jwk(&jwk).ok()?;
+        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+        (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
+    });
+    Ok(usable.collect())
+}
