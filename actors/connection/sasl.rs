@@ -22,6 +22,7 @@ use super::login::{Failure, Login, Stage, refusal};
 use super::scram_credentials::credential_of;
 use super::session::Session;
 use super::started_request::{Answer, StartedRequest};
+use super::throttle::Throttle;
 use super::{Error, InFlight, begin};
 
 /// How long a client has for its first login.
@@ -118,7 +119,7 @@ async fn respond(
     holding: &Holding,
 ) -> Result<Option<InFlight>, Error> {
     use ApiKey::{ApiVersions, SaslAuthenticate, SaslHandshake};
-    let stage = login.stage();
+    let (stage, unthrottled) = (login.stage(), Throttle::default());
     let is_bare = matches!(stage, Stage::Exchange { is_bare: true, .. });
     match (stage, key) {
         _ if is_bare => {
@@ -133,7 +134,7 @@ async fn respond(
         (Stage::Exchange { .. }, Some(ApiVersions)) => {
             login.fail(Failure::OutOfOrder);
             let refusal = Response::refusal(ApiVersions, ErrorCode::IllegalSaslState.code(), "");
-            let request = begin(frame, context, holding).await?;
+            let request = begin(frame, context, holding, &unthrottled).await?;
             return Ok(Some(InFlight { started: StartedRequest::Done(refusal), ..request }));
         }
         (stage, _) => {
@@ -142,7 +143,7 @@ async fn respond(
             return Ok(None);
         }
     }
-    let request = begin(frame, context, holding).await?;
+    let request = begin(frame, context, holding, &unthrottled).await?;
     let Answer::Response(response) = request.started.finish().await else { return Ok(None) };
     let version = if is_bare { BARE_VERSION } else { request.version };
     Ok(Some(InFlight { version, started: StartedRequest::Done(response), ..request }))
