@@ -52,6 +52,7 @@ mod listener_view;
 mod merging;
 mod refusals;
 mod response_writer;
+mod store_changes;
 mod throttle;
 mod traffic;
 mod validation;
@@ -194,6 +195,12 @@ const ANSWERS_AFTER_CLOSE: Duration = Duration::from_secs(5);
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// Serves the connection until one side ends it. An error ends only this connection.
     pub async fn run(self) {
+        let session = session::Session::anonymous(self.peer.ip());
+        self.run_as(session).await;
+    }
+
+    /// Like [`Connection::run`], for a client that TLS may have identified.
+    pub async fn run_as(self, session: session::Session) {
         let Connection { broker, listener, listener_name, stream, peer, closed } = self;
         let traffic = Arc::<Traffic>::default();
         let (stream, route) = RoutedStream::new(Box::new(stream));
@@ -202,6 +209,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
         let node = Arc::clone(&broker);
         let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
+        context.session = Arc::new(session);
         let budget = broker.request_budget(listener);
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
         let mut frames = FrameReader::new(reading, frame_bytes_max, budget.clone());

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{BrokerConfig, Fault, HostPort, Profile, Properties};
+use config::{BrokerConfig, Fault, HostPort, Profile, Properties, Secret, SecurityProtocol};
 use protocol::ids::NodeId;
 use raft::consensus::{MemoryStore, Store};
 use storage::Driver;
@@ -24,9 +24,6 @@ use crate::process::ProcessHandle;
 
 /// Maximum number of nodes that vote on metadata; the others only fetch it.
 const VOTERS_MAX: usize = 3;
-
-/// The listener for clients.
-const CLIENT_LISTENER: &str = "PLAINTEXT";
 
 /// The optional second listener for clients.
 const CONTAINER_LISTENER: &str = "CONTAINERS";
@@ -75,6 +72,19 @@ pub struct ClientAccess {
     /// The first node's advertised address on a second listener; the ports of the others follow.
     /// It binds every interface unless `listen` is set.
     pub containers: Option<HostPort>,
+    /// What a client needs to get in.
+    pub security: DevSecurity,
+}
+
+/// The security of all listeners. By default there is none.
+#[derive(Debug, Clone, Default)]
+pub struct DevSecurity {
+    /// Also the name of the first listener for clients.
+    pub protocol: SecurityProtocol,
+    /// Settings for every node, which [`DevSpec::overrides`] may replace.
+    pub settings: Properties,
+    /// Each listener's `sasl.jaas.config` for PLAIN.
+    pub plain_users: Option<Secret>,
 }
 
 impl DevSpec {
@@ -240,8 +250,7 @@ impl DevCluster {
 
     /// The base URL of the HTTP API; `None` in a simulation.
     pub fn http_url(&self) -> Option<String> {
-        let address = self.cluster.neighbours().ports.http(*self.cluster.node_ids().first()?)?;
-        Some(format!("http://{address}"))
+        self.cluster.neighbours().ports.http(*self.cluster.node_ids().first()?)
     }
 
     /// The cluster's handle, for links and faults.
@@ -360,17 +369,26 @@ fn node_config(
     set("default.replication.factor", replicas.clone());
     set("offsets.topic.replication.factor", replicas.clone());
     set("mirror.topic.replication.factor", replicas);
+    let DevSecurity { protocol, settings: secured, plain_users } = &spec.clients.security;
+    let names =
+        || listeners.iter().map(|at| at.name).chain((!controller).then_some(CONTROLLER_LISTENER));
+    if let Some(users) = plain_users {
+        for name in names().map(str::to_lowercase) {
+            set(&format!("listener.name.{name}.plain.sasl.jaas.config"), users.reveal().into());
+        }
+    }
     if matches!(spec.world, World::Machine { .. }) {
         let has_token = spec.overrides.contains_key("chaos.token");
         let host = spec.clients.listen.as_deref().filter(|_| has_token).unwrap_or(LOOPBACK);
-        set("http.listener", HostPort::new(host, port_of(spec, spec.http_port, id)).to_string());
+        let scheme = if protocol.has_tls() && host != LOOPBACK { "https://" } else { "" };
+        let address = HostPort::new(host, port_of(spec, spec.http_port, id));
+        set("http.listener", format!("{scheme}{address}"));
     }
+    settings.extend(secured.clone());
     settings.extend(spec.overrides.clone());
     // A map from the user does not know our listeners: it extends ours.
-    let mut protocols = per_listener(|at| format!("{}:PLAINTEXT", at.name));
-    if !controller {
-        protocols += &format!(",{CONTROLLER_LISTENER}:PLAINTEXT");
-    }
+    let protocols: Vec<_> = names().map(|name| format!("{name}:{}", protocol.name())).collect();
+    let protocols = protocols.join(",");
     settings
         .entry("listener.security.protocol.map".to_owned())
         .and_modify(|given| *given = format!("{protocols},{given}"))
@@ -403,8 +421,12 @@ fn node_listeners<'a>(
         Some(host) => host,
         None => LOOPBACK,
     });
-    let mut listeners =
-        vec![listener(CLIENT_LISTENER, listen.unwrap_or("localhost"), advertised, spec.port)];
+    let mut listeners = vec![listener(
+        spec.clients.security.protocol.name(),
+        listen.unwrap_or("localhost"),
+        advertised,
+        spec.port,
+    )];
     if let Some(HostPort { host, port }) = &spec.clients.containers {
         listeners.push(listener(CONTAINER_LISTENER, listen.unwrap_or(""), host, *port));
     }
@@ -503,6 +525,7 @@ mod tests {
             listen: Some("0.0.0.0".to_owned()),
             advertise: Some("laptop".to_owned()),
             containers: Some(HostPort::new("gateway", 29092)),
+            ..ClientAccess::default()
         };
         let spec = DevSpec { clients, port: 9092, ..spec(3, &[]) };
         let config = node_config(&spec, NodeId(2), Path::new("/nowhere")).unwrap();

@@ -5,6 +5,7 @@
 //! survive the end of their listener.
 
 pub mod address_gate;
+mod handshake;
 pub mod listener;
 pub mod sockets;
 
@@ -63,6 +64,7 @@ impl Actor for Edge {
         let sockets = match slot.get() {
             Some(bound) => bound,
             None => {
+                host.security.check().await?;
                 let ports = &host.peers.neighbours().ports;
                 let bound = Arc::new(Sockets::bind(&host.config, ports).await?);
                 slot.set(Arc::clone(&bound));

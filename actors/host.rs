@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -23,6 +22,7 @@ use crate::clock::{Clock, SharedMoment};
 use crate::entropy::Entropy;
 use crate::error::{Error, Refusal};
 use crate::log_limit::LogLimits;
+use crate::node_security::NodeSecurity;
 use crate::part::Part;
 use crate::peers::Peers;
 use crate::runtimes::RuntimeHandles;
@@ -68,6 +68,8 @@ pub struct Host {
     failure: OnceLock<String>,
     /// Links to the other nodes of the cluster.
     pub peers: Peers,
+    /// Its certificates.
+    pub security: NodeSecurity,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
     /// Its actors.
@@ -120,6 +122,9 @@ impl Host {
         for voter in &parts.config.voters {
             parts.peers.set_controller_address(NodeId(voter.node_id), voter.address.clone());
         }
+        let security = NodeSecurity::new(Arc::clone(&parts.config));
+        let to_controllers = security.link(&parts.config.security.to_controllers);
+        let to_brokers = security.link(&parts.config.security.to_brokers);
         Host {
             identity: parts.identity,
             config: parts.config,
@@ -128,7 +133,8 @@ impl Host {
             runtimes: parts.runtimes,
             stopped: CancellationToken::new(),
             failure: OnceLock::new(),
-            peers: parts.peers,
+            peers: parts.peers.secured(to_controllers, to_brokers),
+            security,
             mirror_permits: MirrorPermits::default(),
             tree: Arc::default(),
             log_limits: LogLimits::default(),
@@ -173,6 +179,11 @@ impl Host {
         if !delta.configs.is_empty() {
             let settings = self.settings.load().after(&image, self.node_id(), &delta.configs);
             self.settings.store(Arc::new(settings));
+            let own =
+                raft::ConfigResource::new(raft::ResourceKind::Broker, &self.node_id().to_string());
+            if delta.configs.contains(&own) {
+                self.security.apply(image.configs.settings(own.kind, &own.name));
+            }
         }
         delta.brokers.iter().for_each(|broker| self.update_address(&image, *broker));
         // Store settings and addresses first: tasks woken by the new image must see them.
@@ -301,7 +312,7 @@ impl Host {
     }
 
     /// Where this node serves metrics and health checks; `None` if it serves none.
-    pub fn http_address(&self) -> Option<SocketAddr> {
+    pub fn http_url(&self) -> Option<String> {
         self.peers.neighbours().ports.http(self.node_id())
     }
 

@@ -60,6 +60,8 @@ pub mod host;
 
 pub mod peers;
 
+pub mod node_security;
+
 pub mod ports;
 
 pub mod faults;

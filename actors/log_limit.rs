@@ -28,6 +28,8 @@ pub struct LogLimits {
     pub transactions: LogLimit,
     /// A client failed to authenticate.
     pub logins: LogLimit,
+    /// A TLS handshake failed.
+    pub handshakes: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
     /// A caller lacked a right.

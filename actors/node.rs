@@ -298,7 +298,7 @@ impl NodeState {
                 name: listener.name.clone(),
                 host: format!("simulated-{}", self.host.node_id()),
                 port: 1,
-                security_protocol: 0,
+                security_protocol: listener.protocol.id(),
             });
         self.host.set_advertised(simulated.collect());
         parts.iter().copied().filter(|part| *part != Part::Edge).collect()

@@ -21,6 +21,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Error;
 use crate::faults::{InjectedFaults, Party};
+use crate::node_security::LinkSecurity;
 use crate::ports::Ports;
 use crate::runtimes::RuntimeHandles;
 use protocol::error_code::ErrorCode;
@@ -179,6 +180,8 @@ pub struct Peers {
     connect_timeout: Duration,
     neighbours: Arc<Neighbours>,
     addresses: Arc<Mutex<PublicAddresses>>,
+    to_controllers: LinkSecurity,
+    to_brokers: LinkSecurity,
     links: Mutex<BTreeMap<(NodeId, Plane), Arc<dyn PeerLink>>>,
 }
 
@@ -202,8 +205,16 @@ impl Peers {
             connect_timeout,
             neighbours,
             addresses: Arc::default(),
+            to_controllers: LinkSecurity::default(),
+            to_brokers: LinkSecurity::default(),
             links: Mutex::default(),
         }
+    }
+
+    /// Adds TLS and logins to the links over TCP.
+    #[must_use]
+    pub fn secured(self, to_controllers: LinkSecurity, to_brokers: LinkSecurity) -> Peers {
+        Peers { to_controllers, to_brokers, ..self }
     }
 
     /// The link to a node, which may be this one.
@@ -260,6 +271,9 @@ impl Peers {
                 TcpLinkOptions::new(client_id, self.connect_timeout, fault_seed(self.from, to));
             let route = self.injected().socket_route(self.from, to);
             options.connector = route.connector(options.connector);
+            let security =
+                if plane == Plane::Control { &self.to_controllers } else { &self.to_brokers };
+            security.secure(&mut options.connector, &mut options.connection);
             let addresses = Arc::clone(&self.addresses);
             let book: AddressBook = Arc::new(move || match is_hosted {
                 true => neighbours.address(to, plane).map(|address| address.to_string()),

@@ -13,7 +13,7 @@ use protocol::ids::NodeId;
 pub struct Ports {
     /// By node and listener name.
     chosen: Mutex<BTreeMap<(NodeId, String), ChosenPort>>,
-    http: Mutex<BTreeMap<NodeId, SocketAddr>>,
+    http: Mutex<BTreeMap<NodeId, String>>,
 }
 
 #[derive(Debug)]
@@ -45,14 +45,14 @@ impl Ports {
         Ok(socket)
     }
 
-    /// Where this machine reaches a node's HTTP port, if it has one.
-    pub fn http(&self, node: NodeId) -> Option<SocketAddr> {
-        self.http.lock().get(&node).copied()
+    /// The URL at which this machine reaches a node's HTTP port, if it has one.
+    pub fn http(&self, node: NodeId) -> Option<String> {
+        self.http.lock().get(&node).cloned()
     }
 
     /// Records the address that a node's HTTP port is bound to.
-    pub fn set_http(&self, node: NodeId, bound: SocketAddr) {
-        self.http.lock().insert(node, reachable(bound));
+    pub fn set_http(&self, node: NodeId, scheme: &str, bound: SocketAddr) {
+        self.http.lock().insert(node, format!("{scheme}://{}", reachable(bound)));
     }
 }
 

@@ -28,6 +28,7 @@ use crate::folder::STORE_DIRECTORY;
 use crate::host::Host;
 use crate::http::HttpPorts;
 use crate::node::NodeArgs;
+use crate::node_security::{self, LinkSecurity, NodeSecurity};
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
 
@@ -180,6 +181,15 @@ async fn waiting_for(host: &Host) -> Option<String> {
     })
 }
 
+/// Reads the keystores and truststores of a node without starting it.
+///
+/// # Errors
+/// One of them is unusable.
+pub async fn check_stores(config: &Arc<BrokerConfig>) -> Result<(), node_security::Error> {
+    NodeSecurity::new(Arc::clone(config)).check().await?;
+    node_security::http_tls(config).await.map(drop)
+}
+
 /// Fills in the voters of brokers that only know the address of a controller: from another node of
 /// this process, or from that controller, however long it takes to respond.
 ///
@@ -191,7 +201,7 @@ pub async fn find_voters(configs: &mut [Arc<BrokerConfig>]) -> Result<(), cluste
         let Some(address) = &config.bootstrap_controller else { continue };
         let voters = match &known {
             Some(known) => known.clone(),
-            None => wait_for_voters(config.node_id, address).await,
+            None => wait_for_voters(config, address).await,
         };
         if voters.iter().any(|voter| voter.node_id == config.node_id) {
             let why = format!("'node.id' is {}, as on a controller: change it", config.node_id);
@@ -202,10 +212,13 @@ pub async fn find_voters(configs: &mut [Arc<BrokerConfig>]) -> Result<(), cluste
     Ok(())
 }
 
-async fn wait_for_voters(node: i32, address: &HostPort) -> Vec<Voter> {
+async fn wait_for_voters(config: &Arc<BrokerConfig>, address: &HostPort) -> Vec<Voter> {
+    let node = config.node_id;
+    let security = NodeSecurity::new(Arc::clone(config)).link(&config.security.to_controllers);
     let (mut pauses, mut next_report) = (retry_pauses(), Instant::now() + REPORT_POLL);
     loop {
-        let described = tokio::time::timeout(DESCRIBE_DEADLINE, describe_voters(address)).await;
+        let described =
+            tokio::time::timeout(DESCRIBE_DEADLINE, describe_voters(address, &security)).await;
         match described.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             Ok(voters) => return voters,
             Err(error) if Instant::now() >= next_report => {
@@ -220,10 +233,13 @@ async fn wait_for_voters(node: i32, address: &HostPort) -> Vec<Voter> {
 
 async fn describe_voters(
     address: &HostPort,
+    security: &LinkSecurity,
 ) -> Result<Vec<Voter>, Box<dyn std::error::Error + Send + Sync>> {
     let peer = address.to_string();
-    let stream = TcpConnector::shared().connect(&peer).await?;
-    let connection = Connection::open(stream, &peer, &ConnectionOptions::default()).await?;
+    let (mut connector, mut options) = (TcpConnector::shared(), ConnectionOptions::default());
+    security.secure(&mut connector, &mut options);
+    let stream = connector.connect(&peer).await?;
+    let connection = Connection::open(stream, &peer, &options).await?;
     let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
     let response = connection.call(&request.into(), DESCRIBE_DEADLINE).await?;
     let voter = |one: &DescribeClusterBroker| {

@@ -36,6 +36,19 @@ pub struct TlsConfig {
     pub cipher_suites: Vec<String>,
 }
 
+/// Trusts the system's certificates, and presents none.
+impl Default for TlsConfig {
+    fn default() -> TlsConfig {
+        TlsConfig {
+            truststore: None,
+            keystore: None,
+            check_hostname: true,
+            versions: vec![TlsVersion::V1_2, TlsVersion::V1_3],
+            cipher_suites: Vec::new(),
+        }
+    }
+}
+
 /// A version of TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TlsVersion {
@@ -363,6 +376,11 @@ impl Given<'_> {
             .ok_or_else(|| Fault::missing(URL, "OAUTHBEARER gets its token there"))?;
         let module = self.login_module(OAUTH_MODULE)?;
         let mut options = module.map(|module| module.options).unwrap_or_default();
+        // As in Kafka, the module may name the endpoint's own truststore.
+        let stores = options
+            .extract_if(.., |name, _| self.has_users && name.starts_with("ssl.truststore."));
+        let stores = stores.map(|(name, value)| (name, value.reveal().to_owned())).collect();
+        let own_truststore = Given { settings: &stores, has_users: false }.truststore()?;
         let mut either = |key: &str, option: &str| match (self.secret(key), options.remove(option))
         {
             (Some(_), Some(_)) => Err(Fault::conflict(format!(
@@ -387,7 +405,7 @@ impl Given<'_> {
             client_secret,
             scope: scope.map(|scope| scope.reveal().to_owned()),
             extensions,
-            truststore: self.truststore()?,
+            truststore: own_truststore.or(self.truststore()?),
         })
     }
 

@@ -29,6 +29,7 @@ use super::await_topics::{SERVED_WAIT, wait_until_served};
 use super::context::RequestContext;
 use super::mirrors;
 use super::refusals;
+use super::store_changes;
 use crate::controller_client;
 use crate::error::Error;
 use crate::host::Host;
@@ -48,7 +49,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 /// `ConfigOperation`: set.
 const SET: i8 = 0;
 /// `ConfigOperation`: delete.
-const DELETE: i8 = 1;
+pub(super) const DELETE: i8 = 1;
 
 /// Forwards a request to the controller on the client's behalf. If no controller answers in time,
 /// or it refuses the request as a whole, the response says so.
@@ -293,9 +294,11 @@ pub async fn alter_client_quotas(
 /// Handles an AlterConfigs request.
 pub async fn alter_configs(
     context: RequestContext,
-    request: AlterConfigsRequest,
+    mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let response: AlterConfigsResponse = forward(&context, request.clone()).await;
+    let refused = store_changes::refuse_replacements(&context, &mut request.resources).await;
+    let mut response: AlterConfigsResponse = forward(&context, request.clone()).await;
+    response.responses.extend(refused);
     if request.validate_only {
         return response;
     }
@@ -324,6 +327,7 @@ pub async fn incremental_alter_configs(
     let image = context.broker.host.image();
     let mut refused = mirrors::refuse_other_listeners(&context, &mut request.resources);
     refused.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
+    refused.extend(store_changes::refuse_changes(&context, &mut request.resources).await);
     let resources = request.resources.clone();
     let validate_only = request.validate_only;
     let mut response: IncrementalAlterConfigsResponse = forward(&context, request).await;

@@ -141,7 +141,7 @@ async fn accept(
             let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
                 return;
             };
-            connection.run().await;
+            super::handshake::serve(connection).await;
             drop(permit);
         });
     };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use config::{BrokerConfig, HostPort};
+use config::{BrokerConfig, HostPort, SecurityProtocol};
 use net::{AcceptLimits, BoundListener, BoundSocket};
 use parking_lot::Mutex;
 use protocol::ids::NodeId;
@@ -17,9 +17,6 @@ use super::address_gate::AddressGate;
 use crate::connection::listener_purpose::ListenerPurpose;
 use crate::peers::NodeAddresses;
 use crate::ports::{Ports, reachable};
-
-/// Kafka's id of the security protocol PLAINTEXT, the only one supported.
-const PLAINTEXT: i16 = 0;
 
 /// How long to wait for the accept loops to end.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
@@ -61,6 +58,7 @@ impl SocketSlot {
 pub struct ListeningSocket {
     name: Arc<str>,
     kind: ListenerPurpose,
+    protocol: SecurityProtocol,
     advertised: HostPort,
     socket: BoundSocket,
     /// Dropped last: the port is free when every clone of this is gone.
@@ -123,6 +121,7 @@ impl Sockets {
             sockets.push(Arc::new(ListeningSocket {
                 name: Arc::from(listener.name.as_str()),
                 kind: kind_of(config, listener),
+                protocol: listener.protocol,
                 advertised,
                 socket,
                 _held: held.clone(),
@@ -193,7 +192,7 @@ impl Sockets {
             name: socket.name.to_string(),
             host: socket.advertised.host.clone(),
             port: socket.advertised.port,
-            security_protocol: PLAINTEXT,
+            security_protocol: socket.protocol.id(),
         };
         brokers.map(endpoint).collect()
     }

@@ -16,8 +16,8 @@ use subtle::ConstantTimeEq;
 pub fn check(config: &ChaosConfig, headers: &HeaderMap) -> Result<(), Error> {
     let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let (host, forbidden) = (text(header::HOST), |why| Err(ErrorKind::Forbidden.because(why)));
-    let own_origin = format!("http://{host}");
-    if headers.get_all(header::ORIGIN).iter().any(|origin| *origin != own_origin) {
+    let own = ["http", "https"].map(|scheme| format!("{scheme}://{host}"));
+    if headers.get_all(header::ORIGIN).iter().any(|origin| own.iter().all(|own| *origin != *own)) {
         return forbidden("requests from other web pages are refused");
     }
     match &config.token {

@@ -301,6 +301,7 @@ fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<DevSpec>
             listen: arguments.listen.clone(),
             advertise: arguments.advertise.clone(),
             containers: arguments.container_listener.clone(),
+            ..ClientAccess::default()
         },
         dir: folder.path().to_owned(),
         overrides: overrides.settings,

@@ -48,7 +48,7 @@ impl Ready {
         let describe = |host: &Host| {
             let address =
                 host.client_address().or(host.peers.controller_address(host.node_id()))?;
-            let http = host.http_address().map(|address| format!("http://{address}"));
+            let http = host.http_url();
             Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
         };
         let brokers: Vec<_> =

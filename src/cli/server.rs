@@ -1,6 +1,7 @@
 //! `heliograph server`: runs the nodes that properties files describe, until it is stopped.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::Instant;
 
 use actors::folder::{self, MetaProperties};
 use actors::process::ProcessHandle;
-use actors::server::{Server, find_voters};
+use actors::server::{Server, check_stores, find_voters};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use config::{BrokerConfig, Properties};
 use storage::disk::Disk;
@@ -50,7 +51,8 @@ pub struct Arguments {
     /// Refuse settings that would be ignored, instead of naming them in a warning
     #[arg(long)]
     strict: bool,
-    /// Validate the settings and whose directories they name, change nothing, and exit
+    /// Validate the settings, their certificates and whose directories they name, change nothing,
+    /// and exit
     #[arg(long)]
     check: bool,
     /// Write bootstrap, cluster_id, nodes and ready_ms to this JSON file once the nodes are ready
@@ -78,7 +80,9 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
     }
     let configs = read_files(arguments)?;
     let cluster_id = cluster_id_of_environment()?;
-    for config in &configs {
+    let runtime = super::main_runtime()?;
+    for (file, config) in arguments.files.iter().zip(&configs) {
+        runtime.block_on(check_stores(config)).with_context(|| file.display().to_string())?;
         MetaProperties::for_start(&Disk::os(), config, cluster_id.as_deref())?;
     }
     if arguments.check {
@@ -89,7 +93,6 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
         }
         return Ok(());
     }
-    let runtime = super::main_runtime()?;
     let outcome = runtime.block_on(serve(arguments, configs, cluster_id.as_deref(), started));
     // The remaining tasks have been asked to stop: do not wait for them.
     runtime.shutdown_background();
@@ -107,6 +110,7 @@ async fn serve(
     for config in &configs {
         let (version, directory) = (env!("CARGO_PKG_VERSION"), folder::path_of(config).display());
         tracing::info!(version, %directory, "starting {}", describe(config));
+        warn_of_open_listeners(config);
     }
     tokio::select! {
         found = find_voters(&mut configs) => found?,
@@ -128,6 +132,20 @@ async fn serve(
     server.stop().await;
     tracing::info!("shut down");
     outcome
+}
+
+fn warn_of_open_listeners(config: &BrokerConfig) {
+    for listener in config.listeners.iter().filter(|at| !config.security.authenticates(at)) {
+        let (name, bind) = (&listener.name, &listener.bind);
+        let is_loopback = bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        if !is_loopback && !bind.host.eq_ignore_ascii_case("localhost") {
+            tracing::warn!(
+                node = config.node_id,
+                "listener {name} on {bind} is open to other machines without a login: use \
+                 SASL_SSL, or SSL with ssl.client.auth=required"
+            );
+        }
+    }
 }
 
 /// Announces that the nodes are ready, and stays pending until dropped.

@@ -7,8 +7,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::pin::pin;
-use std::sync::atomic::{AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -84,6 +84,8 @@ struct Inner {
     in_flight_max: u32,
     hang_timeout: Duration,
     correlation: AtomicI32,
+    /// When to replace a link, because its session is about to end.
+    expires: OnceLock<Instant>,
 }
 
 /// A connection that closes even while this is kept.
@@ -105,6 +107,8 @@ struct Link {
     peer: String,
     /// See [`ConnectionOptions::link_to`].
     is_between_nodes: bool,
+    /// They begin after the login and OpenLink.
+    has_keepalives: AtomicBool,
     closed: CancellationToken,
     unanswered: Mutex<Unanswered>,
 }
@@ -144,14 +148,7 @@ impl Connection {
         let (reading, mut writing) = tokio::io::split(stream);
         let mut reader =
             FrameReader::new(reading, options.frame_bytes_max, ByteBudget::unlimited());
-        let handshake = async {
-            let client_id = &options.client_id;
-            let versions = shake_hands(&mut reader, &mut writing, &peer, client_id).await?;
-            if let Some(node) = options.link_to {
-                open_link(&mut reader, &mut writing, &peer, client_id, node).await?;
-            }
-            Ok::<_, Error>(versions)
-        };
+        let handshake = shake_hands(&mut reader, &mut writing, &peer, &options.client_id);
         let versions = match tokio::time::timeout(options.connect_timeout, handshake).await {
             Ok(versions) => versions?,
             Err(_) => return Err(Error::TimedOut { peer, after: options.connect_timeout }),
@@ -161,6 +158,7 @@ impl Connection {
         let link = Arc::new(Link {
             peer,
             is_between_nodes: options.link_to.is_some(),
+            has_keepalives: AtomicBool::new(false),
             closed: CancellationToken::new(),
             unanswered: Mutex::new(Unanswered::Open(VecDeque::new())),
         });
@@ -176,10 +174,14 @@ impl Connection {
                 client_id: options.client_id.clone(),
                 hang_timeout: options.hang_timeout,
                 correlation: AtomicI32::new(1),
+                expires: OnceLock::new(),
             }),
         };
         if let Some(sasl) = &options.sasl {
-            sasl::log_in(&connection, sasl, options.connect_timeout).await?;
+            sasl::log_in(&connection, sasl, options).await?;
+        }
+        if let Some(node) = options.link_to {
+            open_link(&connection, node, options.connect_timeout).await?;
         }
         Ok(connection)
     }
@@ -239,6 +241,15 @@ impl Connection {
     /// Like [`Connection::close`], with the reason that callers get.
     pub(crate) fn close_because(&self, reason: impl Into<String>) {
         self.inner.link.close(reason);
+    }
+
+    pub(crate) fn expire_after(&self, lifetime: Duration) {
+        self.inner.expires.get_or_init(|| Instant::now() + lifetime);
+    }
+
+    /// Whether new calls need a new connection. Those in flight still complete on this one.
+    pub(crate) fn has_expired(&self) -> bool {
+        self.inner.expires.get().is_some_and(|at| *at <= Instant::now())
     }
 
     pub(crate) fn downgrade(&self) -> WeakConnection {
@@ -424,30 +435,30 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
 
 /// Turns the connection into a link, if the peer is the node `node`. After a restart, its old
 /// address may belong to another node.
-async fn open_link<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
-    reader: &mut FrameReader<R>,
-    writing: &mut W,
-    peer: &str,
-    client_id: &str,
-    node: NodeId,
-) -> Result<(), Error> {
-    let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
-    let request = Request::from(OpenLinkRequest { node_id: node.0 });
-    let frame = request_frame(&request, 0, 0, Some(client_id)).map_err(invalid)?;
-    write_chunks(writing, &mut vec![frame]).await.map_err(Error::Io)?;
-    let unreachable = |reason| Err(Error::Unreachable { peer: peer.to_owned(), reason });
-    let Some(frame) = reader.next().await? else {
-        return unreachable("it is not a Heliograph node's listener for other nodes".to_owned());
+async fn open_link(connection: &Connection, node: NodeId, timeout: Duration) -> Result<(), Error> {
+    let (request, until) = (OpenLinkRequest { node_id: node.0 }.into(), Instant::now() + timeout);
+    let sent = connection.send_now(&connection.inner.client_id, &request, 0, until, None);
+    let peer = connection.peer().to_owned();
+    let Ok(response) = timeout_at(until, sent).await else {
+        return Err(Error::TimedOut { peer, after: timeout });
     };
-    let (_, response) = read_response(frame.bytes, ApiKey::OpenLink, 0).map_err(invalid)?;
-    if response.error_code() == ErrorCode::ClusterAuthorizationFailed.code() {
-        let advice = "add the principal that its log names to 'super.users'";
-        return unreachable(format!("node {node} denies this node CLUSTER_ACTION: {advice}"));
-    }
-    if response.error_code() != 0 {
-        return unreachable(format!("the node that listens there is not node {node}"));
-    }
-    Ok(())
+    let reason = match response.map(|response| ErrorCode::from_code(response.error_code())) {
+        Ok(ErrorCode::None) => {
+            connection.inner.link.has_keepalives.store(true, Ordering::Relaxed);
+            return Ok(());
+        }
+        Ok(ErrorCode::ClusterAuthorizationFailed) => {
+            let advice = "add the principal that its log names to 'super.users'";
+            let reason = format!("node {node} denies this node CLUSTER_ACTION: {advice}");
+            return Err(Error::NotAuthenticated { peer, reason });
+        }
+        Ok(_) => format!("the node that listens there is not node {node}"),
+        Err(Error::Disconnected { .. }) => {
+            "it is not a Heliograph node's listener for other nodes, or needs a login".to_owned()
+        }
+        Err(error) => return Err(error),
+    };
+    Err(Error::Unreachable { peer, reason })
 }
 
 /// Kafka's error code for an unsupported version.
@@ -469,7 +480,10 @@ async fn write_requests<W: AsyncWrite + Unpin>(
                 count = queue.recv_many(&mut batch, WRITE_BATCH) => if count == 0 {
                     break;
                 },
-                _ = ticks.tick(), if link.is_between_nodes => chunks.push(keepalive::frame()),
+                _ = ticks.tick(), if link.is_between_nodes => {
+                    let is_due = link.has_keepalives.load(Ordering::Relaxed);
+                    chunks.extend(is_due.then(keepalive::frame));
+                }
             }
             for Outgoing { frame, pending } in batch.drain(..) {
                 // The caller gave up before the request was sent: skip it.
@@ -505,7 +519,9 @@ async fn read_responses<R: AsyncRead + Unpin>(
                 frame = reader.next() => frame,
                 () = &mut hang => return "the peer stopped answering".to_owned(),
                 _ = ticks.tick(), if link.is_between_nodes => {
-                    if silence.on_tick(reader.received()) < SILENCE_MAX {
+                    if !link.has_keepalives.load(Ordering::Relaxed)
+                        || silence.on_tick(reader.received()) < SILENCE_MAX
+                    {
                         continue;
                     }
                     return format!("the peer was silent for {}", rounded(&SILENCE_MAX));

@@ -4,23 +4,31 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use bytes::Bytes;
+use config::TlsConfig;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode, Uri, header};
 use hyper_util::rt::TokioIo;
 
 use crate::stream::{BoxedStream, Connector, TcpConnector};
+use crate::tls::TlsConnector;
 
 /// Enough for a list of several hundred thousand actors.
 const JSON_BYTES_MAX: usize = 128 << 20;
 
-/// A JSON API over plain HTTP, parsed from `http://HOST:PORT` or `HOST:PORT`.
+/// A JSON API at `https://HOST:PORT`, `http://HOST:PORT` or `HOST:PORT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JsonApi {
     address: String,
+    tls: Option<TlsConfig>,
 }
 
 impl JsonApi {
+    /// Replaces the system's certificates by these stores, if the URL has `https`.
+    pub fn use_stores(&mut self, stores: &TlsConfig) {
+        self.tls.iter_mut().for_each(|tls| tls.clone_from(stores));
+    }
+
     /// Sends a POST if there is a body, else a GET. Returns the status code and the body.
     ///
     /// # Errors
@@ -44,7 +52,12 @@ impl JsonApi {
         }
         let request =
             request.body(Full::from(body.unwrap_or_default())).map_err(io::Error::other)?;
-        let stream = TcpConnector.connect(&self.address).await?;
+        let stream = match self.tls.clone() {
+            Some(tls) => {
+                TlsConnector::new(TcpConnector::shared(), tls).connect(&self.address).await?
+            }
+            None => TcpConnector.connect(&self.address).await?,
+        };
         let (status, body) = exchange(stream, request, JSON_BYTES_MAX).await?;
         Ok((status.as_u16(), body))
     }
@@ -54,19 +67,25 @@ impl FromStr for JsonApi {
     type Err = io::Error;
 
     fn from_str(url: &str) -> io::Result<JsonApi> {
-        let address = url.trim().trim_start_matches("http://").trim_end_matches('/');
+        let secure = url.trim().strip_prefix("https://");
+        let address =
+            secure.unwrap_or(url.trim().trim_start_matches("http://")).trim_end_matches('/');
         match address.parse::<Uri>() {
-            Ok(uri) if uri.port().is_some() && !address.contains(['/', '@']) => {
-                Ok(JsonApi { address: address.to_owned() })
-            }
-            _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "expected http://HOST:PORT")),
+            Ok(uri) if uri.port().is_some() && !address.contains(['/', '@']) => Ok(JsonApi {
+                address: address.to_owned(),
+                tls: secure.map(|_| TlsConfig::default()),
+            }),
+            _ => Err(io::Error::new(
+                io::ErrorKind::InvalidInput,
+                "expected http://HOST:PORT, or https",
+            )),
         }
     }
 }
 
 impl fmt::Display for JsonApi {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "http://{}", self.address)
+        write!(f, "{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.address)
     }
 }
 

@@ -40,7 +40,9 @@ pub use framing::{Frame, FrameReader};
 pub use http::serve_http;
 pub use http_client::JsonApi;
 pub use jitter::Jitter;
-pub use listener::{AcceptLimits, Accepted, BoundListener, BoundSocket, host_name};
+pub use listener::{
+    AcceptLimits, Accepted, BoundListener, BoundSocket, host_name, host_name_blocking,
+};
 pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::{ReconnectBackoff, Reconnecting};
 pub use sasl::Sasl;
@@ -49,4 +51,6 @@ pub use sasl::server::{LoginError, LoginProgress, SaslServer};
 pub use stream::{BoxedStream, Connector, Stream, TcpConnector};
 pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;
+pub use tls::authority::CertificateAuthority;
+pub use tls::context::TlsContext;
 pub use versions::{Dialect, PeerVersions};

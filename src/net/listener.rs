@@ -204,15 +204,20 @@ impl BoundListener {
 /// # Errors
 /// The system reports no name.
 pub async fn host_name() -> io::Result<String> {
-    let look_up = || {
-        let name = dns_lookup::get_hostname()?;
-        let addresses = dns_lookup::lookup_host(&name).into_iter().flatten();
-        let qualified =
-            addresses.min_by_key(IpAddr::is_ipv6).and_then(|ip| dns_lookup::lookup_addr(&ip).ok());
-        // The address may have other names, such as `localhost`.
-        Ok(qualified.filter(|full| full.starts_with(&format!("{name}."))).unwrap_or(name))
-    };
-    tokio::task::spawn_blocking(look_up).await?
+    tokio::task::spawn_blocking(host_name_blocking).await?
+}
+
+/// [`host_name`] for callers outside a runtime.
+///
+/// # Errors
+/// The system reports no name.
+pub fn host_name_blocking() -> io::Result<String> {
+    let name = dns_lookup::get_hostname()?;
+    let addresses = dns_lookup::lookup_host(&name).into_iter().flatten();
+    let qualified =
+        addresses.min_by_key(IpAddr::is_ipv6).and_then(|ip| dns_lookup::lookup_addr(&ip).ok());
+    // The address may have other names, such as `localhost`.
+    Ok(qualified.filter(|full| full.starts_with(&format!("{name}."))).unwrap_or(name))
 }
 
 /// The IP addresses of a host name, or the address that `host` spells.

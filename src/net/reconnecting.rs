@@ -27,6 +27,10 @@ use crate::tls::authentication_fault;
 /// account.
 const AUTHENTICATION_PAUSE: Duration = Duration::from_secs(5);
 
+/// A link that cannot authenticate warns after this many failures in a row, and then rarely.
+const WARNING_AFTER: u32 = 8;
+const WARNING_EVERY: u32 = 64;
+
 /// How often an attempt checks whether the peer has moved.
 const ADDRESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -187,6 +191,9 @@ impl Shared {
     fn next_step(self: &Arc<Self>, until: Instant) -> Result<Step, Failure> {
         let address = (self.address)();
         let mut state = self.state();
+        if state.current.take_if(|open| open.has_expired()).is_some() {
+            state.opened_at = None;
+        }
         if let Some(open) = state.open_connection() {
             // A client keeps a connection that works, as Kafka's clients do.
             let has_moved = address.as_ref().is_some_and(|address| address != open.peer());
@@ -259,6 +266,15 @@ impl Shared {
                 state.opened_at = Some(Instant::now());
                 state.current = Some(connection);
                 Ok(())
+            }
+            // A node that has just started may not know our user yet, so a link retries soon.
+            Err(Failure::NotAuthenticated(reason)) if self.options.link_to.is_some() => {
+                let reason = format!("authentication failed: {reason}");
+                if state.failures % WARNING_EVERY == WARNING_AFTER {
+                    tracing::warn!(peer = address, "cannot connect to another node: {reason}");
+                }
+                state.failed(self.backoff, unreachable(&reason));
+                Err(unreachable(reason))
             }
             Err(failure) => {
                 state.failed(self.backoff, failure.clone());

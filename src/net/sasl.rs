@@ -1,4 +1,4 @@
-//! SASL: logs a user in on connections to other clusters.
+//! SASL: logs a user in on connections to other clusters and nodes.
 //!
 //! Owns the exchange, and its repetition before the peer ends the session (KIP-368). It never puts
 //! a secret into an error or a log.
@@ -19,7 +19,7 @@ use protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 
-use crate::connection::{Connection, WeakConnection};
+use crate::connection::{Connection, ConnectionOptions, WeakConnection};
 use crate::error::Error;
 use crate::stream::Connector;
 use oauth::TokenSource;
@@ -83,15 +83,20 @@ impl fmt::Debug for Sasl {
     }
 }
 
-/// Logs in on a new connection, and again before each session ends.
+/// Logs in on a new connection, and again before each session ends. A link is replaced instead: a
+/// second login would hold back all calls until the slowest has ended.
 pub(crate) async fn log_in(
     connection: &Connection,
     sasl: &Arc<Sasl>,
-    timeout: Duration,
+    options: &ConnectionOptions,
 ) -> Result<(), Error> {
+    let timeout = options.connect_timeout;
     let exchange = Exchange { connection, sasl, timeout };
     let ready = exchange.prepare().await?;
-    if let Some(lifetime) = exchange.run(ready).await? {
+    let Some(lifetime) = exchange.run(ready).await? else { return Ok(()) };
+    if options.link_to.is_some() {
+        connection.expire_after(lifetime.mul_f64(SESSION_SHARE));
+    } else {
         tokio::spawn(log_in_again(connection.downgrade(), sasl.clone(), timeout, lifetime));
     }
     Ok(())

@@ -10,7 +10,6 @@ use tokio::net::TcpListener;
 
 use super::*;
 use crate::client::{Client, ClientOptions};
-use crate::connection::ConnectionOptions;
 use crate::connection::tests::{Peer, echo, name_of, request};
 use crate::stream::TcpConnector;
 

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use protocol::frame::response_frame;
-use protocol::messages::OpenLinkResponse;
+use protocol::messages::{OpenLinkResponse, SaslAuthenticateResponse, SaslHandshakeResponse};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -34,12 +34,17 @@ struct Network {
 
 impl Network {
     fn new() -> Network {
+        Network::with_login(None)
+    }
+
+    fn with_login(sasl: Option<Arc<crate::Sasl>>) -> Network {
         let (sender, dials) = mpsc::unbounded_channel();
         let address = Arc::new(Mutex::new("a:1"));
         let current = Arc::clone(&address);
         let book: AddressBook = Arc::new(move || Some(current.lock().unwrap().to_string()));
         let connector = Arc::new(InMemory(sender));
-        let options = TcpLinkOptions { connector, ..TcpLinkOptions::new("node-1", HOUR, 1) };
+        let mut options = TcpLinkOptions { connector, ..TcpLinkOptions::new("node-1", HOUR, 1) };
+        options.connection.sasl = sasl;
         Network { link: Arc::new(TcpLink::new(NodeId(2), &book, &options)), address, dials }
     }
 
@@ -128,4 +133,36 @@ async fn a_new_address_replaces_an_attempt_and_an_open_connection() {
     network.accept("c:1").await.read().await.unwrap();
     let error = stranded.await.unwrap().unwrap_err();
     assert!(error.to_string().contains("moved"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn link_logs_in_first_and_is_replaced_before_its_session_ends() {
+    let user = config::Credentials { username: "a".into(), password: config::Secret::new("b") };
+    let sasl = crate::Sasl::new(config::SaslConfig::Plain(user), crate::TcpConnector::shared());
+    let mut network = Network::with_login(Some(Arc::new(sasl)));
+    let mut in_flight = Vec::new();
+    for _ in 0..2 {
+        let call = network.call();
+        let mut peer =
+            Peer::new(timeout(SILENCE_MAX, network.dials.recv()).await.unwrap().unwrap().1);
+        let apis = [ApiKey::DescribeCluster, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+        peer.shake_hands(&apis.map(|api| (api, 0, 1))).await;
+        let session = SaslAuthenticateResponse { session_lifetime_ms: 100, ..Default::default() };
+        let responses: [Response; 3] = [
+            SaslHandshakeResponse::default().into(),
+            session.into(),
+            OpenLinkResponse::default().into(),
+        ];
+        for response in responses {
+            let (header, request) = peer.read().await.unwrap();
+            assert_eq!(request.api_key(), response.api_key());
+            peer.answer(&header, response).await;
+        }
+        in_flight.push((peer.read().await.unwrap().0, peer, call));
+        sleep(Duration::from_millis(90)).await;
+    }
+    for (header, mut peer, call) in in_flight {
+        peer.answer(&header, echo("late")).await;
+        assert_eq!(call.await.unwrap().unwrap(), "late");
+    }
 }

@@ -1,26 +1,32 @@
-//! TLS to other clusters.
+//! TLS to other clusters; `context` has that of a node's own listeners.
 //!
 //! Owns the handshake, and says why one failed. Certificates and keys are read again for each
 //! connection, so that renewed ones take effect without a restart. It never falls back to plain
 //! text.
 
+pub(crate) mod authority;
+mod client_verifier;
+pub(crate) mod context;
 mod java_store;
 mod pem;
 mod stores;
+mod stream;
+mod subject;
 mod verifier;
 
 use std::io;
 use std::sync::Arc;
 
 use config::{HostPort, TlsConfig, TlsVersion};
-use rustls::client::danger::ServerCertVerifier;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
-use rustls::{AlertDescription, CertificateError, ClientConfig};
+use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocolVersion};
 use tokio::task::spawn_blocking;
 
 use crate::peer_link::BoxFuture;
 use crate::stream::{BoxedStream, Connector};
 use stores::StoreError;
+use stream::{TlsStream, buffered};
 use verifier::Verifier;
 
 /// Opens TLS connections over those of another connector.
@@ -63,15 +69,20 @@ impl TlsConnector {
 
 impl Connector for TlsConnector {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<BoxedStream>> {
-        Box::pin(async move {
-            let prepared = self.prepare().await?;
-            let host = address.parse::<HostPort>().map_err(io::Error::other)?.host;
-            let name = ServerName::try_from(host).map_err(io::Error::other)?;
-            let stream = self.under.connect(address).await?;
-            let stream = tokio_rustls::TlsConnector::from(prepared).connect(name, stream).await?;
-            Ok(Box::new(stream) as BoxedStream)
-        })
+        Box::pin(async move { connect(&*self.under, address, self.prepare().await?).await })
     }
+}
+
+async fn connect(
+    under: &dyn Connector,
+    address: &str,
+    config: Arc<ClientConfig>,
+) -> io::Result<BoxedStream> {
+    let host = address.parse::<HostPort>().map_err(io::Error::other)?.host;
+    let name = ServerName::try_from(host).map_err(io::Error::other)?;
+    let stream = buffered(under.connect(address).await?);
+    let stream = tokio_rustls::TlsConnector::from(config).connect(name, stream).await?;
+    Ok(Box::new(TlsStream(stream)))
 }
 
 /// Why the peer cannot be trusted, or does not trust us; `None` if the error means neither.
@@ -115,31 +126,10 @@ pub(crate) fn client_config(
     config: &TlsConfig,
     trusts_system: bool,
 ) -> Result<ClientConfig, StoreError> {
-    #[expect(deprecated, reason = "the provider with post-quantum algorithms is harder to build")]
-    let mut provider = rustls::crypto::ring::default_provider();
-    if !config.cipher_suites.is_empty() {
-        let is_chosen = |name: &String| config.cipher_suites.contains(name);
-        provider.cipher_suites.retain(|suite| is_chosen(&java_name(suite.suite())));
-    }
-    let mut trusted = config.truststore.as_ref().map_or(Ok(Vec::new()), stores::trusted)?;
-    if trusts_system {
-        trusted.extend(stores::trusted_by_system(trusted.is_empty())?);
-    }
-    let algorithms = provider.signature_verification_algorithms;
-    let verifier: Arc<dyn ServerCertVerifier> =
-        Arc::new(Verifier::new(trusted, config.check_hostname, algorithms));
-    let versions: Vec<_> = config
-        .versions
-        .iter()
-        .map(|version| match version {
-            TlsVersion::V1_2 => &rustls::version::TLS12,
-            TlsVersion::V1_3 => &rustls::version::TLS13,
-        })
-        .collect();
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_protocol_versions(&versions)?
+    let builder = ClientConfig::builder_with_provider(provider(config))
+        .with_protocol_versions(&versions(config))?
         .dangerous()
-        .with_custom_certificate_verifier(verifier);
+        .with_custom_certificate_verifier(Arc::new(server_verifier(config, trusts_system)?));
     match &config.keystore {
         Some(keystore) => {
             let (chain, key) = stores::identity(keystore)?;
@@ -147,6 +137,33 @@ pub(crate) fn client_config(
         }
         None => Ok(builder.with_no_client_auth()),
     }
+}
+
+fn server_verifier(config: &TlsConfig, trusts_system: bool) -> Result<Verifier, StoreError> {
+    let mut trusted = config.truststore.as_ref().map_or(Ok(Vec::new()), stores::trusted)?;
+    if trusts_system {
+        trusted.extend(stores::trusted_by_system(trusted.is_empty())?);
+    }
+    let algorithms = provider(config).signature_verification_algorithms;
+    Ok(Verifier::new(trusted, config.check_hostname, algorithms))
+}
+
+fn provider(config: &TlsConfig) -> Arc<CryptoProvider> {
+    #[expect(deprecated, reason = "the provider with post-quantum algorithms is harder to build")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    if !config.cipher_suites.is_empty() {
+        let is_chosen = |name: &String| config.cipher_suites.contains(name);
+        provider.cipher_suites.retain(|suite| is_chosen(&java_name(suite.suite())));
+    }
+    Arc::new(provider)
+}
+
+fn versions(config: &TlsConfig) -> Vec<&'static SupportedProtocolVersion> {
+    let versions = config.versions.iter().map(|version| match version {
+        TlsVersion::V1_2 => &rustls::version::TLS12,
+        TlsVersion::V1_3 => &rustls::version::TLS13,
+    });
+    versions.collect()
 }
 
 /// Java's name of a cipher suite.

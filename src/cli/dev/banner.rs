@@ -51,7 +51,7 @@ impl Facts {
                 Some(NodeFacts {
                     id: id.0,
                     address: config::HostPort::new(&client.host, client.port).to_string(),
-                    http: format!("http://{}", broker.host.http_address()?),
+                    http: broker.host.http_url()?,
                 })
             })
             .collect();

@@ -148,12 +148,15 @@ async fn forward(
         }
     };
     let writes = async {
+        // TLS keeps what the socket did not take at once, also from before the relay.
+        to.flush().await?;
         while let Some((sent, bytes, _permit)) = in_transit.recv().await {
             direction.arrival(sent).await?;
             if bytes.is_empty() {
                 break;
             }
             to.write_all(&bytes).await?;
+            to.flush().await?;
         }
         to.shutdown().await
     };

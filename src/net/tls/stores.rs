@@ -17,7 +17,7 @@ use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
 
 use super::{java_store, pem};
 
-/// What is wrong with a mirror's stores.
+/// What is wrong with a keystore or a truststore.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
     #[error("{path} cannot be read: {source}")]
@@ -44,6 +44,8 @@ pub(crate) enum StoreError {
     IdlePassword { setting: &'static str, store: String },
     #[error("the system has no trusted certificates: set ssl.truststore.location")]
     NoSystemCertificates,
+    #[error("the truststore cannot verify clients: {0}")]
+    NoIssuers(#[from] rustls::server::VerifierBuilderError),
     #[error("the TLS settings do not work: {0}")]
     Unusable(#[from] rustls::Error),
 }
@@ -95,7 +97,7 @@ pub(super) fn trusted_by_system(needed: bool) -> Result<Vec<CertificateDer<'stat
 /// A certificate, followed by those of its issuers, and its key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The client's identity. TLS libraries refuse certificates of version 1, without saying why.
+/// Our own identity. TLS libraries refuse certificates of version 1, without saying why.
 pub(super) fn identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
     let found = read_identity(keystore)?;
     let own = found.0.first().and_then(|own| X509Certificate::from_der(own).ok());
@@ -194,7 +196,7 @@ const KEY_BYTES_MAX: u64 = 64 << 20;
 const KEY_ROUNDS_MAX: u32 = 10_000_000;
 
 /// Reads a store that a client has named, which may be a device without an end.
-fn read_file(path: &str) -> io::Result<Vec<u8>> {
+pub(super) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     // Opening a named pipe would wait for somebody to write to it.
     let metadata = std::fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > STORE_BYTES_MAX {

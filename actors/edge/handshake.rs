@@ -1,0 +1,40 @@
+//! The TLS handshake of an accepted connection, which gives it its first session.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use net::Stream;
+
+use crate::connection::Connection;
+use crate::connection::session::Session;
+
+/// How long a client may take for the handshake.
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// Serves a connection, over TLS if its listener has that.
+pub(super) async fn serve(connection: Connection<impl Stream + 'static>) {
+    let Some(tls) = connection.broker.host.security.tls(&connection.listener_name).cloned() else {
+        return connection.run().await;
+    };
+    let Connection { broker, listener, listener_name, stream, peer, closed } = connection;
+    match closed.run_until_cancelled(Box::pin(tls.accept(stream, DEADLINE))).await {
+        Some(Ok((stream, user))) => {
+            let session = match user {
+                Some(user) => Session::of_user(&user, peer.ip()),
+                None => Session::anonymous(peer.ip()),
+            };
+            let secured = Connection { broker, listener, listener_name, stream, peer, closed };
+            Box::pin(secured.run_as(session)).await;
+        }
+        // Health checks connect and hang up.
+        Some(Err(error))
+            if [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset].contains(&error.kind()) => {}
+        Some(Err(error)) => {
+            broker.host.log_limits.handshakes.admit(broker.host.clock.now(), |suppressed| {
+                let listener = &*listener_name;
+                tracing::warn!(%peer, listener, suppressed, "a TLS handshake failed: {error}");
+            });
+        }
+        None => {}
+    }
+}

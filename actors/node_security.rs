@@ -1,0 +1,113 @@
+//! A node's certificates and its own logins: what secures its listeners and its links.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+
+use config::{BrokerConfig, LinkConfig, Properties};
+use net::{ConnectionOptions, Connector, Sasl, TcpConnector, TlsContext};
+
+/// Why a listener's TLS settings cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The settings do not go together.
+    #[error(transparent)]
+    Settings(#[from] config::Fault),
+    /// The named listener has an unusable store.
+    #[error("Listener {0}: {1}.")]
+    Stores(String, io::Error),
+    /// The node has no TLS listener of this name.
+    #[error("No listener {0} with TLS is in this node's 'listeners'.")]
+    NoListener(String),
+}
+
+/// The security of one node.
+#[derive(Debug)]
+pub struct NodeSecurity {
+    config: Arc<BrokerConfig>,
+    tls: BTreeMap<String, TlsContext>,
+}
+
+/// Secures connections to one listener of other nodes. By default it does nothing.
+#[derive(Debug, Default)]
+pub struct LinkSecurity {
+    tls: Option<TlsContext>,
+    sasl: Option<Arc<Sasl>>,
+}
+
+impl NodeSecurity {
+    /// Reads no file yet.
+    pub fn new(config: Arc<BrokerConfig>) -> NodeSecurity {
+        let listeners = config.security.tls.iter();
+        let tls = listeners.map(|(name, tls)| (name.clone(), TlsContext::new(name, tls.clone())));
+        NodeSecurity { tls: tls.collect(), config }
+    }
+
+    /// Reads all stores.
+    ///
+    /// # Errors
+    /// One is unusable, or brokers would not trust each other.
+    pub async fn check(&self) -> Result<(), Error> {
+        for (name, tls) in &self.tls {
+            let checked = tls.check(self.is_inter_broker(name)).await;
+            checked.map_err(|error| Error::Stores(name.clone(), error))?;
+        }
+        Ok(())
+    }
+
+    /// Checks the stores that `listener` would have with the run-time settings `own`.
+    ///
+    /// # Errors
+    /// Why they cannot replace the current ones.
+    pub async fn check_change(&self, listener: &str, own: &Properties) -> Result<(), Error> {
+        let next = self.config.tls_with(own.clone())?.remove(listener);
+        let (tls, next) =
+            self.tls(listener).zip(next).ok_or_else(|| Error::NoListener(listener.to_owned()))?;
+        let checked = tls.check_change(next, self.is_inter_broker(listener)).await;
+        checked.map_err(|error| Error::Stores(listener.to_owned(), error))
+    }
+
+    /// Applies the settings that were set for this node at run time.
+    pub fn apply(&self, own: &Properties) {
+        match self.config.tls_with(own.clone()) {
+            Ok(all) => all.into_iter().for_each(|(name, tls)| self.tls[&name].set_config(tls)),
+            Err(error) => tracing::warn!("keeping the old stores: {error}"),
+        }
+    }
+
+    /// TLS of a listener, if it has any.
+    pub fn tls(&self, listener: &str) -> Option<&TlsContext> {
+        self.tls.get(listener)
+    }
+
+    /// What secures the connections that `link` describes.
+    pub fn link(&self, link: &LinkConfig) -> LinkSecurity {
+        let sasl = link.login.clone().map(|login| Sasl::new(login, TcpConnector::shared()));
+        LinkSecurity { tls: self.tls(&link.listener).cloned(), sasl: sasl.map(Arc::new) }
+    }
+
+    fn is_inter_broker(&self, listener: &str) -> bool {
+        self.config.inter_broker_listener.as_deref() == Some(listener)
+    }
+}
+
+impl LinkSecurity {
+    /// Adds TLS to the connector, and the login to the options.
+    pub fn secure(&self, connector: &mut Arc<dyn Connector>, options: &mut ConnectionOptions) {
+        options.sasl.clone_from(&self.sasl);
+        if let Some(tls) = &self.tls {
+            *connector = tls.connector(Arc::clone(connector));
+        }
+    }
+}
+
+/// TLS of a node's HTTP port, if it has any, with its stores read.
+///
+/// # Errors
+/// A store is unusable.
+pub async fn http_tls(config: &BrokerConfig) -> Result<Option<TlsContext>, Error> {
+    let Some(tls) = config.security.http_tls.clone() else { return Ok(None) };
+    let tls = TlsContext::new("HTTP", tls);
+    tls.check(false).await.map_err(|error| Error::Stores("HTTP".to_owned(), error))?;
+    Ok(Some(tls))
+}
