@@ -13,7 +13,7 @@ pub(crate) mod mirrors;
 mod server;
 mod storage_tool;
 
-mod cluster;
+pub(crate) mod cluster;
 mod columns;
 mod interrupt;
 mod logging;

@@ -70,6 +70,7 @@ pub use control::{
     ErrorKind as ChaosErrorKind, NodeInfo, NodeRef, NodeState, Report, Rule, RuleInfo, Status,
 };
 pub use library::builder::ClusterBuilder;
+pub use library::client_files::ClientFiles;
 pub use library::cluster::Cluster;
 pub use library::error::{Error, Result};
 pub use library::mirrors::{MirrorListing, MirrorPartition, StartOptions};

@@ -7,6 +7,7 @@ mod render;
 mod run;
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -38,6 +39,9 @@ pub struct Arguments {
         display_order = 100
     )]
     http: Vec<JsonApi>,
+    /// Client properties: the stores for https, and the login of `run --check`
+    #[arg(long, global = true, value_name = "FILE", display_order = 100)]
+    command_config: Option<PathBuf>,
     /// Print JSON, one value per line
     #[arg(long, global = true, display_order = 101)]
     json: bool,
@@ -77,7 +81,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
 }
 
 async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
-    let processes = with_spinner("connecting", Processes::find(arguments.http)).await?;
+    let processes = Processes::find(arguments.http, arguments.command_config);
+    let processes = with_spinner("connecting", processes).await?;
     match arguments.command {
         Subcommand::Status => {
             let status = with_spinner("waiting", processes.status()).await?;

@@ -15,16 +15,17 @@ use actors::crash_point::crash_point;
 use actors::dev::{ClientAccess, DevCluster, DevSpec, World};
 use actors::peers::LinkMode;
 use anyhow::{Context, Result, anyhow, bail};
-use config::HostPort;
+use config::{Credentials, HostPort, Secret};
 use protocol::ids::NodeId;
 
 use self::mirror::MirrorSpec;
 use super::interrupt::Interrupt;
-use super::ready_file::{self, Ready};
+use super::ready_file::{self, Ready, ReadyAccess};
 use super::{logging, running, say};
 use crate::Cluster;
 use crate::folder::{self, Folder};
 use crate::library::builder::NODES_DEFAULT;
+use crate::library::security::{Security, SecurityOptions};
 use crate::library::topics::NewTopic;
 
 const EXAMPLES: &str = "\
@@ -34,6 +35,7 @@ Examples:
       --topic orders:6 --until-stdin-closes
   heliograph dev --dir ./cluster --override num.partitions=6 \\
       --override log.segment.bytes=1048576
+  heliograph dev --tls --user admin:secret --user alice:secret --acls
   heliograph dev --listen 0.0.0.0 --advertise my-laptop
   heliograph dev --container-listener host.docker.internal:29092
   heliograph dev --mirror-from kafka:9092 --topics 'orders|payments-.*'
@@ -61,7 +63,7 @@ pub struct Arguments {
     #[arg(long, value_name = "PORT", default_value_t = 9092)]
     port: u16,
     /// Address on which to accept clients, instead of 127.0.0.1 and ::1. 0.0.0.0 is every
-    /// interface. Clients are not authenticated
+    /// interface. Without --user, anyone can connect
     #[arg(long, value_name = "HOST", value_parser = parse_host)]
     listen: Option<String>,
     /// Name or address by which clients reach this machine. By default that of --listen, or the
@@ -76,6 +78,16 @@ pub struct Arguments {
     /// up from it. By default, each node takes a free port
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     http_port: u16,
+    /// Use TLS on every listener, with a generated CA and certificates
+    #[arg(long)]
+    tls: bool,
+    /// Add a user for PLAIN and SCRAM; can be repeated. Every listener then needs a login, and the
+    /// chaos API a token
+    #[arg(long = "user", value_name = "NAME:PASSWORD")]
+    users: Vec<String>,
+    /// Enforce ACLs. The first --user is a super user
+    #[arg(long, requires = "users")]
+    acls: bool,
     /// Id of the first node; the others count up from it
     #[arg(long, value_name = "ID", default_value_t = 1)]
     first_node_id: u16,
@@ -96,7 +108,8 @@ pub struct Arguments {
     #[arg(long)]
     until_stdin_closes: bool,
     /// Write bootstrap, cluster_id, http, nodes and ready_ms to this JSON file once the cluster
-    /// serves every kind of request
+    /// serves every kind of request. With --tls or --user, also client_config and users (files for
+    /// Java and librdkafka), ca_certificate and http_token
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
@@ -129,6 +142,12 @@ fn parse_host(text: &str) -> Result<String, &'static str> {
     }
 }
 
+/// Not left to clap, whose errors would repeat the password.
+fn parse_user(text: &str) -> Result<Credentials> {
+    let (name, password) = text.split_once(':').context("--user takes NAME:PASSWORD")?;
+    Ok(Credentials { username: name.to_owned(), password: Secret::new(password) })
+}
+
 fn parse_container_listener(text: &str) -> Result<HostPort, String> {
     let address: HostPort = text.parse()?;
     if address.is_wildcard() || address.port == 0 {
@@ -158,7 +177,7 @@ fn run_until_interrupted(arguments: &Arguments, started: Instant) -> Result<()> 
         arguments.nodes.map(usize::from).or(folder.nodes(first_id)?).unwrap_or(NODES_DEFAULT);
     folder.check_nodes(first_id, nodes)?;
     check_ports(arguments, nodes)?;
-    let spec = spec(arguments, &folder, nodes)?;
+    let (spec, security) = spec(arguments, &folder, nodes)?;
     let temporary = folder.temporary();
     let remove_data = move || {
         temporary.as_deref().map(folder::remove_at_once);
@@ -167,7 +186,7 @@ fn run_until_interrupted(arguments: &Arguments, started: Instant) -> Result<()> 
     let interrupt = runtime
         .block_on(async { Interrupt::listen(remove_data) })
         .context("cannot install the signal handlers")?;
-    let cluster = Cluster::launch(runtime, folder, &spec)?;
+    let cluster = Cluster::launch(runtime, folder, &spec, security)?;
     let (nodes, root) = (cluster.nodes.handle(), &cluster.process);
     let outcome = cluster.block_on(async || {
         tokio::select! {
@@ -213,12 +232,20 @@ async fn serve(
     if let Some(mirror) = mirror {
         // Before the ready file: if the mirror is refused, the cluster must never have looked
         // ready.
-        mirror::create(&bootstrap, mirror).await?;
+        mirror::create(cluster, &bootstrap, mirror).await?;
     }
-    let _registration = running::register_dev(cluster.http_url()).inspect_err(|error| {
+    let dev = running::Dev {
+        url: cluster.http_url().to_owned(),
+        token: cluster.http_token().map(str::to_owned),
+        command_config: cluster.client_files().map(|files| files.java.clone()),
+    };
+    let _registration = running::register_dev(&dev).inspect_err(|error| {
         tracing::warn!(%error, "TMPDIR is not writable, so 'heliograph chaos' needs --http");
     });
-    let ready = Ready::of(cluster.nodes.brokers(), facts.ready);
+    let ready = Ready {
+        access: ReadyAccess::of(cluster),
+        ..Ready::of(cluster.nodes.brokers(), facts.ready)
+    };
     let file = arguments.ready_file.as_ref();
     let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
     if arguments.advertise.is_some() && arguments.listen.is_none() {
@@ -229,7 +256,7 @@ async fn serve(
         say(&format!("Containers connect to {address}.\n"));
     }
     if let Some(mirror) = mirror {
-        mirror::start_topics(&bootstrap, mirror).await?;
+        mirror::start_topics(cluster, &bootstrap, mirror).await?;
     }
     std::future::pending().await
 }
@@ -289,9 +316,9 @@ fn check_ports(arguments: &Arguments, nodes: usize) -> Result<()> {
     Ok(())
 }
 
-fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<DevSpec> {
+fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<(DevSpec, Security)> {
     let overrides = overrides::parse(&arguments.overrides);
-    let spec = DevSpec {
+    let mut spec = DevSpec {
         name: "dev".to_owned(),
         nodes,
         first_id: NodeId(i32::from(arguments.first_node_id)),
@@ -311,6 +338,9 @@ fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<DevSpec>
         },
         world: World::Machine { data_threads: super::data_threads(nodes) },
     };
+    let users = arguments.users.iter().map(|text| parse_user(text)).collect::<Result<_>>()?;
+    let security =
+        SecurityOptions { tls: arguments.tls, users, acls: arguments.acls }.apply(&mut spec)?;
     let mut faults = overrides.faults;
     match spec.check(arguments.strict) {
         Ok(Some(warning)) => tracing::warn!("{warning}"),
@@ -318,7 +348,7 @@ fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<DevSpec>
         Err(error) => faults.extend(error.faults().iter().map(ToString::to_string)),
     }
     match faults.as_slice() {
-        [] => Ok(spec),
+        [] => Ok((spec, security)),
         faults => bail!("{}", faults.join("\n")),
     }
 }

@@ -2,10 +2,10 @@
 //! format, and makes sure that the file appears complete or not at all.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::fs::{File, TryLockError};
-use std::io::ErrorKind;
-use std::path::Path;
+use std::fs::{File, Permissions, TryLockError};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ use actors::host::Host;
 use anyhow::{Context, Result, bail};
 use protocol::ids::NodeId;
 use serde::Serialize;
+
+use crate::{ClientFiles, Cluster};
 
 /// The content of the file.
 #[derive(Serialize)]
@@ -28,6 +30,30 @@ pub struct Ready {
     pub nodes: Vec<ReadyNode>,
     /// From the start of the process until the nodes were ready, in milliseconds.
     pub ready_ms: u128,
+    /// Only for a secured `dev`.
+    #[serde(flatten)]
+    pub access: Option<ReadyAccess>,
+}
+
+/// What clients of a secured `dev` need.
+#[derive(Serialize)]
+pub struct ReadyAccess {
+    client_config: ClientFiles,
+    users: BTreeMap<String, ClientFiles>,
+    ca_certificate: Option<PathBuf>,
+    http_token: Option<String>,
+}
+
+impl ReadyAccess {
+    /// `None` if the cluster is open.
+    pub fn of(cluster: &Cluster) -> Option<ReadyAccess> {
+        Some(ReadyAccess {
+            client_config: cluster.client_files()?.clone(),
+            users: cluster.security.user_files.clone(),
+            ca_certificate: cluster.ca_certificate().map(Path::to_owned),
+            http_token: cluster.http_token().map(str::to_owned),
+        })
+    }
 }
 
 /// Where one node is reached.
@@ -60,6 +86,7 @@ impl Ready {
             http: hosts().find_map(|host| describe(host)?.http),
             nodes: hosts().filter_map(describe).collect(),
             ready_ms: elapsed.as_millis(),
+            access: None,
         }
     }
 }
@@ -90,19 +117,21 @@ pub fn remove(file: Option<&Path>) -> Result<()> {
 
 /// Writes to a temporary name and renames it, so that readers never see half a file. The file is
 /// locked until the result is dropped, so that a second start by mistake does not remove it.
+/// That of a secured cluster is readable only by its owner.
 ///
 /// # Errors
 /// One sentence, when the file cannot be written.
 pub fn write(file: &Path, ready: &Ready) -> Result<File> {
-    let mut temporary: OsString = file.as_os_str().to_owned();
-    temporary.push(format!(".{}", std::process::id()));
-    std::fs::write(&temporary, serde_json::to_string(ready)? + "\n")
-        .and_then(|()| File::open(&temporary))
-        .and_then(|open| {
-            if let Err(error) = open.try_lock() {
+    let text = serde_json::to_string(ready)? + "\n";
+    tempfile::Builder::new()
+        .permissions(Permissions::from_mode(if ready.access.is_some() { 0o600 } else { 0o666 }))
+        .tempfile_in(file.parent().unwrap_or(file))
+        .and_then(|mut open| {
+            open.write_all(text.as_bytes())?;
+            if let Err(error) = open.as_file().try_lock() {
                 tracing::debug!(%error, "the ready file cannot be locked");
             }
-            std::fs::rename(&temporary, file).map(|()| open)
+            Ok(open.persist(file)?)
         })
         .with_context(|| format!("--ready-file {} cannot be written", file.display()))
 }
@@ -123,6 +152,7 @@ mod tests {
             http: None,
             nodes: vec![node(1, 9092), node(2, 9093)],
             ready_ms: 87,
+            access: None,
         }
     }
 

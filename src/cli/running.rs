@@ -1,32 +1,45 @@
 //! Lets `heliograph chaos` find this user's running `dev` processes. Each one keeps its URL in a
 //! private temporary directory, which counts only while that process holds its lock.
 
+use std::path::PathBuf;
 use std::{env, fs, io};
 
 use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
 
 use crate::temporary::{self, Owner, TemporaryDir};
 
-const URL_FILE: &str = "dev-url";
+const FILE: &str = "dev.json";
 
-/// Lists this process under `url` until the result is dropped.
-pub fn register_dev(url: &str) -> io::Result<TemporaryDir> {
+/// How to reach a running `dev`.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub struct Dev {
+    /// Its HTTP API.
+    pub url: String,
+    /// The token for that, if it has users.
+    pub token: Option<String>,
+    /// The settings for clients, if it is secured.
+    pub command_config: Option<PathBuf>,
+}
+
+/// Lists this process until the result is dropped.
+pub fn register_dev(dev: &Dev) -> io::Result<TemporaryDir> {
     let directory = TemporaryDir::create(&env::temp_dir(), "running")?;
     let partial = directory.path().join("partial");
-    fs::write(&partial, url)?;
-    fs::rename(partial, directory.path().join(URL_FILE))?;
+    fs::write(&partial, serde_json::to_vec(dev)?)?;
+    fs::rename(partial, directory.path().join(FILE))?;
     Ok(directory)
 }
 
-/// The `http` URLs of this user's `dev` processes that are ready and have the same `TMPDIR`.
-pub fn dev_urls() -> Result<Vec<String>> {
+/// This user's `dev` processes that are ready and have the same `TMPDIR`.
+pub fn devs() -> Result<Vec<Dev>> {
     let parent = env::temp_dir();
     let running = temporary::list(&parent, Owner::Running)
         .with_context(|| format!("cannot search {} for a running dev", parent.display()))?;
-    let mut urls: Vec<String> =
-        running.iter().filter_map(|path| fs::read_to_string(path.join(URL_FILE)).ok()).collect();
-    urls.sort();
-    Ok(urls)
+    let read = |path: &PathBuf| serde_json::from_slice(&fs::read(path.join(FILE)).ok()?).ok();
+    let mut devs: Vec<Dev> = running.iter().filter_map(read).collect();
+    devs.sort_by(|a, b| a.url.cmp(&b.url));
+    Ok(devs)
 }
 
 #[cfg(test)]
@@ -36,9 +49,10 @@ mod tests {
     #[test]
     fn a_dev_is_listed_only_while_it_is_registered() {
         let url = format!("http://127.0.0.1:1/{}", std::process::id());
-        let registration = register_dev(&url).unwrap();
-        assert!(dev_urls().unwrap().contains(&url));
+        let dev = Dev { url, ..Dev::default() };
+        let registration = register_dev(&dev).unwrap();
+        assert!(devs().unwrap().contains(&dev));
         drop(registration);
-        assert!(!dev_urls().unwrap().contains(&url));
+        assert!(!devs().unwrap().contains(&dev));
     }
 }

@@ -4,11 +4,12 @@ use std::path::PathBuf;
 
 use actors::dev::{ClientAccess, DevSpec, World};
 use actors::peers::LinkMode;
-use config::Properties;
+use config::{Credentials, Properties, Secret};
 use protocol::ids::NodeId;
 
 use super::cluster::{self, Cluster};
 use super::error::{Error, Result};
+use super::security::{Security, SecurityOptions};
 use super::topics::NewTopic;
 use crate::folder::Folder;
 
@@ -42,6 +43,7 @@ pub struct ClusterBuilder {
     settings: Properties,
     topics: Vec<NewTopic>,
     links: LinkMode,
+    security: SecurityOptions,
 }
 
 impl ClusterBuilder {
@@ -86,6 +88,28 @@ impl ClusterBuilder {
         ClusterBuilder { links: if enabled { LinkMode::Tcp } else { LinkMode::Local }, ..self }
     }
 
+    /// Whether all listeners use TLS, with generated certificates; see
+    /// [`Cluster::client_files`].
+    pub fn tls(mut self, enabled: bool) -> Self {
+        self.security.tls = enabled;
+        self
+    }
+
+    /// Adds a user for PLAIN and SCRAM. Every listener then needs a login, and the HTTP API
+    /// [`Cluster::http_token`].
+    pub fn user(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
+        self.security
+            .users
+            .push(Credentials { username: name.into(), password: Secret::new(password) });
+        self
+    }
+
+    /// Whether ACLs are enforced. The first [`user`](Self::user) is a super user.
+    pub fn acls(mut self, enabled: bool) -> Self {
+        self.security.acls = enabled;
+        self
+    }
+
     /// Starts the cluster, and returns once the first request of a client will succeed.
     ///
     /// # Errors
@@ -93,15 +117,15 @@ impl ClusterBuilder {
     pub fn start(self) -> Result<Cluster> {
         cluster::outside_runtime(|| {
             let folder = Folder::open(self.dir.as_deref(), "test").map_err(Error::start)?;
-            let spec = self.spec(&folder).map_err(Error::start)?;
+            let (spec, security) = self.spec(&folder).map_err(Error::start)?;
             let runtime = cluster::main_runtime().map_err(Error::start)?;
-            let cluster = Cluster::launch(runtime, folder, &spec)?;
+            let cluster = Cluster::launch(runtime, folder, &spec, security)?;
             cluster.block_on(async || cluster.wait_until_ready(&self.topics).await)?;
             Ok(cluster)
         })
     }
 
-    fn spec(&self, folder: &Folder) -> anyhow::Result<DevSpec> {
+    fn spec(&self, folder: &Folder) -> anyhow::Result<(DevSpec, Security)> {
         let nodes = self.nodes.or(folder.nodes(1)?).unwrap_or(NODES_DEFAULT);
         if !(1..=NODES_MAX).contains(&nodes) {
             anyhow::bail!("a cluster has 1 to {NODES_MAX} nodes, not {nodes}");
@@ -113,7 +137,7 @@ impl ClusterBuilder {
             anyhow::bail!("'{key}' cannot be set: each node gets its own");
         }
         folder.check_nodes(1, nodes)?;
-        let spec = DevSpec {
+        let mut spec = DevSpec {
             name: self.name.clone().unwrap_or_else(|| "test".to_owned()),
             nodes,
             first_id: NodeId(1),
@@ -126,8 +150,9 @@ impl ClusterBuilder {
             // A test suite runs a cluster on each processor already.
             world: World::Machine { data_threads: 1 },
         };
+        let security = self.security.apply(&mut spec)?;
         // Few tests show warnings, so a setting without effect is an error.
         spec.check(true)?;
-        Ok(spec)
+        Ok((spec, security))
     }
 }

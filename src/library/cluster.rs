@@ -11,7 +11,9 @@ use protocol::ids::NodeId;
 use tokio::runtime::{Handle, Runtime};
 
 use super::builder::ClusterBuilder;
+use super::client_files::ClientFiles;
 use super::error::{Error, Result};
+use super::security::Security;
 use super::topics::{self, NewTopic};
 use crate::folder::Folder;
 
@@ -36,6 +38,7 @@ pub struct Cluster {
     runtime: Option<Runtime>,
     bootstrap: String,
     http_url: String,
+    pub(crate) security: Security,
     pub(crate) folder: Folder,
 }
 
@@ -54,6 +57,26 @@ impl Cluster {
     /// node's `/metrics`.
     pub fn http_url(&self) -> &str {
         &self.http_url
+    }
+
+    /// The bearer token for the HTTP API of a cluster with users.
+    pub fn http_token(&self) -> Option<&str> {
+        self.security.http_token.as_ref().map(config::Secret::reveal)
+    }
+
+    /// The PEM file with the certificate that clients must trust, if the cluster has TLS.
+    pub fn ca_certificate(&self) -> Option<&Path> {
+        self.security.ca_certificate.as_deref()
+    }
+
+    /// Complete client settings, with the first user's login; `None` without TLS and users.
+    pub fn client_files(&self) -> Option<&ClientFiles> {
+        self.security.client_files.as_ref()
+    }
+
+    /// The same for any of the builder's users.
+    pub fn client_files_of(&self, user: &str) -> Option<&ClientFiles> {
+        self.security.user_files.get(user)
     }
 
     /// The data directory, with a `node-ID` for each node.
@@ -86,23 +109,32 @@ impl Cluster {
     }
 
     /// Starts the nodes without waiting for them to join. Not for async code.
-    pub(crate) fn launch(runtime: Runtime, folder: Folder, spec: &DevSpec) -> Result<Cluster> {
+    pub(crate) fn launch(
+        runtime: Runtime,
+        folder: Folder,
+        spec: &DevSpec,
+        security: Security,
+    ) -> Result<Cluster> {
         let process = runtime.block_on(ProcessHandle::start()).map_err(Error::start)?;
         let nodes = runtime.block_on(DevCluster::start(&process, spec)).map_err(Error::start)?;
-        Ok(Cluster {
+        let mut cluster = Cluster {
             bootstrap: nodes.bootstrap(),
             http_url: nodes.http_url().expect("only simulated nodes have no HTTP port"),
             nodes,
             process,
             handle: runtime.handle().clone(),
             runtime: Some(runtime),
+            security,
             folder,
-        })
+        };
+        cluster.security.write_client_files(&cluster.bootstrap).map_err(Error::start)?;
+        Ok(cluster)
     }
 
     /// Waits until the nodes have joined, `topics` exist, and all partitions serve.
     pub(crate) async fn wait_until_ready(&self, topics: &[NewTopic]) -> Result<()> {
         self.nodes.wait_until_ready(READY_DEADLINE).await.map_err(Error::start)?;
+        self.security.create_credentials(&self.nodes).await.map_err(Error::start)?;
         let brokers: Vec<_> = self.nodes.brokers().values().cloned().collect();
         if let Some(broker) = brokers.first() {
             topics::create_missing(&broker.host, topics).await?;

@@ -6,6 +6,7 @@ use mirror::MirroringState;
 
 use super::cluster::Cluster;
 use super::error::{Error, Result};
+use crate::cli::cluster::{ClientSettings, secured_client};
 use crate::cli::mirrors::admin::{
     LocalRecordsPolicy, MirrorAdmin, Refusal, TopicOutcome, TopicRequest,
 };
@@ -174,13 +175,22 @@ impl Cluster {
         }
     }
 
+    /// A client of this cluster at `bootstrap`, which logs in as the first user.
+    pub(crate) fn mirror_admin(&self, bootstrap: &str, client_id: &str) -> MirrorAdmin {
+        let servers: Vec<String> = bootstrap.split(',').map(str::to_owned).collect();
+        let settings = ClientSettings {
+            client_id: client_id.to_owned(),
+            security: self.security.of_own_client(),
+        };
+        MirrorAdmin::with_client(secured_client(&servers, &settings))
+    }
+
     /// Each call connects anew, so that none fails on a connection that chaos has broken earlier.
     fn admin<T: Send>(
         &self,
         call: impl AsyncFnOnce(&MirrorAdmin) -> anyhow::Result<T> + Send,
     ) -> Result<T> {
-        let servers: Vec<String> = self.bootstrap().split(',').map(str::to_owned).collect();
-        let work = async || call(&MirrorAdmin::new(&servers, "heliograph-library")).await;
+        let work = async || call(&self.mirror_admin(self.bootstrap(), "heliograph-library")).await;
         self.block_on(work).map_err(|error| match error.downcast_ref::<Refusal>() {
             Some(refusal) => Error::Refused { code: refusal.code, message: refusal.to_string() },
             None => Error::Unavailable(format!("{error:#}")),

@@ -69,11 +69,11 @@ class Load:
         return self.acknowledged
 
 
-def read_all(bootstrap, topic, partitions, isolation="read_committed", timeout=60):
+def read_all(bootstrap, topic, partitions, isolation="read_committed", timeout=60, **settings):
     """Every record from the start to the current end: [(partition, offset, key, value)]."""
     client = Consumer({"bootstrap.servers": bootstrap, "group.id": "read-all", "log_level": 0,
                        "enable.auto.commit": False, "isolation.level": isolation,
-                       "enable.partition.eof": True, "auto.offset.reset": "earliest"})
+                       "enable.partition.eof": True, "auto.offset.reset": "earliest", **settings})
     found, ended = [], set()
     deadline = time.monotonic() + timeout
     client.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])

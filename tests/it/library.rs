@@ -24,6 +24,22 @@ fn refusal<T: std::fmt::Debug>(result: heliograph::Result<T>) -> i16 {
 }
 
 #[test]
+fn secured_clusters_mirror_with_the_generated_client_file() {
+    let secured = |name| builder(name, 1).tls(true).user("admin", "secret").acls(true);
+    let source = secured("secured-source").topic("orders", 1).start().unwrap();
+    let listeners = &source.internals().brokers().values().next().unwrap().host.config.listeners;
+    assert!(listeners.iter().all(|listener| listener.protocol.name() == "SASL_SSL"));
+    assert!(source.http_token().is_some() && source.ca_certificate().unwrap().exists());
+    let text = std::fs::read_to_string(&source.client_files_of("admin").unwrap().java).unwrap();
+    let settings: Vec<_> = text.lines().filter_map(|line| line.split_once('=')).collect();
+    let standby = secured("secured-standby").start().unwrap();
+    standby.create_mirror_with("dr", &settings).unwrap();
+    standby.start_mirror_topics("dr", &["orders"]).unwrap();
+    standby.await_mirror("dr", |partition| partition.state == MirroringState::Mirroring).unwrap();
+    assert!(matches!(builder("nobody", 1).acls(true).start(), Err(Error::Start(_))));
+}
+
+#[test]
 fn controls_work_without_a_runtime() {
     let cluster = builder("plain", 1).topic("orders", 2).start().unwrap();
     assert_eq!(cluster.node_id("leader:orders-1"), Ok(1));

@@ -2,6 +2,7 @@
 //! every command, and applies the part that concerns its own nodes.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -10,8 +11,10 @@ use futures_util::future::join_all;
 use net::JsonApi;
 use serde::de::DeserializeOwned;
 
-use crate::cli::running::dev_urls;
+use crate::cli::cluster::ClientSettings;
+use crate::cli::running::devs;
 
+pub const CLIENT_ID: &str = "heliograph-chaos";
 const API: &str = "/api/chaos";
 const QUERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Beyond a command's own timeout. Starting a node includes the recovery of its logs.
@@ -22,20 +25,36 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Processes {
     urls: Vec<JsonApi>,
     token: Option<String>,
+    /// How to connect to their brokers.
+    pub client_settings: ClientSettings,
 }
 
 impl Processes {
     /// The processes at these URLs, or without any this user's only `heliograph dev`.
-    pub async fn find(mut urls: Vec<JsonApi>) -> anyhow::Result<Processes> {
+    pub async fn find(
+        mut urls: Vec<JsonApi>,
+        command_config: Option<PathBuf>,
+    ) -> anyhow::Result<Processes> {
         if urls.is_empty() {
-            match dev_urls()?.as_slice() {
+            let running: Vec<String> = devs()?.into_iter().map(|dev| dev.url).collect();
+            match running.as_slice() {
                 [] => bail!("no `heliograph dev` is running: start one, or give --http URL"),
                 [only] => urls.push(only.parse()?),
                 all => bail!("several clusters are running: give --http {}", all.join(" or ")),
             }
         }
         let token = std::env::var("HELIOGRAPH_TOKEN").ok().filter(|token| !token.is_empty());
-        let mut processes = Processes { urls, token };
+        // This user's own `dev` needs no options, even if it is secured.
+        let mut running = devs().into_iter().flatten();
+        let dev = running
+            .find(|dev| urls.iter().all(|url| url.to_string() == dev.url))
+            .unwrap_or_default();
+        let client_settings =
+            ClientSettings::read(command_config.or(dev.command_config).as_deref(), CLIENT_ID)?;
+        if let Some(stores) = &client_settings.security.tls {
+            urls.iter_mut().for_each(|url| url.use_stores(stores));
+        }
+        let mut processes = Processes { urls, token: token.or(dev.token), client_settings };
         if processes.urls.len() > 1 {
             processes.urls = processes.distinct_urls().await?;
         }

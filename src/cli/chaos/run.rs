@@ -21,7 +21,6 @@ use self::workload::Workload;
 use super::action::millis;
 use super::processes::Processes;
 use super::{Output, with_spinner};
-use crate::cli::cluster::ClientSettings;
 use crate::cli::interrupt::Interrupt;
 
 const EXIT_VIOLATION: u8 = 2;
@@ -48,9 +47,6 @@ pub struct Arguments {
     /// Produce and consume on a temporary topic meanwhile, and end with a verdict
     #[arg(long)]
     check: bool,
-    /// Client properties with which --check connects to the brokers
-    #[arg(long, value_name = "FILE", requires = "check")]
-    command_config: Option<PathBuf>,
     /// Only print the steps, in the format of a plan
     #[arg(long, conflicts_with = "check")]
     dry_run: bool,
@@ -74,8 +70,7 @@ pub async fn run(
     let mut workload = None;
     if arguments.check {
         let status = processes.status().await?;
-        let settings =
-            ClientSettings::read(arguments.command_config.as_deref(), workload::CLIENT_ID)?;
+        let settings = processes.client_settings.clone();
         workload =
             Some(with_spinner("creating a topic", Workload::start(&status, settings)).await?);
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use comfy_table::{Attribute, Cell, ContentArrangement, Table, presets};
 
-use crate::Cluster;
 use crate::folder::Folder;
+use crate::{ClientFiles, Cluster};
 
 /// What the banner and the ready file say about a cluster.
 #[derive(Clone, Debug)]
@@ -25,6 +25,8 @@ pub struct Facts {
     pub folder: (String, bool),
     /// From the start of the process until the cluster was ready.
     pub ready: Duration,
+    /// The settings for clients, if the cluster is secured.
+    pub client_files: Option<ClientFiles>,
 }
 
 /// Where one node is reached.
@@ -41,6 +43,7 @@ pub struct NodeFacts {
 impl Facts {
     /// The facts of a cluster that took `ready` to start.
     pub fn of(cluster: &Cluster, ready: Duration) -> Facts {
+        let client_files = cluster.client_files().cloned();
         let (http, folder, cluster) = (cluster.http_url(), &cluster.folder, &cluster.nodes);
         let nodes: Vec<NodeFacts> = cluster
             .brokers()
@@ -72,6 +75,7 @@ impl Facts {
             nodes,
             folder: (folder.path().display().to_string(), temporary),
             ready,
+            client_files,
         }
     }
 }
@@ -82,11 +86,23 @@ pub fn text(facts: &Facts) -> String {
     // One broker is enough to find the others, and its address fits a narrow terminal.
     let broker =
         facts.nodes.first().map_or(facts.bootstrap.as_str(), |node| node.address.as_str());
+    let login = command_config(facts.client_files.as_ref());
+    let kcat = match &facts.client_files {
+        Some(files) => format!("-F {}", files.librdkafka.display()),
+        None => format!("-b {broker}"),
+    };
     format!(
-        "{}\n\nTry:\n  {program} kafka-mirrors --bootstrap-server {broker} --list\n  \
-         kcat -b {broker} -L\n  {program} chaos tree\nCtrl-C stops it.\n",
+        "{}\n\nTry:\n  {program} kafka-mirrors --bootstrap-server {broker} --list{login}\n  \
+         kcat {kcat} -L\n  {program} chaos tree\nCtrl-C stops it.\n",
         table(facts)
     )
+}
+
+/// Continues a printed command with the option that a secured cluster needs.
+pub fn command_config(files: Option<&ClientFiles>) -> String {
+    files
+        .map(|files| format!(" \\\n    --command-config {}", files.java.display()))
+        .unwrap_or_default()
 }
 
 fn table(facts: &Facts) -> Table {
@@ -140,6 +156,7 @@ pub mod tests {
             replication: 2,
             folder: ("/tmp/x".to_owned(), true),
             ready: Duration::from_micros(87_654),
+            client_files: None,
         }
     }
 

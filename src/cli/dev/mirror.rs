@@ -9,7 +9,8 @@ use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 
-use super::banner::program;
+use super::banner::{command_config, program};
+use crate::Cluster;
 use crate::cli::mirrors::admin::{
     LocalRecordsPolicy, MirrorAdmin, NOT_COMPARABLE_NOW, Refusal, TopicOutcome, TopicRequest,
 };
@@ -20,6 +21,8 @@ use crate::cli::say;
 
 /// The name of the mirror that `--mirror-from` creates.
 const MIRROR: &str = "source";
+
+const CLIENT_ID: &str = "heliograph-dev";
 
 /// Pause between attempts to start topics.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -48,13 +51,14 @@ impl MirrorSpec {
 ///
 /// # Errors
 /// One sentence, when a topic is refused.
-pub async fn start_topics(bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
-    let admin = admin(bootstrap);
+pub async fn start_topics(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
+    let admin = cluster.mirror_admin(bootstrap, CLIENT_ID);
+    let watch = watch(cluster, bootstrap);
     let source = &spec.source;
     let known = admin.describe(Some(MIRROR)).await.context("cannot describe the mirror")?;
     let mut topics = not_started(&spec.topics, &known);
     if topics == TopicArguments::default() {
-        say(&continued_text(bootstrap, source, &known));
+        say(&continued_text(&watch, source, &known));
         return Ok(());
     }
     let mut last_problem = String::new();
@@ -69,7 +73,7 @@ pub async fn start_topics(bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
             Ok(Started::Topics(outcomes)) => {
                 let (started, absent) = started_and_absent(source, outcomes)?;
                 if !started.is_empty() || absent.is_empty() {
-                    say(&started_text(bootstrap, source, &started));
+                    say(&started_text(&watch, source, &started));
                 }
                 if absent.is_empty() {
                     return Ok(());
@@ -140,14 +144,14 @@ fn started_and_absent(
     Ok((started, absent))
 }
 
-fn started_text(bootstrap: &str, source: &str, names: &[String]) -> String {
+fn started_text(watch: &str, source: &str, names: &[String]) -> String {
     let none = "No topic matches yet; those that appear later are mirrored, too.\n";
     format!(
         "\nMirroring {} topic(s) from {source}: [{}].\n{}{}",
         names.len(),
         names.join(", "),
         if names.is_empty() { none } else { "" },
-        watch(bootstrap)
+        watch
     )
 }
 
@@ -161,7 +165,7 @@ fn not_started(requested: &TopicArguments, known: &[PartitionRow]) -> TopicArgum
     }
 }
 
-fn continued_text(bootstrap: &str, source: &str, known: &[PartitionRow]) -> String {
+fn continued_text(watch: &str, source: &str, known: &[PartitionRow]) -> String {
     let topics: BTreeSet<&str> = known.iter().map(|row| row.topic.as_str()).collect();
     let stopped: BTreeSet<&str> = known
         .iter()
@@ -177,14 +181,14 @@ fn continued_text(bootstrap: &str, source: &str, known: &[PartitionRow]) -> Stri
              again,\nunless records were written here since: it then says how to go on.\n"
         ));
     }
-    text + &watch(bootstrap)
+    text + watch
 }
 
-fn watch(bootstrap: &str) -> String {
-    let program = program();
+fn watch(cluster: &Cluster, bootstrap: &str) -> String {
+    let (program, login) = (program(), command_config(cluster.client_files()));
     format!(
         "Watch it:\n  {program} kafka-mirrors --bootstrap-server {bootstrap} --describe --mirror \
-         {MIRROR}\n"
+         {MIRROR}{login}\n"
     )
 }
 
@@ -193,17 +197,12 @@ fn is_unreachable(error: &anyhow::Error) -> bool {
     code == Some(ErrorCode::BrokerNotAvailable)
 }
 
-fn admin(bootstrap: &str) -> MirrorAdmin {
-    let servers: Vec<String> = bootstrap.split(',').map(str::to_owned).collect();
-    MirrorAdmin::new(&servers, "heliograph-dev")
-}
-
 /// Creates the mirror unless an earlier run did.
 ///
 /// # Errors
 /// One sentence, when its settings are refused or an earlier run gave it another source.
-pub async fn create(bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
-    let (admin, source) = (admin(bootstrap), &spec.source);
+pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
+    let (admin, source) = (cluster.mirror_admin(bootstrap, CLIENT_ID), &spec.source);
     let existing = admin.list().await.context("cannot list the mirrors")?;
     match existing.iter().find(|row| row.mirror == MIRROR) {
         Some(row) if row.source_bootstrap == *source => Ok(()),

@@ -16,10 +16,10 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::verdict::{Entry, History, Verdict};
+use crate::cli::chaos::processes::CLIENT_ID;
 use crate::cli::cluster::{self, ClientSettings};
 use crate::cli::topic::{self, Isolation, PartitionReader, Topic, WriteError};
 
-pub const CLIENT_ID: &str = "heliograph-chaos";
 const BATCH_RECORDS: u8 = 2;
 /// Between the batches of a partition, and between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
