@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
-# of their target as SHORT, and exits with 1 if one is below half of it. Takes 20 minutes; the
-# arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes.
+# of their target as SHORT, and exits with 1 if one is below half of it. Takes 30 minutes; the
+# arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
+# security.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -2,7 +2,8 @@
 
 Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
-arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes.
+arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
+security.
 """
 
 import os
@@ -14,6 +15,7 @@ from pathlib import Path
 import bench_chaos
 import bench_mirroring
 import bench_processes
+import bench_security
 import harness
 from confluent_kafka import Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
@@ -167,7 +169,8 @@ def measure_compaction(report):
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
-         "compaction": measure_compaction, "processes": bench_processes.measure}
+         "compaction": measure_compaction, "processes": bench_processes.measure,
+         "security": bench_security.measure}
 
 
 def main(parts):
