@@ -85,6 +85,25 @@ impl MetadataImage {
         })
     }
 
+    /// The settings that a mirror would have after a client's changes.
+    ///
+    /// # Errors
+    /// No such mirror, or a change is invalid by itself.
+    pub fn mirror_settings_after(
+        &self,
+        resource: &AlterConfigsResource,
+    ) -> Result<ExplicitSettings, Error> {
+        let name = resource.resource_name.as_str();
+        let kind = self.existing_resource(ResourceKind::Mirror.code(), name, &[])?;
+        let mut settings = self.configs.settings(kind, name).clone();
+        // A repeated key is invalid, and each of its values could be costly to check.
+        check_distinct_keys(resource)?;
+        for entry in &resource.configs {
+            alter_key(kind, Authority::Client, name, entry, &mut settings)?;
+        }
+        Ok(settings)
+    }
+
     /// Sets the keys that `resource` names, and deletes all others.
     fn replace_resource(
         &self,
@@ -155,11 +174,7 @@ impl MetadataImage {
         voters: &[NodeId],
     ) -> Result<Vec<MetadataRecord>, Error> {
         // Kafka checks this before any name or value.
-        let mut keys: BTreeSet<&str> = BTreeSet::new();
-        if let Some(entry) = resource.configs.iter().find(|entry| !keys.insert(&entry.name)) {
-            let reason = format!("The key '{}' appears twice.", entry.name);
-            return Err(Error::InvalidRequest { reason });
-        }
+        check_distinct_keys(resource)?;
         let name = resource.resource_name.as_str();
         let kind = self.existing_resource(resource.resource_type, name, voters)?;
         if (kind, authority) == (ResourceKind::Topic, Authority::Mirror) {
@@ -261,6 +276,15 @@ impl MetadataImage {
             ResourceKind::Topic | ResourceKind::Broker | ResourceKind::Mirror => Ok(kind),
         }
     }
+}
+
+fn check_distinct_keys(resource: &AlterConfigsResource) -> Result<(), Error> {
+    let mut keys: BTreeSet<&str> = BTreeSet::new();
+    if let Some(entry) = resource.configs.iter().find(|entry| !keys.insert(&entry.name)) {
+        let reason = format!("The key '{}' appears twice.", entry.name);
+        return Err(Error::InvalidRequest { reason });
+    }
+    Ok(())
 }
 
 fn as_set_operations(

@@ -146,6 +146,15 @@ impl Access<'_> {
                 if image.acls.allows_on_any(self.caller(), resource_type, operation))
     }
 
+    /// Whether an operation is allowed on every resource of a type, existing or not.
+    pub fn allows_on_all(&self, operation: Operation, resource_type: ResourceType) -> bool {
+        let allows = |name: &str| self.allows(operation, resource_type, name);
+        let image = self.image();
+        let mut acls = image.acls.iter().filter(|acl| acl.resource_type == resource_type);
+        // The longer name stands for those that only a prefix matches.
+        allows("") && acls.all(|acl| allows(&acl.name) && allows(&format!("{}\0", acl.name)))
+    }
+
     /// Checks a right that the request needs.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! resource in a request denies it.
 
 pub(super) mod controller;
+mod mirror_rights;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -105,10 +106,13 @@ pub(super) async fn authorize(
         let refusal = refuse_whole(&access, request, context.version, denial);
         return (None, Refusals(Vec::from_iter(refusal)));
     }
-    match item_operation(&access, rule) {
+    let (rest, mut refusals) = match item_operation(&access, rule) {
         Some(operation) => split(context, &access, rule, operation, request),
         None => (Some(request), Refusals::default()),
-    }
+    };
+    let (rest, refusal) = rest.map_or((None, None), |it| mirror_rights::authorize(&access, it));
+    refusals.0.extend(refusal);
+    (rest, refusals)
 }
 
 /// Checks the rights without which no part of a request is served.

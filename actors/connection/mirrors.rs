@@ -144,20 +144,10 @@ pub async fn refuse_unreadable_stores(
 ) -> Vec<AlterConfigsResourceResponse> {
     let mut refused = Vec::new();
     for resource in resources.iter() {
-        let is_mirror = resource.resource_type == ResourceKind::Mirror.code();
-        let Some(settings) = image.configs.mirror(&resource.resource_name).filter(|_| is_mirror)
-        else {
-            continue;
-        };
-        let mut settings = (**settings).clone();
-        for change in &resource.configs {
-            match &change.value {
-                Some(value) => settings.insert(change.name.clone(), value.clone()),
-                None => settings.remove(&change.name),
-            };
-        }
         // The controller reports invalid settings.
-        if let Ok(config) = config::MirrorConfig::from_settings(&settings)
+        if resource.resource_type == ResourceKind::Mirror.code()
+            && let Ok(settings) = image.mirror_settings_after(resource)
+            && let Ok(config) = config::MirrorConfig::from_settings(&settings)
             && let Err(message) = check_stores(&config).await
         {
             refused.push(refused_change(resource, ErrorCode::InvalidConfig, message));

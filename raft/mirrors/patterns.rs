@@ -78,7 +78,7 @@ impl MetadataImage {
     /// The mirror's settings with the patterns of a Start merged in: include patterns are added to
     /// the include list and removed from the exclude list, and vice versa. The default exclude
     /// list applies until a request changes it.
-    pub(super) fn with_patterns(
+    pub fn with_patterns(
         &self,
         mirror: &str,
         include: &[String],

@@ -1,0 +1,109 @@
+"""All rights on a mirror give no access to other topics, files, stored passwords or ACLs."""
+
+import shlex
+import subprocess
+
+import harness
+import pytest
+from test_mirror import create_topic
+
+pytestmark = pytest.mark.mirroring
+
+PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+CLUSTER, TOPIC = "CLUSTER_AUTHORIZATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"
+
+
+def login(user):
+    return f'sasl.jaas.config={PLAIN} username="{user}" password="x";'
+
+
+class User:
+    def __init__(self, cluster, name):
+        self.cluster, self.file = cluster, cluster.folder / f"{name}.properties"
+        self.file.write_text(f"security.protocol=SASL_PLAINTEXT\n{login(name)}\n")
+
+    def run(self, line, *refusal):
+        """Expects success, or a failure whose text has all parts of `refusal`."""
+        tool, *arguments = shlex.split(line)
+        done = subprocess.run(
+            [self.cluster.binary, f"kafka-{tool}", "--bootstrap-server", self.cluster.bootstrap,
+             "--command-config", self.file, *arguments],
+            text=True, capture_output=True, timeout=60)
+        text = done.stdout + done.stderr
+        assert done.returncode == bool(refusal) and all(part in text for part in refusal), text
+
+    def create(self, mirror, settings, *refusal):
+        file = self.cluster.folder / "mirror.properties"
+        file.write_text("\n".join(settings))
+        self.run(f"mirrors --create --mirror {mirror} --mirror-config {file}", *refusal)
+
+    def set(self, mirror, settings, *refusal, option="--add-config"):
+        self.run(f"configs --entity-type mirrors --entity-name {mirror} --alter {option} "
+                 f"'{settings}'", *refusal)
+
+
+@pytest.fixture
+def users():
+    """A super user, and an operator with all rights on mirrors and on the topics `own-…`."""
+    secured = ["--user", "admin:x", "--user", "op:x", "--acls"]
+    with harness.Heliograph(nodes=1, arguments=secured) as cluster:
+        admin = User(cluster, "admin")
+        for resource in ("--cluster-mirror *", "--topic own- --resource-pattern-type prefixed"):
+            admin.run(f"acls --add --allow-principal User:op {resource}")
+        yield admin, User(cluster, "op")
+
+
+def test_files_endpoints_and_patterns_need_alter_on_the_cluster(users):
+    admin, operator = users
+    nowhere = "bootstrap.servers=127.0.0.1:1"
+    operator.create("m", [nowhere, "security.protocol=SSL"])
+    for setting in ("ssl.truststore.location=/none", "ssl.keystore.location=/none",
+                    "sasl.oauthbearer.token.endpoint.url=http://127.0.0.1:1/",
+                    "mirror.topics.include=own-.*", "mirror.groups.include=g"):
+        operator.create("other", [nowhere, "security.protocol=SSL", setting], CLUSTER)
+        operator.set("m", setting, CLUSTER)
+    operator.set("m", "mirror.groups.exclude=g")
+    operator.set("m", "mirror.groups.exclude", CLUSTER, option="--delete-config")
+    admin.run("acls --add --allow-principal User:op --cluster --operation Alter")
+    operator.set("m", "mirror.topics.include=own-.*,mirror.groups.include=g")
+    operator.set("m", "ssl.truststore.location=/none", "INVALID_CONFIG")
+
+
+def test_a_stored_password_is_not_sent_elsewhere(users):
+    admin, operator = users
+    admin.create("m", ["bootstrap.servers=127.0.0.1:1", "security.protocol=SASL_SSL", login("a")])
+    for change in ("bootstrap.servers=127.0.0.1:2", "security.protocol=SASL_PLAINTEXT",
+                   "ssl.endpoint.identification.algorithm="):
+        operator.set("m", change, CLUSTER, "sasl.jaas.config")
+    operator.set("m", f"bootstrap.servers=127.0.0.1:2,{login('a')}")
+    operator.set("m", "mirror.groups.sync.interval.ms=1000")
+
+
+def test_only_an_admin_chooses_where_acls_come_from(users):
+    admin, operator = users
+    operator.create("m", ["bootstrap.servers=127.0.0.1:1"])
+    operator.set("m", "bootstrap.servers=127.0.0.1:2")
+    operator.set("m", "mirror.acl.include=*", CLUSTER)
+    admin.set("m", "mirror.acl.include=*")
+    operator.set("m", "bootstrap.servers=127.0.0.1:1", CLUSTER, "mirror.acl.include")
+    operator.set("m", "mirror.acl.include", CLUSTER, option="--delete-config")
+
+
+def test_patterns_start_and_stop_only_topics_that_the_caller_may(users, single, unique):
+    admin, operator = users
+    own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
+    operator.create("m", [f"bootstrap.servers={single.bootstrap}"])
+    start, stop = (f"mirrors --{action} --mirror m --topics" for action in ("start", "stop"))
+    operator.run(f"{start} {own}")
+    operator.run(f"{start} own-.*", CLUSTER, "all topics")
+    admin.run(f"{start} foreign.*")
+    for line in (f"{start} foreign.*", f"{stop} .*", f"{start} {own} --exclude f.*"):
+        operator.run(line, TOPIC, foreign)
+    operator.set("m", "mirror.topics.exclude=[__.*,f.*]", TOPIC, foreign)
+    operator.set("m", "mirror.topics.exclude=", CLUSTER)
+    operator.run(f"{stop} own-.*")
+
+    admin.run("acls --add --allow-principal User:op --topic * --operation AlterConfigs")
+    operator.set("m", "mirror.topics.include=new-.*")
+    admin.run("acls --add --deny-principal User:op --topic x --resource-pattern-type prefixed")
+    operator.set("m", "mirror.topics.include=newer-.*", CLUSTER)
