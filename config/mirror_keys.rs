@@ -24,11 +24,9 @@ pub(crate) const MIRROR: &[Key] = &[
     dynamic(Key::new(
         "mirror.acl.include",
         List,
-        Some("*"),
-        "ACLs to copy, resourceType;resourceName;operation;permissionType;principal each. Not \
-         built.",
-    ))
-    .not_built(),
+        Some(""),
+        "ACLs to copy: *, or resourceType;resourceName;operation;permissionType;principal each.",
+    )),
     dynamic(Key::new(
         "mirror.groups.exclude",
         List,

@@ -1,9 +1,11 @@
 //! Access control lists, with the semantics of Kafka's StandardAuthorizer (KIP-801). This file has
 //! their vocabulary; the numbers are Kafka's, on the wire and in the metadata log.
 
+mod copies;
 mod filter;
 mod image;
 mod requests;
+pub(crate) mod rules;
 
 #[cfg(test)]
 mod tests;
@@ -11,7 +13,9 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 use crate::numbered::numbered;
+pub use copies::{MirrorAcl, TopicAwaitsAcls};
 pub use image::{AclsImage, Caller};
+pub use rules::AclRules;
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";
@@ -118,6 +122,13 @@ pub struct Acl {
     pub permission: Permission,
 }
 
+impl Acl {
+    /// An upper bound for its size in a record or a message.
+    pub fn encoded_bytes_max(&self) -> usize {
+        self.name.len() + self.principal.len() + self.host.len() + 20
+    }
+}
+
 /// A set of operations. As in responses (KIP-430), each has the bit of its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operations(i32);
@@ -146,6 +157,12 @@ impl Operations {
     /// Whether `operation` is in the set.
     pub fn contains(self, operation: Operation) -> bool {
         self.0 & (1 << operation.code()) != 0
+    }
+
+    /// The set less one operation.
+    #[must_use]
+    pub fn without(self, operation: Operation) -> Operations {
+        Operations(self.0 & !(1 << operation.code()))
     }
 
     /// The bits for a response: only the operations that exist for the type of resource.

@@ -88,6 +88,8 @@ impl MetadataDelta {
             MetadataRecord::ProducerIds(_)
             | MetadataRecord::Acl(_)
             | MetadataRecord::RemoveAcl(_)
+            | MetadataRecord::MirrorAcl(_)
+            | MetadataRecord::TopicAwaitsAcls(_)
             | MetadataRecord::ClientQuota(_)
             | MetadataRecord::Scram(_)
             | MetadataRecord::RequestAnswered(_)

@@ -91,6 +91,10 @@ impl MetadataImage {
             MetadataRecord::Config(r) => self.replay_config(r),
             MetadataRecord::Acl(r) => edit(&mut self.acls, |acls| acls.insert(r)),
             MetadataRecord::RemoveAcl(r) => edit(&mut self.acls, |acls| acls.remove(r)),
+            MetadataRecord::MirrorAcl(r) => edit(&mut self.acls, |acls| acls.replay_mirror_acl(r)),
+            MetadataRecord::TopicAwaitsAcls(r) => {
+                edit(&mut self.acls, |acls| acls.set_awaiting(&r.topic, r.mirror.as_ref()));
+            }
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),

@@ -23,7 +23,7 @@ use protocol::ids::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::acl::Acl;
+use crate::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::mirror_name::MirrorName;
 use crate::quotas::ClientQuota;
 
@@ -54,6 +54,10 @@ pub enum MetadataRecord {
     Acl(Acl),
     /// An ACL was deleted.
     RemoveAcl(Acl),
+    /// A mirror copied an ACL, or gave it up.
+    MirrorAcl(MirrorAcl),
+    /// A new mirror topic began or ceased to wait for its ACLs.
+    TopicAwaitsAcls(TopicAwaitsAcls),
     /// A quota was set or removed.
     ClientQuota(ClientQuota),
     /// A user's SCRAM credential was set or deleted.

@@ -236,7 +236,13 @@ impl Access<'_> {
             Policy::Unrestricted => Operations::ALL,
             Policy::NotLoaded => Operations::NONE,
             Policy::Acls { image, without_acl } => {
-                image.acls.operations(self.caller(), resource_type, name).unwrap_or(*without_acl)
+                let found = image.acls.operations(self.caller(), resource_type, name);
+                let allowed = found.unwrap_or(*without_acl);
+                // The source may have a denial for this topic that is not here yet.
+                match resource_type == ResourceType::Topic && image.acls.is_awaited_by(name) {
+                    true => allowed.without(Operation::Read),
+                    false => allowed,
+                }
             }
         }
     }

@@ -235,6 +235,7 @@ apis! {
         BrokerHeartbeat, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         AllocateProducerIds, Nodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;
+        RecordMirrorAcls, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorEvents, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorStops, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordSourceClusterId, Nodes, Cluster(ClusterAction):

@@ -142,6 +142,9 @@ fn decide_request(
         Request::BumpLeaderEpochs(request) => {
             image.decide_bump_leader_epochs(request).map(Response::from)
         }
+        Request::RecordMirrorAcls(request) => {
+            answer(key, image.decide_record_mirror_acls(request))
+        }
         Request::RecordMirrorEvents(request) => {
             image.decide_record_mirror_events(request).map(Response::from)
         }

@@ -1,10 +1,11 @@
-//! The periodic sync of a mirror: new topics and partitions, topic settings, committed offsets and
-//! leader epochs. Owns the steps and their results. Runs only on the broker that coordinates the
-//! mirror, so that the source is asked once and not by every broker.
+//! The periodic sync of a mirror: new topics and partitions, ACLs, topic settings, committed
+//! offsets and leader epochs. Owns the steps and their results. Runs only on the broker that
+//! coordinates the mirror, so that the source is asked once and not by every broker.
 //!
 //! The steps run one after another, and one that fails stops no other. Only topics that are active
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
+mod acls;
 mod epochs;
 pub(super) mod groups;
 mod locate;
@@ -67,10 +68,12 @@ pub async fn run(context: SyncContext) {
         // The survey that looks for leaders has logged why.
         Err(error) => {
             settings::note_unread(&context, &error);
+            Box::pin(acls::sync(&context, Err(&error))).await;
             return context.shared.syncs.fail_all(&error);
         }
     };
     record(Step::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
+    Box::pin(acls::sync(&context, Ok(()))).await;
     let copied = locate::copied_topics(&context).await;
     record(Step::Partitions, partitions::sync(&context, &survey, &copied).await.map(|()| None));
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));

@@ -21,9 +21,12 @@ pub enum Step {
     Groups,
     /// Leader epochs here stay above the source's.
     Epochs,
+    /// ACLs are created and deleted, if the mirror is set to copy them.
+    Acls,
 }
 
 impl Step {
+    /// The steps that every mirror has.
     const ALL: [Step; 5] =
         [Step::Topics, Step::Partitions, Step::Settings, Step::Groups, Step::Epochs];
 
@@ -35,6 +38,7 @@ impl Step {
             Step::Settings => "settings",
             Step::Groups => "group offsets",
             Step::Epochs => "leader epochs",
+            Step::Acls => "ACLs",
         }
     }
 }
@@ -109,6 +113,11 @@ impl SyncStatus {
         if std::mem::take(&mut status.is_failing) {
             status.error = None;
         }
+    }
+
+    /// The step is turned off.
+    pub(super) fn remove(&self, step: Step) {
+        self.steps.lock().remove(&step);
     }
 
     /// No step could run.

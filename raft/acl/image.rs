@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use ipnet::IpNet;
+use protocol::ids::TopicName;
 
 use super::{Acl, Operation, Operations, PatternType, Permission, ResourceType, WILDCARD};
+use crate::mirror_name::MirrorName;
 
 const EVERYONE: &str = "User:*";
 
@@ -29,6 +31,10 @@ type Entries = OrdMap<Arc<str>, BTreeMap<Arc<Acl>, Option<IpNet>>>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclsImage {
     patterns: BTreeMap<(ResourceType, PatternType), OrdMap<Arc<str>, Entries>>,
+    /// Those of the ACLs that mirrors have copied.
+    pub(super) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
+    /// New topics, each with the mirror that has yet to copy its ACLs.
+    pub(super) awaiting: OrdMap<TopicName, MirrorName>,
 }
 
 impl AclsImage {
@@ -108,6 +114,7 @@ impl AclsImage {
     }
 
     pub(crate) fn remove(&mut self, acl: &Acl) {
+        self.forget_copies(acl, |_| true);
         let key = (acl.resource_type, acl.pattern_type);
         let Some(names) = self.patterns.get_mut(&key) else { return };
         let Some(entries) = names.get_mut(acl.name.as_str()) else { return };

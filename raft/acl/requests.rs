@@ -52,7 +52,8 @@ impl MetadataImage {
         DescribeAclsResponse { error_code, error_message, resources, ..Default::default() }
     }
 
-    /// Creates ACLs, with one result for each. One that exists already succeeds unchanged.
+    /// Creates ACLs, with one result for each. One that exists already succeeds, and no mirror
+    /// deletes it from then on.
     pub fn decide_create_acls(&self, request: &CreateAclsRequest) -> Decision<CreateAclsResponse> {
         let mut created = BTreeSet::new();
         let mut response = CreateAclsResponse::default();
@@ -60,9 +61,10 @@ impl MetadataImage {
             let acl = check_count(request.creations.len()).and_then(|()| Acl::try_from(creation));
             let (error_code, error_message) = status(&acl);
             response.results.push(AclCreationResult { error_code, error_message });
-            created.extend(acl.ok().filter(|acl| !self.acls.contains(acl)));
+            created.extend(acl.ok());
         }
-        Decision::new(created.into_iter().map(MetadataRecord::Acl).collect(), response)
+        let records = created.into_iter().flat_map(|acl| self.acls.make_local(acl));
+        Decision::new(records.collect(), response)
     }
 
     /// Deletes the ACLs that match filters. Each filter's result lists all that it matches.
@@ -72,10 +74,10 @@ impl MetadataImage {
         for filter in &request.filters {
             let found = check_count(request.filters.len())
                 .and_then(|()| self.acls.matching(filter))
-                .and_then(|found| check_count(count + found.len()).map(|()| found));
+                .and_then(|found| check_count(count + weight(&found)).map(|()| found));
             let (error_code, error_message) = status(&found);
             let found = found.unwrap_or_default();
-            count += found.len();
+            count += weight(&found);
             let matching_acls = found.iter().copied().map(deletion).collect();
             let result = DeleteAclsFilterResult { error_code, error_message, matching_acls };
             response.filter_results.push(result);
@@ -83,6 +85,11 @@ impl MetadataImage {
         }
         Decision::new(deleted.into_iter().map(MetadataRecord::RemoveAcl).collect(), response)
     }
+}
+
+/// Their number, with huge ones counted several times, so that the records fit one Raft entry.
+fn weight(acls: &[&Acl]) -> usize {
+    acls.iter().map(|acl| acl.encoded_bytes_max().div_ceil(512)).sum()
 }
 
 fn check_count(count: usize) -> Result<(), Error> {

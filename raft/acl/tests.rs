@@ -175,6 +175,23 @@ fn a_request_for_too_many_acls_changes_nothing() {
     assert_eq!((decision.records.len(), decision.response.filter_results[0].error_code), (0, 42));
 }
 
+#[test]
+fn mirror_rules_match_each_field_and_bad_ones_are_refused() {
+    let parse = |rule: &str| AclRules::parse(&[rule.to_owned()]);
+    let one = Acl::try_from(&acl(Allow, DescribeConfigs, "orders-eu")).unwrap();
+    for rule in ["*", "topic;orders-.*", "*;*;DescribeConfigs", "TOPIC;;;ALLOW;User:a.*"] {
+        assert!(parse(rule).unwrap().select(&one), "{rule}");
+    }
+    for rule in ["GROUP", "TOPIC;orders", "*;*;ALL", "*;*;*;DENY", "*;*;*;*;alice"] {
+        assert!(!parse(rule).unwrap().select(&one), "{rule}");
+    }
+    for rule in ["", "orders", "CLUSTER_MIRROR", "*;(", "*;*;EAT", "*;*;*;*;*;*"] {
+        assert_eq!(parse(rule).unwrap_err().code(), 40, "{rule}");
+    }
+    let of_mirror = Acl { resource_type: ResourceType::ClusterMirror, ..one };
+    assert!(!parse("*").unwrap().select(&of_mirror));
+}
+
 proptest! {
     #[test]
     fn the_index_finds_what_a_scan_finds_and_deletion_empties_it(

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::{MetadataImage, edit};
+use crate::acl::rules::ACL_INCLUDE;
 use crate::records::{ConfigRecord, ResourceKind};
 
 /// Explicitly set keys and values, in the form the config crate takes.
@@ -111,6 +112,9 @@ impl MetadataImage {
                 });
             }
             None => self.forget_config(&resource, &record.key),
+        }
+        if record.resource == ResourceKind::Mirror && record.key == ACL_INCLUDE {
+            self.on_acl_rules_changed(&record.name);
         }
     }
 

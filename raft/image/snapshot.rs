@@ -28,7 +28,6 @@ impl MetadataImage {
                 .values()
                 .map(|broker| MetadataRecord::RegisterBroker((**broker).clone())),
         );
-        records.extend(self.acls.iter().cloned().map(MetadataRecord::Acl));
         records.extend(self.scram.records());
         for topic in self.topics.iter() {
             push_topic(&mut records, topic);
@@ -36,6 +35,7 @@ impl MetadataImage {
         records.extend(self.quotas.records());
         self.push_configs(&mut records);
         self.push_mirrors(&mut records);
+        records.extend(self.acls.to_records());
         let answers = self.answers.iter();
         records.extend(answers.map(|a| MetadataRecord::RequestAnswered((**a).clone())));
         if *self != Self::default() {

@@ -436,6 +436,9 @@ impl MetadataImage {
             self.topics.by_metric_name.remove(&(metric, topic.name.clone()));
         }
         self.forget_topic_configs(&topic.name);
+        if self.acls.is_awaited_by(&topic.name) {
+            Arc::make_mut(&mut self.acls).set_awaiting(&topic.name, None);
+        }
         if topic.was_mirrored() {
             let epochs = topic.partitions.values().map(|partition| partition.leader_epoch);
             let membership = topic.mirror.as_ref();

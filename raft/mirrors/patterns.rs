@@ -8,6 +8,7 @@ use config::schema::{Valid, split_list};
 use mirror::patterns::PatternSet;
 use protocol::reader::STRING_BYTES_MAX;
 
+use crate::acl::rules::{ACL_INCLUDE, AclRules};
 use crate::error::Error;
 use crate::image::{ExplicitSettings, MetadataImage};
 
@@ -55,6 +56,9 @@ pub(super) fn check_length(patterns: &[String]) -> Result<(), Error> {
 /// # Errors
 /// They are invalid or too expensive (40).
 pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
+    if name == ACL_INCLUDE {
+        return AclRules::parse(&split_list(value)).map(|_| ());
+    }
     if !config::mirror_keys().iter().any(|key| key.name == name && key.valid == Valid::Regex) {
         return Ok(());
     }

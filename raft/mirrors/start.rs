@@ -17,6 +17,7 @@ use protocol::messages::{
 use super::patterns::{self, Patterns};
 use super::stop::desired_record;
 use super::topic_name;
+use crate::acl::TopicAwaitsAcls;
 use crate::configs::{check_length, config_changes};
 use crate::decision::Decision;
 use crate::error::Error;
@@ -211,6 +212,11 @@ impl MetadataImage {
             log_incarnation: incarnation,
             keeps_local_records: start.keeps_local_records,
         }));
+        if !self.acl_rules(start.mirror).is_empty() {
+            let (topic, mirror) =
+                (requested.topic_name.as_str().into(), Some(start.mirror.clone()));
+            records.push(MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls { topic, mirror }));
+        }
         Ok(StartedTopic { records, note })
     }
 

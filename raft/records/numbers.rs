@@ -29,6 +29,8 @@ numbered!(MetadataRecord {
     24 => ClientQuota(record),
     30 => Acl(record),
     31 => RemoveAcl(record),
+    32 => MirrorAcl(record),
+    33 => TopicAwaitsAcls(record),
 });
 
 numbered!(ResourceKind {

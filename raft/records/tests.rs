@@ -54,6 +54,11 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
         }),
         MetadataRecord::Acl(acl()),
         MetadataRecord::RemoveAcl(acl()),
+        MetadataRecord::MirrorAcl(MirrorAcl { mirror: mirror.clone(), acl: acl(), is_copy: true }),
+        MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls {
+            topic: TopicName::from("t"),
+            mirror: Some(mirror.clone()),
+        }),
         MetadataRecord::ClientQuota(ClientQuota {
             entity: QuotaEntity {
                 user: EntityName::Exact("u".into()),

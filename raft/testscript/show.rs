@@ -36,7 +36,10 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::PartitionChange(r) => {
             format!("PartitionChange {}-{}{}", topic(r.topic_id), r.partition, change(r))
         }
-        MetadataRecord::Acl(_) | MetadataRecord::RemoveAcl(_) => format!("{record:?}"),
+        MetadataRecord::Acl(_)
+        | MetadataRecord::RemoveAcl(_)
+        | MetadataRecord::MirrorAcl(_)
+        | MetadataRecord::TopicAwaitsAcls(_) => format!("{record:?}"),
         MetadataRecord::Config(r) => {
             let value = r.value.as_deref().map_or("(removed)".to_owned(), |v| format!("= {v}"));
             format!("Config {:?} '{}' {} {value}", r.resource, r.name, r.key)

@@ -406,7 +406,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest
-        BrokerRegistrationRequest
+        BrokerRegistrationRequest RecordMirrorAclsRequest
         RecordMirrorEventsRequest RecordMirrorStopsRequest RecordSourceClusterIdRequest
     };
     let (broker_id, topics) = (1, vec![Default::default()]);

@@ -45,6 +45,8 @@ pub const ONLY_OURS: &[&str] = &[
     "RaftRpcResponse",
     "ReadMirrorStatesRequest",
     "ReadMirrorStatesResponse",
+    "RecordMirrorAclsRequest",
+    "RecordMirrorAclsResponse",
     "RecordMirrorEventsRequest",
     "RecordMirrorEventsResponse",
     "RecordMirrorStopsRequest",

@@ -1,0 +1,136 @@
+//! Copies the ACLs that `mirror.acl.include` selects. Any error leaves the ACLs here as they are:
+//! it never counts as an empty list. Unlike other steps it includes paused topics, which are read.
+
+use std::collections::BTreeSet;
+
+use protocol::error_code::ErrorCode;
+use protocol::messages::record_mirror_acls_request::SourceAcl;
+use protocol::messages::{
+    DescribeAclsRequest, DescribeAclsResponse, RecordMirrorAclsRequest, RecordMirrorAclsResponse,
+};
+use raft::MetadataImage;
+use raft::acl::{Acl, AclRules};
+
+use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
+use crate::controller_client;
+use crate::mirrors::sync_status::{Step, StepResult};
+
+/// In a filter, the number that matches every value.
+const ANY: i8 = 1;
+
+/// Bounds the memory for a source's ACLs, whose response names each resource only once.
+const SELECTED_BYTES_MAX: usize = 32 << 20;
+
+/// Runs the step and records its result. `source` says whether the source's identity was confirmed.
+pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
+    let (host, mirror, status) = (&context.host, context.mirror(), &context.shared.syncs);
+    let image = host.image();
+    if image.acl_rules(mirror).is_empty() {
+        return status.remove(Step::Acls);
+    }
+    if image.has_failed_over(mirror) {
+        return status.skip(Step::Acls);
+    }
+    let copied = match source {
+        Ok(()) => copy(context, &image).await,
+        Err(error) => Err(error.to_owned()),
+    };
+    let is_enforced = host.config.authorizer.is_some();
+    let result = match (copied, image.acls.awaiting(mirror).next()) {
+        (Ok(_), _) if !is_enforced => {
+            Err("the ACLs are copied but not enforced: set 'authorizer.class.name'".to_owned())
+        }
+        (Err(error), Some(topic)) if is_enforced => Err(format!(
+            "{error}; new topics such as {topic} are unreadable until this works or \
+             'mirror.acl.include' is removed"
+        )),
+        (result, _) => result,
+    };
+    status.record(mirror, Step::Acls, host.clock.wall_time(), result);
+}
+
+/// `before` precedes the query of the source, so the response covers its new topics.
+async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
+    let (host, mirror) = (&context.host, context.mirror());
+    let rules = before.acl_rules(mirror);
+    let selection = AclRules::parse(&rules).map_err(|error| error.to_string())?;
+    let (acls, invalid) = select(describe(context).await?, &selection)?;
+    let theirs = BTreeSet::from_iter(acls.iter().filter_map(|acl| Acl::try_from(acl).ok()));
+    let new = before.acls.awaiting(mirror).filter_map(|topic| before.topics.id_of(topic));
+    let new_topics = new.map(|id| id.0).collect();
+    let request = RecordMirrorAclsRequest { mirror: mirror.to_owned(), rules, new_topics, acls };
+    // Most syncs find no difference, and need not occupy the controller.
+    let mut after = MetadataImage::clone(&host.image());
+    let changes = after.decide_record_mirror_acls(&request).map_err(|error| error.to_string())?;
+    if !changes.records.is_empty() {
+        let response: RecordMirrorAclsResponse =
+            expect(controller_client::call(host, request.into(), CALL_DEADLINE).await)?;
+        if response.error_code != 0 {
+            return Err(response.error_message.unwrap_or_default());
+        }
+        tracing::info!(mirror, changes = changes.records.len(), "copied the source's ACLs");
+        after.replay_batch(&changes.records).map_err(|error| error.to_string())?;
+    }
+    let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
+    let notes = [
+        (invalid, "ACL(s) of the source are not valid here, and are not copied"),
+        (kept, "ACL(s) are gone at the source, and are kept for stopped topics"),
+    ];
+    let notes = notes.into_iter().filter(|(count, _)| *count > 0);
+    Ok(notes.map(|(count, what)| format!("{count} {what}")).reduce(|a, b| format!("{a}; {b}")))
+}
+
+async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, String> {
+    let all = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: None,
+        pattern_type_filter: ANY,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let response: DescribeAclsResponse =
+        expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
+    match ErrorCode::from_code(response.error_code) {
+        ErrorCode::None => Ok(response),
+        ErrorCode::SecurityDisabled => Err("the source has no authorizer".to_owned()),
+        ErrorCode::ClusterAuthorizationFailed => {
+            Err("the mirror's user needs DESCRIBE on the source cluster".to_owned())
+        }
+        other => Err(format!("the source does not list its ACLs: {other}")),
+    }
+}
+
+/// The ACLs that the rules select, and how many others could not be understood.
+fn select(
+    response: DescribeAclsResponse,
+    rules: &AclRules,
+) -> Result<(Vec<SourceAcl>, usize), String> {
+    let (mut selected, mut invalid, mut bytes) = (Vec::new(), 0, 0);
+    for resource in response.resources {
+        for entry in resource.acls {
+            let theirs = SourceAcl {
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.clone(),
+                pattern_type: resource.pattern_type,
+                principal: entry.principal,
+                host: entry.host,
+                operation: entry.operation,
+                permission_type: entry.permission_type,
+            };
+            match Acl::try_from(&theirs) {
+                Ok(acl) if rules.select(&acl) => {
+                    bytes += acl.encoded_bytes_max();
+                    selected.push(theirs);
+                }
+                Ok(_) => {}
+                Err(_) => invalid += 1,
+            }
+            if bytes > SELECTED_BYTES_MAX {
+                return Err("'mirror.acl.include' selects too many ACLs".to_owned());
+            }
+        }
+    }
+    Ok((selected, invalid))
+}

@@ -1,0 +1,106 @@
+"""Applications keep their rights through a failover and a failback, with real logins."""
+
+import contextlib
+import subprocess
+
+import harness
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from test_mirror_rights import PLAIN, User, login
+
+pytestmark = pytest.mark.mirroring
+
+USERS = ["admin", "mirror", "oncall", "shop"]
+RIGHTS = [
+    "--allow-principal User:shop --producer --consumer --topic ord --group bill "
+    "--resource-pattern-type prefixed",
+    "--deny-principal User:shop --operation Read --topic ordeal",
+    "--allow-principal User:mirror --operation Read --operation DescribeConfigs --topic *",
+    "--allow-principal User:mirror --operation Describe --group * --cluster",
+]
+TOPICS = ["orders", "ordeal", "wages"]
+EXPECTED = {"write orders", "write ordeal", "read orders"}
+
+
+def heliograph(topics=()):
+    arguments = [f"--user={user}:x" for user in USERS] + [f"--topic={name}:1" for name in topics]
+    return harness.Heliograph(nodes=1, arguments=["--acls", *arguments])
+
+
+def rights_of_shop(bootstrap):
+    """Returns the actions that were not denied. Commits of the group billing must succeed."""
+    settings = {"bootstrap.servers": bootstrap, "security.protocol": "SASL_PLAINTEXT",
+                "sasl.mechanism": "PLAIN", "sasl.username": "shop", "sasl.password": "x",
+                "log_level": 0}
+    errors = {}
+    producer = Producer(settings)
+    for topic in TOPICS:
+        producer.produce(topic, b"v", on_delivery=lambda error, message:
+                         errors.update({f"write {message.topic()}": error}))
+    assert producer.flush(30) == 0
+
+    def consumer(group):
+        return contextlib.closing(Consumer({**settings, "group.id": group, "fetch.wait.max.ms": 10,
+                                            "enable.auto.commit": False}))
+    for topic in ("orders", "ordeal"):
+        with consumer("billing") as client:
+            client.assign([TopicPartition(topic, 0, 0)])
+            errors[f"read {topic}"] = client.poll(30).error()
+            client.commit(offsets=[TopicPartition("orders", 0, 1)], asynchronous=False)
+    with consumer("payroll") as client:
+        client.subscribe(["orders"])
+        errors["join payroll"] = client.poll(30).error()
+    assert all("AUTHORIZATION" in error.name() for error in errors.values() if error), errors
+    return {action for action, error in errors.items() if not error}
+
+
+def move(bootstrap, destination):
+    """Mirrors the topics with their ACLs and cuts over, with the rights that the guide lists."""
+    admin, oncall = User(destination, "admin"), User(destination, "oncall")
+    admin.create("m", [f"bootstrap.servers={bootstrap}", "security.protocol=SASL_PLAINTEXT",
+                       login("mirror"), "mirror.acl.include=*;*;*;*;User:(shop|mirror)"])
+    allow = "acls --add --allow-principal User:oncall --operation"
+    admin.run(f"{allow} Alter --cluster-mirror m")
+    admin.run(f"{allow} AlterConfigs --topic " + " --topic ".join(TOPICS))
+    oncall.run(f"mirrors --start --mirror m --topics {','.join(TOPICS)} --wait")
+    oncall.run(f"mirrors --stop --mirror m --topics {','.join(TOPICS)} --wait")
+    harness.eventually(lambda: rights_of_shop(destination.bootstrap) == EXPECTED,
+                       what="the same rights as at the source")
+
+
+def test_failover_and_failback_between_secured_clusters():
+    with heliograph(TOPICS) as main, heliograph() as standby:
+        for right in RIGHTS:
+            User(main, "admin").run(f"acls --add {right}")
+        assert rights_of_shop(main.bootstrap) == EXPECTED
+        move(main.bootstrap, standby)
+        User(standby, "admin").run(
+            "acls --add --allow-principal User:mirror --operation Describe --cluster-mirror m")
+        move(standby.bootstrap, main)
+
+
+@pytest.mark.long
+def test_a_user_of_kafka_has_the_same_rights_after_a_failover():
+    kafka = harness.Kafka()
+    kafka.ports[0], kafka.controllers[0], port = harness.free_ports(3)
+    secured = f"127.0.0.1:{port}"
+    listeners = f"PLAINTEXT://{kafka.address(1)},SASL_PLAINTEXT://{secured}"
+    kafka.overrides = {
+        "listeners": f"{listeners},CONTROLLER://127.0.0.1:{kafka.controllers[0]}",
+        "advertised.listeners": listeners,
+        "listener.security.protocol.map":
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.sasl_plaintext.plain.sasl.jaas.config":
+            f'{PLAIN} user_shop="x" user_mirror="x";',
+    }
+    with kafka, heliograph() as standby:
+        for right in RIGHTS:
+            subprocess.run([standby.binary, "kafka-acls", "--bootstrap-server", kafka.bootstrap,
+                            "--add", *right.split()], check=True, timeout=60)
+        for topic in TOPICS:
+            harness.create_topic(kafka, topic, 1)
+        harness.eventually(lambda: rights_of_shop(secured) == EXPECTED, 60)
+        move(secured, standby)

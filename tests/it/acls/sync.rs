@@ -1,0 +1,114 @@
+//! What a mirror with `mirror.acl.include` creates, deletes and leaves alone.
+
+use super::*;
+use crate::mirror_commands::MIRROR_CONFIG;
+
+const INCLUDE: &str = "mirror.acl.include";
+
+/// A source on which the mirror's anonymous user may do everything that no ACL restricts, and a
+/// standby that is just as open.
+async fn clusters(name: &str) -> (Fixture, Fixture) {
+    let open = ("allow.everyone.if.no.acl.found", "true");
+    let source = secured(name, 1, LinkMode::Local, &[open, ("super.users", "User:admin")]).await;
+    grant(&source, "ANONYMOUS", &[(Topic, All)]).await;
+    source.create(TOPIC, 1, 1).await;
+    let settings = [open, ("mirror.metadata.refresh.interval.ms", "1000")];
+    let here = secured(&format!("{name}-standby"), 1, LinkMode::Local, &settings).await;
+    here.create_mirror_named(MIRROR, &source.cluster.bootstrap()).await;
+    (source, here)
+}
+
+async fn delete_acls(fixture: &Fixture, user: &str) {
+    call(&caller(fixture.any(), ADMIN, false), 3, revoke(user).into()).await.unwrap();
+}
+
+/// Waits until exactly these users have ACLs, also in a snapshot.
+async fn wait_for_users(fixture: &Fixture, expected: &str) {
+    eventually(expected, async || {
+        let image = fixture.any().host.image();
+        assert_eq!(raft::MetadataImage::try_from(image.to_records()).unwrap().acls, image.acls);
+        let mut users = Vec::from_iter(image.acls.iter().map(|acl| &acl.principal[5..]));
+        users.sort_unstable();
+        users.join(" ") == expected
+    })
+    .await;
+}
+
+async fn wait_for_report(fixture: &Fixture, part: &str) {
+    eventually(part, async || {
+        fixture.syncs().await.remove("ACLs").flatten().is_some_and(|text| text.contains(part))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mirror_deletes_only_its_own_copies_and_keeps_them_after_a_stop() {
+    let (source, here) = clusters("acl-copies").await;
+    source.create("other", 1, 1).await;
+    for user in ["a", "b", "c", "d", "e", "unselected"] {
+        grant(&source, user, &[(Topic, Read), (ClusterMirror, Alter)]).await;
+    }
+    grant(&source, "g", &[(Group, Read)]).await;
+    grant(&here, "a", &[(Topic, Read)]).await;
+    here.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:.")).await;
+    here.start_mirroring_in(MIRROR, TOPIC).await;
+    here.start_mirroring_in(MIRROR, "other").await;
+    wait_for_users(&here, "a b c d e g").await;
+
+    // a and b are created here too, and a second mirror copies c before it loses the source.
+    grant(&here, "b", &[(Topic, Read)]).await;
+    here.create_mirror_named("second", &source.cluster.bootstrap()).await;
+    here.set(MIRROR_CONFIG, "second", INCLUDE, Some("TOPIC;ord.*;Read;ALLOW;User:c")).await;
+    here.wait_for_images("c is shared", |it| it.acls.copied_by("second").count() == 1).await;
+    here.set(MIRROR_CONFIG, "second", "bootstrap.servers", Some("127.0.0.1:1")).await;
+    for user in ["a", "b", "c", "d"] {
+        delete_acls(&source, user).await;
+    }
+    wait_for_users(&here, "a b c e g").await;
+    here.set(MIRROR_CONFIG, "second", INCLUDE, None).await;
+
+    here.stop_mirroring_in(MIRROR, TOPIC).await;
+    grant(&source, "f", &[(Topic, Read)]).await;
+    delete_acls(&source, "e").await;
+    wait_for_report(&here, "1 ACL(s) are gone at the source").await;
+    here.stop_mirroring_in(MIRROR, "other").await;
+    delete_acls(&source, "g").await;
+    let delete = async |name: &str| {
+        let request = DeleteMirrorRequest { mirror_name: name.to_owned() };
+        here.ask::<DeleteMirrorResponse>(1, request).await.error_code == 0
+    };
+    assert!(delete("second").await);
+    here.wait_for_syncs(2).await;
+    eventually("the mirror is deleted", async || delete(MIRROR).await).await;
+    wait_for_users(&here, "a b c e g").await;
+    assert_eq!(here.any().host.image().acls.copied_by(MIRROR).count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable() {
+    let (source, here) = clusters("acl-errors").await;
+    grant(&source, "a", &[(Group, Read)]).await;
+    here.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("GROUP")).await;
+    wait_for_users(&here, "a").await;
+    let alice = caller(here.any(), "alice", false);
+    let read = async || {
+        let response = call(&alice, 17, sample(&here, ApiKey::Fetch, 17)).await.unwrap();
+        FetchResponse::try_from(response).unwrap().responses[0].partitions[0].error_code
+    };
+    for is_repaired in [true, false] {
+        // This closes the cluster to everyone else.
+        grant(&source, "auditor", &[(Cluster, Describe)]).await;
+        here.start_mirroring_in(MIRROR, TOPIC).await;
+        wait_for_report(&here, "DESCRIBE on the source cluster; new topics such as orders").await;
+        wait_for_users(&here, "a").await;
+        here.stop_mirroring_in(MIRROR, TOPIC).await;
+        assert_eq!(read().await, 29, "a stop does not open the topic");
+        match is_repaired {
+            true => delete_acls(&source, "auditor").await,
+            false => here.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await,
+        }
+        eventually("the topic is readable", async || read().await == 0).await;
+        let _: DeleteTopicsResponse = here.ask(1, sample(&here, ApiKey::DeleteTopics, 6)).await;
+    }
+    wait_for_users(&here, "a").await;
+}
