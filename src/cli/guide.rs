@@ -22,6 +22,8 @@ pub struct Arguments {
 enum Guide {
     /// Run a cluster over several processes and machines.
     Cluster,
+    /// Secure a cluster with TLS, logins, ACLs and quotas.
+    Security,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
     /// Fail over to a standby cluster, and back.
@@ -34,6 +36,7 @@ enum Guide {
 pub fn run(arguments: &Arguments) -> ExitCode {
     super::say(match arguments.name {
         Guide::Cluster => include_str!("../guides/cluster.md"),
+        Guide::Security => include_str!("../guides/security.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),

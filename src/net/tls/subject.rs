@@ -1,5 +1,5 @@
-//! The names in a certificate. Subjects are written exactly as Java writes them (RFC 2253), because
-//! ACLs and mapping rules from Kafka contain that text.
+//! The names in a certificate. Subjects are written exactly as Java writes them (RFC 2253),
+//! because ACLs and mapping rules from Kafka contain that text.
 
 use std::collections::BTreeSet;
 use std::io;
