@@ -3,19 +3,23 @@
 //! another node. `apis` finds the handlers; only the rules for versions, order and memory name
 //! single APIs here.
 
+pub mod access;
 pub mod apis;
+pub mod authorization;
 pub mod broker;
 pub mod context;
 pub mod listener_purpose;
+pub mod login;
 pub mod request_totals;
+pub mod session;
 pub mod started_request;
 
 mod acls;
 pub mod admin;
 pub mod api_versions;
 pub mod await_topics;
+mod delegation_tokens;
 mod delete_records;
-mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
 mod describe_log_dirs;
@@ -37,18 +41,24 @@ pub mod produce;
 pub mod producer_ids;
 pub mod quorum;
 pub mod sasl;
+mod scram_credentials;
 pub mod serving_replica;
 
 mod holding;
+mod item_errors;
+pub mod items;
 mod link;
 mod listener_view;
 mod merging;
 mod refusals;
 mod response_writer;
+mod store_changes;
+mod throttle;
 mod traffic;
 mod validation;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +87,7 @@ use holding::{Held, Holding};
 use listener_purpose::ListenerPurpose;
 use response_writer::ResponseWriter;
 use started_request::{Answer, StartedRequest};
+use throttle::Throttle;
 use traffic::{Counted, Traffic};
 
 /// Why a connection ends, other than by the client closing it.
@@ -110,6 +121,12 @@ pub enum Error {
     #[error("idle for {for_ms} ms")]
     Idle {
         /// How long.
+        for_ms: u128,
+    },
+    /// The listener uses SASL, and the client has not logged in.
+    #[error("no login within {for_ms} ms")]
+    NoLogin {
+        /// The deadline.
         for_ms: u128,
     },
     /// The client does not read its response.
@@ -178,6 +195,12 @@ const ANSWERS_AFTER_CLOSE: Duration = Duration::from_secs(5);
 impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
     /// Serves the connection until one side ends it. An error ends only this connection.
     pub async fn run(self) {
+        let session = session::Session::anonymous(self.peer.ip());
+        self.run_as(session).await;
+    }
+
+    /// Like [`Connection::run`], for a client that TLS may have identified.
+    pub async fn run_as(self, session: session::Session) {
         let Connection { broker, listener, listener_name, stream, peer, closed } = self;
         let traffic = Arc::<Traffic>::default();
         let (stream, route) = RoutedStream::new(Box::new(stream));
@@ -185,18 +208,21 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let (reading, writing) = tokio::io::split(stream);
         let (queue, waiting) = mpsc::channel(CONNECTION_REQUESTS_MAX);
         let node = Arc::clone(&broker);
-        let context = RequestContext::of_client(node, listener, listener_name, peer.ip());
+        let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
+        context.session = Arc::new(session);
         let budget = broker.request_budget(listener);
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
-        let frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
+        let mut frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
+        let login_overdue = sasl::require_login(&mut context, &mut frames);
         let idle_max = broker.host.config.network.connections_max_idle;
-        let holding = Holding::default();
-        let reads = read_requests(frames, context, route, queue, holding.clone());
+        let (holding, throttle) = (Holding::default(), Throttle::default());
+        let reads = read_requests(frames, context, route, queue, holding.clone(), &throttle);
         let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
         let writes = write_responses(writer, waiting);
         let serve = async {
             tokio::select! {
                 biased;
+                overdue = login_overdue => Err(overdue),
                 read = reads => read,
                 written = writes => written,
                 held = holding.until_overdue(budget) => {
@@ -205,9 +231,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 idle = until_idle(&traffic, idle_max) => idle,
             }
         };
+        let serve = pin!(serve);
         let ended = tokio::select! {
             biased;
-            ended = serve => ended,
+            ended = throttle.timed(serve) => ended,
             () = closed.cancelled() => Ok(()),
             () = broker.host.stopped.cancelled() => Ok(()),
         };
@@ -224,7 +251,12 @@ async fn write_responses<W: AsyncWrite + Unpin>(
 ) -> Result<(), Error> {
     while let Some(request) = requests.recv().await {
         let key = request.key;
-        if writer.respond(request.finish().await).await?.is_break() {
+        let finished = request.finish().await;
+        let is_refused_link = matches!(
+            &finished.started,
+            Answer::Response(Response::OpenLink(response)) if response.error_code != 0
+        );
+        if writer.respond(finished).await?.is_break() || is_refused_link {
             break;
         }
         if key == ApiKey::OpenLink {
@@ -249,6 +281,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     route: Arc<RouteSlot>,
     queue: mpsc::Sender<InFlight>,
     holding: Holding,
+    throttle: &Throttle,
 ) -> Result<(), Error> {
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
@@ -265,18 +298,29 @@ async fn read_requests<R: AsyncRead + Unpin>(
         }
         is_link |= key == Some(ApiKey::OpenLink);
         // A frame that waits for a place in the queue holds memory, too.
-        let _waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
+        let waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
         if let Some(route) = unset_route.take() {
             injection::identify(&mut context, frame.bytes.clone(), &route).await?;
+        }
+        if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
+            let step = sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding);
+            if Box::pin(step).await?.is_break() {
+                break;
+            }
+            continue;
         }
         let context = context.with_superseded(token);
         let place = match queue.reserve().await {
             Ok(place) => place,
             Err(_writer_gone) => return Ok(()),
         };
-        let request = begin(frame, &context, &holding).await?;
+        // A response may have muted the connection while this frame was awaited.
+        throttle.until_unmuted().await;
+        let request = begin(frame, &context, &holding, throttle).await?;
         is_closing = matches!(request.started, StartedRequest::Closing(_));
         place.send(request);
+        drop(waiting);
+        throttle.until_unmuted().await;
     }
     drop(queue);
     tokio::time::sleep(ANSWERS_AFTER_CLOSE).await;
@@ -287,6 +331,7 @@ async fn begin(
     frame: Frame,
     context: &RequestContext,
     holding: &Holding,
+    throttle: &Throttle,
 ) -> Result<InFlight, Error> {
     let Frame { bytes, grant } = frame;
     // A request that overdraws the budget would wait for itself.
@@ -323,7 +368,7 @@ async fn begin(
     let request = match decode(api, version, reader, &mut grant, budget).await {
         Ok((request, parts_bytes)) => {
             // Followers must not queue behind clients that wait for them.
-            if context.listener == ListenerPurpose::Client || !is_of_follower(&request) {
+            if !(context.is_broker() && is_of_follower(&request) && context.access().is_node()) {
                 let lacking = parts_bytes.saturating_sub(grant.bytes());
                 budget.extend(&mut grant, lacking).await;
             }
@@ -337,11 +382,13 @@ async fn begin(
         }
         Err(error) => return Err(Error::Malformed { key, version, error }),
     };
+    let metered = throttle.meter(&context, api, frame_bytes);
     let started = if context.broker.host.peers.injected().rules.are_armed() {
         Box::pin(injection::begin(context, request)).await
     } else {
         apis::begin(context, request).await
     };
+    let started = if let Some(metered) = metered { metered.wrap(started) } else { started };
     // A Produce holds its records only until this node has stored them. Other requests wait for
     // their turn, and thus for their client to read.
     let is_frame_in_use =

@@ -76,8 +76,14 @@ const FORWARD_BYTES_MAX: usize = 4 << 20;
 /// What a broker adds to a client's request when forwarding it.
 #[derive(Debug, Clone, Default)]
 pub struct Forwarding {
-    /// The client's principal.
+    /// The client's principal; `None` if this process is the caller.
     pub principal: Option<String>,
+    /// The client's IP address.
+    pub client_host: String,
+    /// The client id that the client sent.
+    pub client_id: String,
+    /// The version of the request that the client sent.
+    pub sent_version: i16,
     /// The broker sends the request itself, for one of its mirrors.
     pub for_mirror: bool,
     /// Explicit settings of topics on a mirror's source.
@@ -105,6 +111,9 @@ pub async fn forward(
     }
     let forward = ForwardRequest {
         principal: forwarding.principal,
+        client_host: forwarding.client_host,
+        client_id: forwarding.client_id,
+        sent_version: forwarding.sent_version,
         api_key: key.as_i16(),
         api_version: version,
         body: body.freeze(),

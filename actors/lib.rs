@@ -60,6 +60,8 @@ pub mod host;
 
 pub mod peers;
 
+pub mod node_security;
+
 pub mod ports;
 
 pub mod faults;
@@ -71,6 +73,8 @@ pub mod children;
 pub mod tree;
 
 pub mod admission;
+
+pub mod quota_usage;
 
 pub mod batcher;
 

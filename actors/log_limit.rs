@@ -26,8 +26,14 @@ const CAUSES_MAX: usize = 1_000;
 pub struct LogLimits {
     /// A producer asked for transactions.
     pub transactions: LogLimit,
+    /// A client failed to authenticate.
+    pub logins: LogLimit,
+    /// A TLS handshake failed.
+    pub handshakes: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
+    /// A caller lacked a right.
+    pub denials: OncePerCause,
     /// A response could not be encoded.
     pub answers: LogLimit,
     /// An internal topic that a client needs could not be created.

@@ -3,6 +3,7 @@
 //! Owns the step from layers of raw text to [`BrokerConfig`] and the rules between settings. It
 //! never reads a file or the environment, and nothing reads a setting from anywhere else.
 
+pub(crate) mod authorizer;
 pub(crate) mod chaos;
 pub(crate) mod cleaner;
 pub(crate) mod fetch;
@@ -11,10 +12,15 @@ mod ignored;
 pub(crate) mod mirror;
 pub(crate) mod network;
 pub(crate) mod quorum;
+pub(crate) mod quotas;
+pub(crate) mod sasl;
+pub(crate) mod security;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use self::authorizer::AuthorizerConfig;
 use self::chaos::ChaosConfig;
 use self::cleaner::CleanerConfig;
 use self::fetch::FetchConfig;
@@ -23,6 +29,8 @@ use self::ignored::IgnoredSetting;
 use self::mirror::MirrorBrokerConfig;
 use self::network::NetworkConfig;
 use self::quorum::{Roles, Voter};
+use self::sasl::SaslListenerConfig;
+use self::security::{HTTP_LISTENER, ListenerTls, SecurityConfig};
 use crate::dynamic::DynamicConfig;
 use crate::error::{Error, Fault};
 use crate::host_port::HostPort;
@@ -30,6 +38,7 @@ use crate::layers::{Layers, Resolved, check, check_scope};
 use crate::listener::{ListenerConfig, ListenerKind, Listeners, listener_names};
 use crate::properties::Properties;
 use crate::schema::split_list;
+use crate::security_protocol::SecurityProtocol;
 use crate::timing::{Profile, Timing};
 
 /// What a run-time change applies to.
@@ -53,12 +62,16 @@ pub struct BrokerConfig {
     pub roles: Roles,
     /// `listeners` with `advertised.listeners` and `controller.listener.names`.
     pub listeners: Vec<ListenerConfig>,
+    /// How logins are checked, by the name of each listener with SASL.
+    pub sasl: BTreeMap<String, SaslListenerConfig>,
     /// `inter.broker.listener.name`, PLAINTEXT by default; `None` without the broker role.
     pub inter_broker_listener: Option<String>,
     /// `mirror.admin.listeners`; empty means every client listener.
     pub mirror_admin_listeners: Vec<String>,
     /// `http.listener`: where to serve metrics, health checks and the HTTP API, if at all.
     pub http_listener: Option<HostPort>,
+    /// TLS, and the logins of this node.
+    pub security: SecurityConfig,
     /// `chaos.*`.
     pub chaos: ChaosConfig,
     /// `controller.quorum.voters`, or this node if `controller.quorum.bootstrap.servers` names
@@ -71,6 +84,8 @@ pub struct BrokerConfig {
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or the log directory.
     pub metadata_log_dir: PathBuf,
+    /// `authorizer.class.name` and its settings; `None` if ACLs are not enforced.
+    pub authorizer: Option<AuthorizerConfig>,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `controlled.shutdown.enable`.
@@ -118,25 +133,29 @@ impl BrokerConfig {
         unify_ids(&mut layers.fixed, &mut faults);
         let values = layers.fixed_values();
         let roles = quorum::roles(&values);
-        let listeners = Listeners::read(&values, roles, &mut faults);
-        let ignored = ignored::remove(&mut layers.fixed, &listeners.bound, &mut faults);
+        let mut listeners = Listeners::read(&values, roles, &mut faults);
+        let http_listener = http_listener(&values, &mut listeners, &mut faults);
+        let ignored = ignored::remove(&mut layers.fixed, &listeners, &mut faults);
         faults.extend(layers.faults());
         let log_dir = log_dir(&values, &mut faults);
         let config = BrokerConfig {
             node_id: values.int("node.id"),
             roles,
+            sasl: sasl::read(&layers, &listeners.bound, &mut faults),
             voters: quorum::voters(&values, &listeners.bound, &mut faults),
             bootstrap_controller: quorum::bootstrap_controller(&values),
+            security: security::read(&layers, &listeners, &mut faults),
             inter_broker_listener: listeners.inter_broker,
             listeners: listeners.bound,
             mirror_admin_listeners: listener_names(&values, "mirror.admin.listeners"),
-            http_listener: http_listener(&values, &mut faults),
+            http_listener,
             chaos: chaos::read(&values, profile, &mut faults),
             metadata_log_dir: values
                 .text("metadata.log.dir")
                 .filter(|path| !path.is_empty())
                 .map_or_else(|| log_dir.clone(), PathBuf::from),
             log_dir,
+            authorizer: authorizer::read(&values, &mut faults),
             rack: values.text("broker.rack"),
             controlled_shutdown_enable: values.boolean("controlled.shutdown.enable"),
             timing: timing(&values),
@@ -163,8 +182,9 @@ impl BrokerConfig {
         };
         config.check_required(&mut faults);
         config.check_together(&mut faults);
-        let topics = DynamicConfig::at_start(&config).topic_defaults;
-        cleaner::check(&config.cleaner, &topics, &mut faults);
+        let dynamic = DynamicConfig::at_start(&config);
+        faults.extend(dynamic.address_limits.check().err());
+        cleaner::check(&config.cleaner, &dynamic.topic_defaults, &mut faults);
         Error::from_faults(faults).map(|()| config)
     }
 
@@ -190,6 +210,14 @@ impl BrokerConfig {
     /// The raw settings this came from.
     pub(crate) fn layers(&self) -> &Layers {
         &self.layers
+    }
+
+    /// TLS of each listener, given the settings that were set for this broker at run time.
+    ///
+    /// # Errors
+    /// The settings of a store do not go together.
+    pub fn tls_with(&self, own: Properties) -> Result<BTreeMap<String, ListenerTls>, Fault> {
+        self.security.tls_in(&self.layers.with_dynamic(Properties::new(), own))
     }
 
     /// The listener for traffic between brokers.
@@ -293,9 +321,24 @@ fn log_dir(values: &Resolved, faults: &mut Vec<Fault>) -> PathBuf {
     directories.first().map(PathBuf::from).unwrap_or_default()
 }
 
-fn http_listener(values: &Resolved, faults: &mut Vec<Fault>) -> Option<HostPort> {
+/// With `https://`, the port takes its TLS settings like a listener.
+fn http_listener(
+    values: &Resolved,
+    listeners: &mut Listeners,
+    faults: &mut Vec<Fault>,
+) -> Option<HostPort> {
     let raw = values.text("http.listener").filter(|raw| !raw.is_empty())?;
-    raw.parse().map_err(|reason| faults.push(Fault::invalid("http.listener", &raw, reason))).ok()
+    let secure = raw.strip_prefix("https://");
+    if secure.is_some()
+        && listeners.protocols.insert(HTTP_LISTENER.to_owned(), SecurityProtocol::Ssl).is_some()
+    {
+        faults.push(Fault::conflict("The name HTTP stands for 'http.listener': rename yours"));
+    }
+    let address = secure.or(raw.strip_prefix("http://")).unwrap_or(&raw);
+    address
+        .parse()
+        .map_err(|reason| faults.push(Fault::invalid("http.listener", &raw, reason)))
+        .ok()
 }
 
 fn timing(values: &Resolved) -> Timing {

@@ -100,14 +100,16 @@ fn every_fault_is_reported_at_once() {
 }
 
 #[test]
-fn secure_listeners_are_refused() {
-    let text = BrokerConfig::from_settings(
-        minimal(&[("listeners", "SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0")]),
-        Profile::Server,
-    )
-    .unwrap_err()
-    .to_string();
-    assert!(text.contains("Listener SSL asks for SSL, which is not built yet"), "{text}");
+fn dynamic_connection_limit_that_admits_nobody_is_reported_and_not_applied() {
+    let applied = |overrides| {
+        let (config, faults) = DynamicConfig::with_readable_changes(
+            &broker(&[("max.connections.per.ip", "7")]),
+            settings(&[("max.connections.per.ip", "0")]),
+            settings(&[("max.connections.per.ip.overrides", overrides)]),
+        );
+        (config.address_limits.connections_max, faults.len())
+    };
+    assert_eq!([applied(""), applied("a:0"), applied("a:1")], [(7, 1), (7, 1), (0, 0)]);
 }
 
 #[test]

@@ -1,13 +1,15 @@
 //! Broker settings that may change at run time. All others are in [`BrokerConfig`], so that no
 //! code can read an outdated start-up value of a setting that changed.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::broker::quotas::AddressLimits;
 use crate::broker::{BrokerConfig, ChangeScope, validate_broker_change};
 use crate::broker_keys;
-use crate::describe::{Described, broker_synonyms};
+use crate::describe::{Described, broker_synonyms, synonym};
 use crate::error::{Error, Fault};
-use crate::layers::Layers;
+use crate::layers::{Layers, check_scope};
 use crate::properties::Properties;
 use crate::schema::Scope;
 use crate::topic::{self, TopicConfig, TopicValues};
@@ -21,6 +23,8 @@ pub struct DynamicConfig {
     pub producer_id_expiration: Duration,
     /// `mirror.replication.throttled.rate`, in bytes per second.
     pub mirror_throttled_rate: u64,
+    /// `max.connections.per.ip` and its overrides.
+    pub address_limits: AddressLimits,
     pub(crate) topic_values: TopicValues,
     /// Whether logs delete and compact nothing, because a setting about that is not readable.
     pub(crate) keeps_records: bool,
@@ -66,6 +70,10 @@ impl DynamicConfig {
         own.retain(|name, raw| is_readable(ChangeScope::Broker, name, raw));
         let changed = DynamicConfig::with_changes(broker, cluster, own);
         let mut config = changed.unwrap_or_else(|_| DynamicConfig::at_start(broker));
+        if let Err(fault) = config.address_limits.check() {
+            faults.push(fault);
+            config.address_limits = DynamicConfig::at_start(broker).address_limits;
+        }
         config.keeps_records = keeps_records;
         if keeps_records {
             config.topic_defaults.keep_records();
@@ -82,6 +90,7 @@ impl DynamicConfig {
             mirror_throttled_rate: values
                 .number("mirror.replication.throttled.rate")
                 .unsigned_abs(),
+            address_limits: AddressLimits::read(&values),
             topic_values,
             keeps_records: false,
             layers,
@@ -101,5 +110,18 @@ pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
             let read_only = key.scope == Scope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))
         })
+        .chain(describe_listeners(config.layers()))
         .collect()
+}
+
+/// The settings that are given with a listener's prefix.
+fn describe_listeners(layers: &Layers) -> impl Iterator<Item = Described> {
+    let names: BTreeSet<&String> = layers.entries().map(|(name, _)| name).collect();
+    names.into_iter().filter_map(move |name| {
+        let key = broker_keys::find(name).filter(|key| key.name != name.as_str())?;
+        let own = layers.set(name).map(|(source, raw)| synonym(name, raw, source));
+        let synonyms = own.chain(broker_synonyms(key, layers)).collect();
+        let described = Described::new(key, check_scope(name, true).is_err(), synonyms);
+        Some(Described { name: name.clone().into(), ..described })
+    })
 }

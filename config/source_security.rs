@@ -21,12 +21,12 @@ pub struct SourceSecurity {
     pub sasl: Option<SaslConfig>,
 }
 
-/// TLS to a source.
+/// TLS to a source, or on a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsConfig {
     /// The certificates to trust; `None` for those of the system.
     pub truststore: Option<Store>,
-    /// The client's certificate and key.
+    /// Our own certificate and key.
     pub keystore: Option<KeyStore>,
     /// Whether a broker's certificate must name its host.
     pub check_hostname: bool,
@@ -34,6 +34,19 @@ pub struct TlsConfig {
     pub versions: Vec<TlsVersion>,
     /// Java's names of the cipher suites to offer; all if empty.
     pub cipher_suites: Vec<String>,
+}
+
+/// Trusts the system's certificates, and presents none.
+impl Default for TlsConfig {
+    fn default() -> TlsConfig {
+        TlsConfig {
+            truststore: None,
+            keystore: None,
+            check_hostname: true,
+            versions: vec![TlsVersion::V1_2, TlsVersion::V1_3],
+            cipher_suites: Vec::new(),
+        }
+    }
 }
 
 /// A version of TLS.
@@ -70,7 +83,7 @@ pub enum StoreFormat {
     Pkcs12,
 }
 
-/// A client's certificate with its key.
+/// A certificate with its key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyStore {
     /// Where both are.
@@ -161,7 +174,7 @@ impl SourceSecurity {
     pub(crate) fn from_settings(
         settings: &BTreeMap<String, String>,
     ) -> Result<SourceSecurity, Fault> {
-        let given = Given { settings };
+        let given = Given { settings, has_users: false };
         let protocol = given.text("security.protocol").unwrap_or("PLAINTEXT");
         let mechanism = given.text("sasl.mechanism").unwrap_or("PLAIN");
         let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
@@ -188,9 +201,24 @@ impl SourceSecurity {
     }
 }
 
+/// The TLS settings among those of one of a node's listeners.
+pub(crate) fn listener_tls(settings: &BTreeMap<String, String>) -> Result<TlsConfig, Fault> {
+    Given { settings, has_users: true }.tls()
+}
+
+/// The node's own login among the settings of one of its listeners.
+pub(crate) fn node_login(
+    settings: &BTreeMap<String, String>,
+    mechanism: &str,
+) -> Result<SaslConfig, Fault> {
+    Given { settings, has_users: true }.sasl(mechanism)
+}
+
 /// The settings as given.
 struct Given<'a> {
     settings: &'a BTreeMap<String, String>,
+    /// Whether the login module also lists the users that may log in here.
+    has_users: bool,
 }
 
 impl Given<'_> {
@@ -348,6 +376,11 @@ impl Given<'_> {
             .ok_or_else(|| Fault::missing(URL, "OAUTHBEARER gets its token there"))?;
         let module = self.login_module(OAUTH_MODULE)?;
         let mut options = module.map(|module| module.options).unwrap_or_default();
+        // As in Kafka, the module may name the endpoint's own truststore.
+        let stores = options
+            .extract_if(.., |name, _| self.has_users && name.starts_with("ssl.truststore."));
+        let stores = stores.map(|(name, value)| (name, value.reveal().to_owned())).collect();
+        let own_truststore = Given { settings: &stores, has_users: false }.truststore()?;
         let mut either = |key: &str, option: &str| match (self.secret(key), options.remove(option))
         {
             (Some(_), Some(_)) => Err(Fault::conflict(format!(
@@ -372,7 +405,7 @@ impl Given<'_> {
             client_secret,
             scope: scope.map(|scope| scope.reveal().to_owned()),
             extensions,
-            truststore: self.truststore()?,
+            truststore: own_truststore.or(self.truststore()?),
         })
     }
 
@@ -381,7 +414,8 @@ impl Given<'_> {
         let Some(text) = self.text("sasl.jaas.config") else {
             return Ok(None);
         };
-        let module = jaas::parse(text).map_err(jaas_fault)?;
+        let mut module = jaas::parse(text).map_err(jaas_fault)?;
+        module.options.retain(|name, _| !(self.has_users && name.starts_with("user_")));
         if module.class != class {
             return Err(jaas_fault(format!("the mechanism needs the login module {class}")));
         }
@@ -389,9 +423,10 @@ impl Given<'_> {
     }
 }
 
-const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-const OAUTH_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+pub(crate) const OAUTH_MODULE: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 
 /// The names of Kafka's handler for client credentials, now and before Kafka 4.
 const OAUTH_HANDLERS: [&str; 2] = [
@@ -421,7 +456,7 @@ fn extension(option: &str, value: &str) -> Result<(String, String), Fault> {
     }
 }
 
-fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
+pub(crate) fn endpoint(raw: &str) -> Result<http::Uri, Fault> {
     let url = raw.trim().parse::<http::Uri>().ok().filter(|url| {
         matches!(url.scheme_str(), Some("http" | "https"))
             && url.authority().is_some_and(|authority| !authority.as_str().contains('@'))

@@ -86,6 +86,12 @@ impl MetadataDelta {
                 }
             }
             MetadataRecord::ProducerIds(_)
+            | MetadataRecord::Acl(_)
+            | MetadataRecord::RemoveAcl(_)
+            | MetadataRecord::MirrorAcl(_)
+            | MetadataRecord::TopicAwaitsAcls(_)
+            | MetadataRecord::ClientQuota(_)
+            | MetadataRecord::Scram(_)
             | MetadataRecord::RequestAnswered(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}
             MetadataRecord::MirrorSourceClusterId(r) => {

@@ -26,9 +26,12 @@ use imbl::OrdMap;
 use protocol::ids::ProducerId;
 use serde::{Deserialize, Serialize};
 
+use crate::acl::AclsImage;
 use crate::delta::MetadataDelta;
 use crate::error::ReplayError;
+use crate::quotas::QuotasImage;
 use crate::records::MetadataRecord;
+use crate::scram::ScramImage;
 
 /// The metadata of the cluster after some record of the controller log.
 ///
@@ -42,8 +45,14 @@ pub struct MetadataImage {
     pub topics: TopicsImage,
     /// Explicit configuration of topics, brokers and mirrors.
     pub configs: ConfigsImage,
+    /// The ACLs. Images share this pointer for as long as they do not change.
+    pub acls: Arc<AclsImage>,
+    /// Client quotas.
+    pub quotas: QuotasImage,
     /// Data on mirrors beyond their configuration.
     pub mirrors: MirrorsImage,
+    /// The users' SCRAM credentials.
+    pub scram: ScramImage,
     /// Finalized feature levels by name; level 0 is left out.
     pub features: OrdMap<Arc<str>, i16>,
     /// The first producer id that is not allocated yet.
@@ -80,6 +89,14 @@ impl MetadataImage {
             MetadataRecord::Partition(r) => self.replay_partition(r)?,
             MetadataRecord::PartitionChange(r) => self.replay_partition_change(r)?,
             MetadataRecord::Config(r) => self.replay_config(r),
+            MetadataRecord::Acl(r) => edit(&mut self.acls, |acls| acls.insert(r)),
+            MetadataRecord::RemoveAcl(r) => edit(&mut self.acls, |acls| acls.remove(r)),
+            MetadataRecord::MirrorAcl(r) => edit(&mut self.acls, |acls| acls.replay_mirror_acl(r)),
+            MetadataRecord::TopicAwaitsAcls(r) => {
+                edit(&mut self.acls, |acls| acls.set_awaiting(&r.topic, r.mirror.as_ref()));
+            }
+            MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
+            MetadataRecord::Scram(r) => self.scram.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,

@@ -1,6 +1,7 @@
 //! Cluster metadata: the records of the controller log, the decisions that create them, and the
 //! image that replay builds.
 
+pub mod acl;
 pub mod consensus;
 pub mod envelope;
 
@@ -18,7 +19,9 @@ mod numbered;
 mod partitions;
 mod placement;
 mod producer_ids;
+mod quotas;
 mod records;
+mod scram;
 mod topics;
 mod working_image;
 
@@ -40,7 +43,12 @@ pub use mirror_name::MirrorName;
 pub use mirrors::{MirrorEventKind, StartArgs};
 pub use partitions::ELECTIONS_MAX;
 pub use producer_ids::PRODUCER_IDS_BLOCK;
+pub use quotas::{
+    ClientQuota, EntityName, MutationAllowance, Quota, QuotaEntity, QuotaGroup, QuotaKey,
+    QuotaValue, QuotasImage,
+};
 pub use records::*;
+pub use scram::ScramImage;
 pub use topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, NEW_PARTITIONS_MAX,
     TopicDefaults, is_internal,

@@ -15,6 +15,7 @@ pub(crate) mod tests;
 
 use std::fmt;
 
+use config::{ScramCredential, ScramMechanism};
 use protocol::ids::{
     BrokerEpoch, DirectoryId, LeaderEpoch, MirrorIncarnation, NodeId, Offset, PartitionEpoch,
     PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
@@ -22,7 +23,9 @@ use protocol::ids::{
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::mirror_name::MirrorName;
+use crate::quotas::ClientQuota;
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +50,18 @@ pub enum MetadataRecord {
     PartitionChange(PartitionChange),
     /// A configuration key of a resource was set or removed.
     Config(ConfigRecord),
+    /// An ACL was created.
+    Acl(Acl),
+    /// An ACL was deleted.
+    RemoveAcl(Acl),
+    /// A mirror copied an ACL, or gave it up.
+    MirrorAcl(MirrorAcl),
+    /// A new mirror topic began or ceased to wait for its ACLs.
+    TopicAwaitsAcls(TopicAwaitsAcls),
+    /// A quota was set or removed.
+    ClientQuota(ClientQuota),
+    /// A user's SCRAM credential was set or deleted.
+    Scram(ScramRecord),
     /// A block of producer ids was allocated to a broker.
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.
@@ -77,6 +92,17 @@ pub struct ClusterCreated {
     pub cluster_id: String,
     /// Random, so that it distinguishes clusters with the same `cluster_id`.
     pub instance_id: Uuid,
+}
+
+/// The credential of one user for one SCRAM mechanism.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScramRecord {
+    /// The name, without `User:`.
+    pub user: String,
+    /// A user may have a credential for each mechanism.
+    pub mechanism: ScramMechanism,
+    /// `None` deletes it.
+    pub credential: Option<ScramCredential>,
 }
 
 /// The level of one finalized feature.

@@ -14,12 +14,14 @@ use protocol::messages::delete_topics_request::DeleteTopicState;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use protocol::messages::update_features_response::UpdatableFeatureResult;
 use protocol::messages::{
-    AlterConfigsRequest, AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse,
-    CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse, ListPartitionReassignmentsResponse, UnregisterBrokerRequest,
-    UnregisterBrokerResponse, UpdateFeaturesRequest, UpdateFeaturesResponse,
+    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterConfigsRequest,
+    AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
+    CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest,
+    ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+    ListPartitionReassignmentsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
+    UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
+use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MetadataImage, ResourceKind};
 use tokio::time::Instant;
 
@@ -27,7 +29,8 @@ use super::await_topics::{SERVED_WAIT, wait_until_served};
 use super::context::RequestContext;
 use super::mirrors;
 use super::refusals;
-use crate::controller_client::{self, Forwarding};
+use super::store_changes;
+use crate::controller_client;
 use crate::error::Error;
 use crate::host::Host;
 
@@ -46,7 +49,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 /// `ConfigOperation`: set.
 const SET: i8 = 0;
 /// `ConfigOperation`: delete.
-const DELETE: i8 = 1;
+pub(super) const DELETE: i8 = 1;
 
 /// Forwards a request to the controller on the client's behalf. If no controller answers in time,
 /// or it refuses the request as a whole, the response says so.
@@ -55,8 +58,7 @@ where
     T: TryFrom<Response, Error = protocol::Error>,
 {
     let request = request.into();
-    let principal = Some(context.principal.to_string());
-    let forwarding = Forwarding { principal, ..Forwarding::default() };
+    let forwarding = context.forwarding();
     let answer = controller_client::forward(&context.broker.host, forwarding, &request).await;
     let answer = answer.and_then(|response| {
         T::try_from(response)
@@ -117,6 +119,12 @@ pub async fn create_topics(
 
 /// Lists all settings of a new topic, not only those it was created with (KIP-525).
 fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
+    if !context.access().allows(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+        topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+        (topic.num_partitions, topic.replication_factor) = (-1, -1);
+        topic.configs = Some(Vec::new());
+        return;
+    }
     let own: ExplicitSettings = topic
         .configs
         .take()
@@ -131,7 +139,7 @@ fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
 
 fn shown_setting(described: Described) -> CreatableTopicConfigs {
     CreatableTopicConfigs {
-        name: described.name.to_owned(),
+        name: described.name.into_owned(),
         value: described.value,
         read_only: described.read_only,
         config_source: described.source.id(),
@@ -269,12 +277,28 @@ pub fn list_partition_reassignments() -> ListPartitionReassignmentsResponse {
     ListPartitionReassignmentsResponse { error_message: None, ..Default::default() }
 }
 
+/// Handles an AlterClientQuotas request.
+pub async fn alter_client_quotas(
+    context: RequestContext,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let response: AlterClientQuotasResponse = forward(&context, request.clone()).await;
+    if response.entries.iter().any(|entry| entry.error_code == 0) {
+        let is_applied =
+            |image: &MetadataImage| image.quotas.decide_alter(&request).records.is_empty();
+        wait_until_seen(&context.broker.host, is_applied).await;
+    }
+    response
+}
+
 /// Handles an AlterConfigs request.
 pub async fn alter_configs(
     context: RequestContext,
-    request: AlterConfigsRequest,
+    mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let response: AlterConfigsResponse = forward(&context, request.clone()).await;
+    let refused = store_changes::refuse_replacements(&context, &mut request.resources).await;
+    let mut response: AlterConfigsResponse = forward(&context, request.clone()).await;
+    response.responses.extend(refused);
     if request.validate_only {
         return response;
     }
@@ -303,6 +327,7 @@ pub async fn incremental_alter_configs(
     let image = context.broker.host.image();
     let mut refused = mirrors::refuse_other_listeners(&context, &mut request.resources);
     refused.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
+    refused.extend(store_changes::refuse_changes(&context, &mut request.resources).await);
     let resources = request.resources.clone();
     let validate_only = request.validate_only;
     let mut response: IncrementalAlterConfigsResponse = forward(&context, request).await;

@@ -1,13 +1,16 @@
 //! What request handlers may use of their node. Owns the memory budgets that requests share;
 //! everything else belongs to other parts of the node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use net::ByteBudget;
 use tokio::sync::OnceCell;
 
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
+use super::login::SaslListener;
 use super::producer_ids::ProducerIdSupply;
 use super::request_totals::RequestTotals;
 use crate::admission::{
@@ -19,6 +22,7 @@ use crate::coordinators::Shards;
 use crate::host::Host;
 use crate::mirrors::RunningMirrors;
 use crate::partition::Partitions;
+use crate::quota_usage::QuotaUsage;
 
 /// A node as request handlers see it.
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub struct Broker {
     pub mirrors: RunningMirrors,
     /// Fetch sessions of clients and followers.
     pub fetch_sessions: FetchSessions,
+    /// What clients have used of their quotas here.
+    pub quota_usage: QuotaUsage,
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
@@ -49,6 +55,10 @@ pub struct Broker {
     pub request_totals: RequestTotals,
     /// Set once a lookup on this node has waited for the first group coordinators to load.
     pub(super) coordinators_awaited: OnceCell<()>,
+    /// Set once this voter has caught up with the quorum, for its controller listener.
+    pub(super) has_loaded_acls: AtomicBool,
+    /// The listeners that require a login, by name.
+    pub(super) sasl_listeners: BTreeMap<String, Arc<SaslListener>>,
     client_request_budget: ByteBudget,
     broker_request_budget: ByteBudget,
 }
@@ -64,12 +74,14 @@ impl Broker {
         let host = Arc::clone(&shards.host);
         let network = &host.config.network;
         let request_bytes = network.queued_max_request_bytes.unwrap_or(NODE_REQUEST_BYTES_MAX);
+        let sasl = host.config.sasl.clone().into_iter();
         Broker {
             controller,
             partitions,
             shards,
             mirrors,
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
+            quota_usage: QuotaUsage::new(network.quota_windows),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
             append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),
@@ -77,6 +89,10 @@ impl Broker {
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
             request_totals: RequestTotals::default(),
             coordinators_awaited: OnceCell::new(),
+            has_loaded_acls: AtomicBool::new(false),
+            sasl_listeners: sasl
+                .map(|(name, it)| (name, Arc::new(SaslListener::new(it))))
+                .collect(),
             client_request_budget: ByteBudget::new(request_bytes),
             broker_request_budget: ByteBudget::new(BROKER_REQUEST_BYTES_MAX),
             host,

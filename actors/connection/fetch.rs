@@ -16,15 +16,18 @@ use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use protocol::messages::{FetchRequest, FetchResponse};
 use raft::MetadataImage;
+use raft::acl::{Operation, ResourceType};
 use storage::ReadUpTo;
 use tokio::time::Instant;
 
+use super::access::{Access, Denial};
 use super::context::RequestContext;
 use super::fetch_session_cache::{
     Continuation, DuePartition, FetchSpec, PartitionRef, Session, SessionPartition, TopicRef,
 };
 use super::listener_view::leader_endpoints;
 use super::serving_replica::{AllowedReplicas, serving_replica};
+use super::throttle::FetchQuota;
 use read::{Read, ReadOptions, Room, read_partition};
 
 /// First version that names topics by id.
@@ -97,14 +100,22 @@ pub(super) async fn fetch_except(
         return FetchResponse { error_code, ..FetchResponse::default() };
     }
     let deadline = Instant::now() + max_wait(&request);
-    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
-    let options = ReadOptions::of(&context, &request, replica);
+    let quota = if replica.is_none() { FetchQuota::of(&context) } else { None };
+    let allowed_bytes = quota.as_ref().map_or(usize::MAX, FetchQuota::bytes_max);
+    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(allowed_bytes);
+    let mut options = ReadOptions::of(&context, &request, replica);
+    options.bytes_max = options.bytes_max.min(allowed_bytes);
     let (kind, session) = match open_session(&context, request) {
         Ok(opened) => opened,
         Err(code) => {
             return FetchResponse { error_code: code.code(), ..FetchResponse::default() };
         }
     };
+    let spend = |bytes| quota.as_ref().map_or(0, |quota| quota.spend(bytes));
+    if allowed_bytes == 0 {
+        let session_id = if let SessionKind::Incremental(id) = kind { id } else { 0 };
+        return FetchResponse { throttle_time_ms: spend(0), session_id, ..Default::default() };
+    }
     let (mut due, moves, mut may_wait) = {
         let mut content = session.lock();
         (content.due(), content.moves(), !content.is_empty())
@@ -135,7 +146,9 @@ pub(super) async fn fetch_except(
         };
         due = session.lock().moved();
     }
-    respond(&context, replica.map(|(follower, _)| follower), kind, session, reads)
+    let throttle_time_ms = spend(reads.records_len);
+    let follower = replica.map(|(follower, _)| follower);
+    FetchResponse { throttle_time_ms, ..respond(&context, follower, kind, session, reads) }
 }
 
 impl ReadOptions {
@@ -165,7 +178,7 @@ impl ReadOptions {
 /// The follower that fetches; `None` for a consumer.
 ///
 /// # Errors
-/// The listener is not for brokers; the code is Kafka's for a missing ClusterAction right.
+/// The listener is not for brokers, or the caller lacks CLUSTER_ACTION; the code is Kafka's.
 fn replica_of(
     context: &RequestContext,
     request: &FetchRequest,
@@ -175,9 +188,10 @@ fn replica_of(
     } else {
         (request.replica_id, -1)
     };
+    let has_right = || context.access().check_cluster(Operation::ClusterAction).is_ok();
     match id {
         ..0 => Ok(None),
-        _ if context.is_broker() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
+        _ if context.is_broker() && has_right() => Ok(Some((NodeId(id), BrokerEpoch(epoch)))),
         _ => Err(ErrorCode::TopicAuthorizationFailed),
     }
 }
@@ -324,18 +338,26 @@ fn forgotten(request: &FetchRequest, by_id: bool) -> Vec<PartitionRef> {
     forgotten
 }
 
-/// Resolves the partition that a request names.
+/// Resolves the partition that a request names. A consumer needs READ on its topic, also to learn
+/// that it does not exist.
 fn resolve(
     image: &MetadataImage,
+    consumer: Option<&Access<'_>>,
     partition: &PartitionRef,
 ) -> Result<TopicIdPartition, ErrorCode> {
-    let topic_id = match &partition.topic {
+    let (topic_id, name) = match &partition.topic {
         TopicRef::Id(id) => {
-            image.topics.by_id(*id).map(|topic| topic.id).ok_or(ErrorCode::UnknownTopicId)
+            (Some(*id), image.topics.name_of(*id).ok_or(ErrorCode::UnknownTopicId)?)
         }
-        TopicRef::Name(name) => image.topics.id_of(name).ok_or(ErrorCode::UnknownTopicOrPartition),
+        TopicRef::Name(name) => (image.topics.id_of(name), name),
     };
-    Ok(TopicIdPartition { topic_id: topic_id?, partition: partition.partition })
+    let checked = consumer.map_or(Ok(()), |access| match topic_id {
+        Some(_) => access.check_cached(Operation::Read, name),
+        None => access.check(Operation::Read, ResourceType::Topic, name),
+    });
+    checked.map_err(Denial::code)?;
+    let topic_id = topic_id.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    Ok(TopicIdPartition { topic_id, partition: partition.partition })
 }
 
 async fn read_all(
@@ -347,10 +369,11 @@ async fn read_all(
     reads: &mut Reads,
 ) {
     let image = context.broker.host.image();
+    let consumer = options.replica.is_none().then(|| context.access());
     let running = &context.broker.partitions;
     for due in partitions {
         reads.forget(&due);
-        let id = resolve(&image, &due.partition.partition);
+        let id = resolve(&image, consumer.as_ref(), &due.partition.partition);
         let partition = id.ok().and_then(|id| running.get(&id));
         if subscribes && let Some(partition) = &partition {
             // Subscribe before reading, so that no change in between is missed.

@@ -1,7 +1,11 @@
 //! How each API reports that a whole request failed. Clients look for the error in the result of
 //! each item they named, so every item gets it.
 
+use std::collections::BTreeSet;
+
 use protocol::api::{Request, Response};
+use protocol::messages::alter_client_quotas_response::{EntityData, EntryData};
+use protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use protocol::messages::create_acls_response::AclCreationResult;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use protocol::messages::create_topics_response::CreatableTopicResult;
@@ -10,9 +14,10 @@ use protocol::messages::delete_topics_response::DeletableTopicResult;
 use protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
-    AlterConfigsResponse, CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse,
-    DeleteAclsResponse, DeleteTopicsResponse, ElectLeadersResponse,
-    IncrementalAlterConfigsResponse, alter_configs_response,
+    AlterClientQuotasResponse, AlterConfigsResponse, AlterUserScramCredentialsResponse,
+    CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse, DeleteAclsResponse,
+    DeleteTopicsResponse, ElectLeadersResponse, IncrementalAlterConfigsResponse,
+    alter_configs_response,
 };
 
 use crate::error::Error;
@@ -80,6 +85,20 @@ pub fn refused(request: &Request, error: &Error) -> Response {
             }
             .into()
         }
+        Request::AlterClientQuotas(request) => {
+            let entries = request.entries.iter().map(|entry| {
+                let entity = entry.entity.iter().map(|part| EntityData {
+                    entity_type: part.entity_type.clone(),
+                    entity_name: part.entity_name.clone(),
+                });
+                EntryData {
+                    error_code,
+                    error_message: error_message.clone(),
+                    entity: entity.collect(),
+                }
+            });
+            AlterClientQuotasResponse { entries: entries.collect(), ..Default::default() }.into()
+        }
         Request::AlterConfigs(request) => {
             let resources = request.resources.iter().map(|resource| {
                 alter_configs_response::AlterConfigsResourceResponse {
@@ -90,6 +109,17 @@ pub fn refused(request: &Request, error: &Error) -> Response {
                 }
             });
             AlterConfigsResponse { responses: resources.collect(), ..Default::default() }.into()
+        }
+        Request::AlterUserScramCredentials(request) => {
+            let mut users = BTreeSet::from_iter(request.deletions.iter().map(|it| &it.name));
+            users.extend(request.upsertions.iter().map(|it| &it.name));
+            let results = users.into_iter().map(|user| AlterUserScramCredentialsResult {
+                user: user.clone(),
+                error_code,
+                error_message: error_message.clone(),
+            });
+            AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+                .into()
         }
         Request::CreateAcls(request) => {
             let result = AclCreationResult { error_code, error_message };

@@ -136,8 +136,12 @@ async fn accept(
             peer,
             closed: closed.clone(),
         };
+        let gate = Arc::clone(&sockets.address_gate);
         runtime.spawn(async move {
-            connection.run().await;
+            let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
+                return;
+            };
+            super::handshake::serve(connection).await;
             drop(permit);
         });
     };

@@ -102,12 +102,22 @@ fn metadata_is_in_the_log_directory_by_default() {
 }
 
 #[test]
+fn the_standard_authorizer_turns_acls_on() {
+    let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    assert_eq!(read(BROKER, "super.users=User:a").unwrap().authorizer, None);
+    let config = read(BROKER, &format!("{on} super.users=User:CN=b,O=c;User:a;")).unwrap();
+    let authorizer = config.authorizer.unwrap();
+    assert!(!authorizer.allow_everyone_if_no_acl_found);
+    assert_eq!(Vec::from_iter(authorizer.super_users), ["User:CN=b,O=c", "User:a"]);
+    assert_refused(BROKER, &format!("{on} super.users=admin"), "User:admin");
+}
+
+#[test]
 fn harmless_settings_are_named_without_their_values_and_refused_if_strict() {
     let known = [
         "num.io.threads",
         "ssl.keystore.password",
-        "super.users",
-        "max.connections.per.ip",
+        "max.connection.creation.rate",
         "rsm.config.secret",
         "listener.name.plaintext.max.connections",
         "listener.name.unused.principal.builder.class",
@@ -138,15 +148,13 @@ fn settings_that_protect_data_or_restrict_access_are_refused() {
         "config.providers=file",
         "remote.log.storage.system.enable=true",
         "max.connections.per.ip=0",
-        "max.connections.per.ip.overrides=a:5,b:0",
+        "max.connections.per.ip.overrides=a:5,b",
         "security.inter.broker.protocol=SSL",
         "log.dirs=/a,/b",
         "log.dir=/a,/b",
     ] {
         assert_refused(BROKER, line, line.split_once('=').unwrap().0);
     }
-    assert_refused(BROKER, "listener.security.protocol.map=CONTROLLER:SSL", "asks for SSL");
-    assert_refused(BROKER, "controller.listener.names=SASL_SSL", "asks for SASL_SSL");
     read(BROKER, "authorizer.class.name= remote.log.storage.system.enable=false").unwrap();
     read(BROKER, "listener.security.protocol.map=CONTROLLER:PLAINTEXT,SSL:SSL").unwrap();
 }

@@ -3,6 +3,8 @@
 use bincode::Options;
 
 use super::*;
+use crate::acl::{Operation, PatternType, Permission, ResourceType};
+use crate::quotas::{EntityName, QuotaEntity, QuotaKey, QuotaValue};
 
 /// One of each record, with no field at its default.
 #[expect(clippy::too_many_lines, reason = "a flat list of one literal for each variant")]
@@ -50,6 +52,22 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             key: "bootstrap.servers".to_owned(),
             value: Some("h:1".to_owned()),
         }),
+        MetadataRecord::Acl(acl()),
+        MetadataRecord::RemoveAcl(acl()),
+        MetadataRecord::MirrorAcl(MirrorAcl { mirror: mirror.clone(), acl: acl(), is_copy: true }),
+        MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls {
+            topic: TopicName::from("t"),
+            mirror: Some(mirror.clone()),
+        }),
+        MetadataRecord::ClientQuota(ClientQuota {
+            entity: QuotaEntity {
+                user: EntityName::Exact("u".into()),
+                client_id: EntityName::Default,
+                ip: EntityName::Absent,
+            },
+            key: QuotaKey::ConsumerByteRate,
+            value: Some(QuotaValue(1024.0)),
+        }),
         MetadataRecord::ProducerIds(ProducerIds {
             broker: NodeId(1),
             broker_epoch: BrokerEpoch(5),
@@ -95,6 +113,16 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             request_id: Uuid::from_u128(14),
             answer: vec![1, 2, 255],
         }),
+        MetadataRecord::Scram(ScramRecord {
+            user: "u".to_owned(),
+            mechanism: ScramMechanism::Sha512,
+            credential: Some(ScramCredential {
+                iterations: 4096,
+                salt: vec![1],
+                stored_key: vec![2],
+                server_key: vec![3],
+            }),
+        }),
         MetadataRecord::DeletedMirrorTopics(DeletedMirrorTopics {
             last_incarnation: MirrorIncarnation(6),
             last_leader_epoch: LeaderEpoch(14),
@@ -118,6 +146,18 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             },
         }),
     ]
+}
+
+fn acl() -> Acl {
+    Acl {
+        resource_type: ResourceType::ClusterMirror,
+        pattern_type: PatternType::Prefixed,
+        name: "m".to_owned(),
+        principal: "User:a".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::Alter,
+        permission: Permission::Deny,
+    }
 }
 
 pub(crate) fn registration() -> BrokerRegistration {

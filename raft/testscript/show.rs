@@ -36,13 +36,19 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::PartitionChange(r) => {
             format!("PartitionChange {}-{}{}", topic(r.topic_id), r.partition, change(r))
         }
+        MetadataRecord::Acl(_)
+        | MetadataRecord::RemoveAcl(_)
+        | MetadataRecord::MirrorAcl(_)
+        | MetadataRecord::TopicAwaitsAcls(_) => format!("{record:?}"),
         MetadataRecord::Config(r) => {
             let value = r.value.as_deref().map_or("(removed)".to_owned(), |v| format!("= {v}"));
             format!("Config {:?} '{}' {} {value}", r.resource, r.name, r.key)
         }
+        MetadataRecord::ClientQuota(r) => format!("{r:?}"),
         MetadataRecord::ProducerIds(r) => {
             format!("ProducerIds broker={} next={}", r.broker, r.next_producer_id)
         }
+        MetadataRecord::Scram(r) => format!("{r:?}"),
         MetadataRecord::MirrorSourceClusterId(r) => {
             format!("MirrorSourceClusterId {} {}", r.mirror, r.cluster_id)
         }

@@ -7,13 +7,13 @@ mod render;
 mod run;
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use console::Term;
 use control::ErrorKind;
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use net::JsonApi;
 use serde::Serialize;
 
@@ -21,6 +21,7 @@ use self::action::Action;
 use self::processes::Processes;
 use super::columns::{printable, terminal_width};
 use super::interrupt::Interrupt;
+use super::progress::with_spinner;
 use super::say;
 
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +40,9 @@ pub struct Arguments {
         display_order = 100
     )]
     http: Vec<JsonApi>,
+    /// Client properties: the stores for https, and the login of `run --check`
+    #[arg(long, global = true, value_name = "FILE", display_order = 100)]
+    command_config: Option<PathBuf>,
     /// Print JSON, one value per line
     #[arg(long, global = true, display_order = 101)]
     json: bool,
@@ -78,7 +82,8 @@ pub fn run(arguments: Arguments) -> ExitCode {
 }
 
 async fn execute(arguments: Arguments, output: Output) -> Result<ExitCode> {
-    let processes = with_spinner("connecting", Processes::find(arguments.http)).await?;
+    let processes = Processes::find(arguments.http, arguments.command_config);
+    let processes = with_spinner("connecting", processes).await?;
     match arguments.command {
         Subcommand::Status => {
             let status = with_spinner("waiting", processes.status()).await?;
@@ -173,21 +178,6 @@ impl Output {
         self.print(&error, "");
         eprintln!("heliograph chaos: {}", printable(&error.message));
     }
-}
-
-/// Shows a spinner on a terminal once `work` has taken a second.
-async fn with_spinner<T>(label: &str, work: impl Future<Output = T>) -> T {
-    let mut work = Box::pin(work);
-    if let Ok(result) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
-        return result;
-    }
-    let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
-    let spinner = ProgressBar::new_spinner()
-        .with_style(style.expect("the template is valid"))
-        .with_message(label.to_owned())
-        .with_finish(ProgressFinish::AndClear);
-    spinner.enable_steady_tick(Duration::from_millis(100));
-    work.await
 }
 
 #[cfg(test)]

@@ -1,28 +1,29 @@
-//! SASL: logs a user in on connections to other clusters.
+//! SASL: logs a user in on connections to other clusters and nodes.
 //!
 //! Owns the exchange, and its repetition before the peer ends the session (KIP-368). It never puts
 //! a secret into an error or a log.
 
+mod endpoint;
 mod oauth;
-mod scram;
+pub(crate) mod scram;
+pub(crate) mod server;
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::{Credentials, SaslConfig};
+use config::{Credentials, SaslConfig, ScramMechanism};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
-use ring::{hmac, pbkdf2};
 
-use crate::connection::{Connection, WeakConnection};
+use crate::connection::{Connection, ConnectionOptions, WeakConnection};
 use crate::error::Error;
 use crate::stream::Connector;
 use oauth::TokenSource;
-use scram::{Mechanism, Scram};
+use scram::Scram;
 
 /// How much of a session's lifetime passes before the next login. A cached token is renewed
 /// earlier, so that the next login has a newer one.
@@ -43,7 +44,7 @@ pub struct Sasl {
 
 enum Login {
     Plain(Credentials),
-    Scram(Mechanism, Credentials),
+    Scram(ScramMechanism, Credentials),
     OAuthBearer(Box<TokenSource>),
 }
 
@@ -59,14 +60,12 @@ impl Sasl {
         let user = user.clone();
         let login = match config {
             SaslConfig::Plain(credentials) => Login::Plain(credentials),
-            SaslConfig::ScramSha256(credentials) => Login::Scram(
-                Mechanism { hmac: hmac::HMAC_SHA256, pbkdf2: pbkdf2::PBKDF2_HMAC_SHA256 },
-                credentials,
-            ),
-            SaslConfig::ScramSha512(credentials) => Login::Scram(
-                Mechanism { hmac: hmac::HMAC_SHA512, pbkdf2: pbkdf2::PBKDF2_HMAC_SHA512 },
-                credentials,
-            ),
+            SaslConfig::ScramSha256(credentials) => {
+                Login::Scram(ScramMechanism::Sha256, credentials)
+            }
+            SaslConfig::ScramSha512(credentials) => {
+                Login::Scram(ScramMechanism::Sha512, credentials)
+            }
             SaslConfig::OAuthBearer(client) => {
                 Login::OAuthBearer(Box::new(TokenSource::new(client, connector)))
             }
@@ -84,15 +83,20 @@ impl fmt::Debug for Sasl {
     }
 }
 
-/// Logs in on a new connection, and again before each session ends.
+/// Logs in on a new connection, and again before each session ends. A link is replaced instead: a
+/// second login would hold back all calls until the slowest has ended.
 pub(crate) async fn log_in(
     connection: &Connection,
     sasl: &Arc<Sasl>,
-    timeout: Duration,
+    options: &ConnectionOptions,
 ) -> Result<(), Error> {
+    let timeout = options.connect_timeout;
     let exchange = Exchange { connection, sasl, timeout };
     let ready = exchange.prepare().await?;
-    if let Some(lifetime) = exchange.run(ready).await? {
+    let Some(lifetime) = exchange.run(ready).await? else { return Ok(()) };
+    if options.link_to.is_some() {
+        connection.expire_after(lifetime.mul_f64(SESSION_SHARE));
+    } else {
         tokio::spawn(log_in_again(connection.downgrade(), sasl.clone(), timeout, lifetime));
     }
     Ok(())
@@ -137,7 +141,7 @@ struct Exchange<'a> {
 /// Everything that a login needs.
 enum Ready<'a> {
     Plain(&'a Credentials),
-    Scram(Mechanism, &'a Credentials),
+    Scram(ScramMechanism, &'a Credentials),
     Token(&'a TokenSource, String),
 }
 

@@ -129,7 +129,7 @@ mod tests {
             ApiKey::ALL.iter().filter(|key| key.is_mirroring()).map(|key| key.as_i16()).collect();
         assert_eq!(mirroring, [94, 95, 96, 98, 99, 100, 101, 102, 103, 104, 105]);
         let private = ApiKey::ALL.iter().filter(|key| key.is_private()).count();
-        assert_eq!(private, 12);
+        assert_eq!(private, 13);
     }
 
     #[test]
@@ -171,6 +171,14 @@ mod tests {
         let read = Request::decode_first(ApiKey::Metadata, 13, &mut Reader::new(frame.to_vec()));
         let Ok(Request::Metadata(request)) = read else { panic!("{read:?}") };
         assert_eq!(request.topics, None);
+    }
+
+    #[test]
+    fn throttle_time_exists_only_in_versions_that_can_encode_it() {
+        let mut response = Response::from(messages::MetadataResponse::default());
+        assert_eq!(response.throttle_time_ms(2), None);
+        *response.throttle_time_ms(3).unwrap() = 7;
+        assert_eq!(messages::MetadataResponse::try_from(response).unwrap().throttle_time_ms, 7);
     }
 
     #[test]

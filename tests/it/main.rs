@@ -11,6 +11,7 @@ mod disguise;
 mod fixture;
 mod mirror_commands;
 
+mod acls;
 mod admin_apis;
 mod among_brokers;
 mod damaged_replica;
@@ -36,6 +37,7 @@ mod mirror_successors;
 mod mirror_supervision;
 mod mirror_sync;
 mod mirror_topologies;
+mod mutation_quota;
 mod replication;
 mod serving;
 mod supervision;

@@ -70,7 +70,9 @@ pub async fn run(
     let mut workload = None;
     if arguments.check {
         let status = processes.status().await?;
-        workload = Some(with_spinner("creating a topic", Workload::start(&status)).await?);
+        let settings = processes.client_settings.clone();
+        workload =
+            Some(with_spinner("creating a topic", Workload::start(&status, settings)).await?);
     }
     let applied = apply(processes, &steps, arguments.plan.is_none(), &interrupt, output).await;
     let undone = undo_all(processes, output).await.context("the cluster did not recover");
