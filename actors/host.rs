@@ -68,7 +68,7 @@ pub struct Host {
     failure: OnceLock<String>,
     /// Links to the other nodes of the cluster.
     pub peers: Peers,
-    /// Its certificates.
+    /// The TLS state of its listeners, which its links share.
     pub security: NodeSecurity,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,

@@ -35,7 +35,7 @@ mod timing;
 mod topic;
 mod topic_keys;
 
-pub use broker::authorizer::AuthorizerConfig;
+pub use broker::authorizer::{AuthorizerConfig, STANDARD_AUTHORIZER};
 pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;
 pub use broker::fetch::FetchConfig;
@@ -69,8 +69,8 @@ pub use scram::{
 pub use secret::Secret;
 pub use security_protocol::SecurityProtocol;
 pub use source_security::{
-    Credentials, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store, StoreFormat, TlsConfig,
-    TlsVersion,
+    Credentials, KeyStore, OAuthConfig, PLAIN_MODULE, SaslConfig, SourceSecurity, Store,
+    StoreFormat, TlsConfig, TlsVersion,
 };
 pub use throttled_replicas::ThrottledReplicas;
 pub use timing::{Profile, Timing};

@@ -103,7 +103,7 @@ pub(crate) const MIRROR: &[Key] = &[
     )),
     java_only("sasl.login.class", None),
     dynamic(Key::new("sasl.mechanism", String, Some("PLAIN"), "How the mirror's user logs in."))
-        .valid(Valid::OneOf(&["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"])),
+        .valid(Valid::OneOf(MECHANISMS)),
     dynamic(Key::new(
         "sasl.oauthbearer.client.credentials.client.id",
         String,
@@ -202,6 +202,9 @@ pub(crate) const MIRROR: &[Key] = &[
     )),
     dynamic(Key::new("ssl.truststore.type", String, Some("JKS"), STORE_TYPE)).valid(STORE_TYPES),
 ];
+
+/// The SASL mechanisms that are supported.
+pub(crate) const MECHANISMS: &[&str] = &["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 /// Java's names of the cipher suites that are supported.
 pub(crate) const CIPHER_SUITES: &[&str] = &[

@@ -1,4 +1,5 @@
-//! How a mirror's connections to its source are secured, as plain data.
+//! TLS and the client side of SASL as plain data: for a mirror's connections to its source, and
+//! also for tools, listeners and links between nodes.
 //!
 //! Owns which TLS and SASL settings go together. A setting that would have no effect is refused:
 //! most likely another one is missing, and the connection would be less secure than intended. It
@@ -12,7 +13,7 @@ use crate::mirror::find;
 use crate::schema::split_list;
 use crate::secret::Secret;
 
-/// The security of connections to a source. By default there is none.
+/// The security of connections to a source, or of a tool's. By default there is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SourceSecurity {
     /// TLS, if `security.protocol` has it.
@@ -423,7 +424,8 @@ impl Given<'_> {
     }
 }
 
-pub(crate) const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+/// The class name of Kafka's login module for PLAIN.
+pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
 pub(crate) const OAUTH_MODULE: &str =
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";

@@ -5,7 +5,7 @@ mod copies;
 mod filter;
 mod image;
 mod requests;
-pub(crate) mod rules;
+mod rules;
 
 #[cfg(test)]
 mod tests;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::numbered::numbered;
 pub use copies::{MirrorAcl, TopicAwaitsAcls};
 pub use image::{AclsImage, Caller};
-pub use rules::AclRules;
+pub use rules::{ACL_INCLUDE, AclRules};
 
 /// The name of the only resource of type [`ResourceType::Cluster`].
 pub const CLUSTER_NAME: &str = "kafka-cluster";

@@ -82,6 +82,11 @@ impl RequestContext {
         Access { context: self, policy: self.policy() }
     }
 
+    /// Whether the caller claims to be a node of this cluster, and has the right to act as one.
+    pub(super) fn is_from_node(&self) -> bool {
+        self.claimed_node.is_some() && self.access().is_node()
+    }
+
     fn policy(&self) -> Policy {
         let (host, session) = (&self.broker.host, &self.session);
         let Some(config) = &host.config.authorizer else { return Policy::Unrestricted };

@@ -84,10 +84,9 @@ impl Refusals {
     }
 }
 
-/// Makes a call internal that another broker sends for a mirror, as it is within one process.
+/// Treats another broker's call for a mirror as internal, like the same call within one process.
 pub(super) fn recognize_mirror(context: &mut RequestContext, key: ApiKey) {
-    let is_claimed = context.claimed_node.is_some() && USED_BY_MIRRORS.contains(&key);
-    if is_claimed && context.access().is_node() {
+    if USED_BY_MIRRORS.contains(&key) && context.is_from_node() {
         context.session = Arc::new(Session::internal());
     }
 }

@@ -1,4 +1,5 @@
-//! The groups, topics and partitions that a request names, and how to select some of them.
+//! The groups, topics, partitions and other resources that a request names, and how to select some
+//! of them. Both authorization and injected faults depend on it.
 
 use control::Rule;
 use coordinator::groups::offset_fetch::MANY_GROUPS_VERSION;

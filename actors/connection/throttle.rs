@@ -166,8 +166,7 @@ fn quota_of(context: &RequestContext, key: QuotaKey) -> Option<Quota<'_>> {
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let quota =
         context.broker.host.image().quotas.of_client(key, context.session.user(), client_id)?;
-    let is_node = context.claimed_node.is_some() && context.access().is_node();
-    (!context.session.internal && !is_node).then_some(quota)
+    (!context.session.internal && !context.is_from_node()).then_some(quota)
 }
 
 fn whole_millis(time: Duration) -> i32 {

@@ -6,7 +6,8 @@ use crate::error::Fault;
 use crate::layers::Resolved;
 use crate::schema::{Key, Kind};
 
-const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// The value of `authorizer.class.name` that turns ACLs on.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 pub(crate) const KEYS: &[Key] = &[
     Key::new(

@@ -7,6 +7,7 @@ use crate::error::Fault;
 use crate::layers::Layers;
 use crate::listener::{ListenerConfig, Listeners};
 use crate::listener_prefix::ListenerKey;
+use crate::mirror_keys::MECHANISMS;
 use crate::principal_rules::PrincipalRules;
 use crate::properties::Properties;
 use crate::schema::split_list;
@@ -14,8 +15,6 @@ use crate::source_security::{self, SaslConfig, TlsConfig};
 
 /// The name of `http.listener` in the prefix of a setting.
 pub(super) const HTTP_LISTENER: &str = "HTTP";
-
-const MECHANISMS: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
 /// The security of a node's connections, as of its start. By default there is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

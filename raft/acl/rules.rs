@@ -8,7 +8,7 @@ use super::{Acl, Operation, Permission, ResourceType, WILDCARD};
 use crate::error::Error;
 
 /// The mirror setting.
-pub(crate) const ACL_INCLUDE: &str = "mirror.acl.include";
+pub const ACL_INCLUDE: &str = "mirror.acl.include";
 
 /// Bounds the time and memory for compiling patterns.
 const RULES_MAX: usize = 100;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::{MetadataImage, edit};
-use crate::acl::rules::ACL_INCLUDE;
+use crate::acl::ACL_INCLUDE;
 use crate::records::{ConfigRecord, ResourceKind};
 
 /// Explicitly set keys and values, in the form the config crate takes.

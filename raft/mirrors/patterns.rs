@@ -8,7 +8,7 @@ use config::schema::{Valid, split_list};
 use mirror::patterns::PatternSet;
 use protocol::reader::STRING_BYTES_MAX;
 
-use crate::acl::rules::{ACL_INCLUDE, AclRules};
+use crate::acl::{ACL_INCLUDE, AclRules};
 use crate::error::Error;
 use crate::image::{ExplicitSettings, MetadataImage};
 

@@ -61,7 +61,7 @@ impl ClientSpec<'_> {
 pub(super) fn plain_module(own: &Credentials, users: &[Credentials]) -> String {
     let password =
         |user: &Credentials| user.password.reveal().replace('\\', r"\\").replace('"', "\\\"");
-    let mut module = "org.apache.kafka.common.security.plain.PlainLoginModule required".to_owned();
+    let mut module = format!("{} required", config::PLAIN_MODULE);
     module += &format!(" username=\"{}\" password=\"{}\"", own.username, password(own));
     for user in users {
         module += &format!(" user_{}=\"{}\"", user.username, password(user));

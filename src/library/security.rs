@@ -24,7 +24,6 @@ use super::client_files::{ClientFiles, ClientSpec, plain_module, write_private};
 /// The user as whom nodes log in to each other, and the name in their certificate.
 const NODE_USER: &str = "heliograph-node";
 
-const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// `--tls`, `--user` and `--acls`.
@@ -72,7 +71,7 @@ impl SecurityOptions {
         if let Some(first) = self.users.first() {
             security.add_logins(spec);
             if self.acls {
-                set(spec, "authorizer.class.name", AUTHORIZER);
+                set(spec, "authorizer.class.name", config::STANDARD_AUTHORIZER);
                 let ours = format!("User:{};User:{NODE_USER}", first.username);
                 let given = spec.overrides.entry("super.users".to_owned());
                 given.and_modify(|given| *given = format!("{ours};{given}")).or_insert(ours);

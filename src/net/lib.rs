@@ -1,5 +1,5 @@
-//! Sockets: accept loops, framing on streams, HTTP connections, the client to other clusters
-//! with TLS and SASL, peer links.
+//! Sockets: accept loops, framing on streams, HTTP connections, both sides of TLS and SASL, the
+//! client to other clusters, peer links.
 //!
 //! Owns everything between a socket and a frame, and the client side of connections. It never
 //! answers a request: the node decides what a frame means. Everything works over any `AsyncRead +

@@ -1,4 +1,4 @@
-//! SASL: logs a user in on connections to other clusters and nodes.
+//! SASL: logs a user in on connections to other clusters and nodes. `server` is the other side.
 //!
 //! Owns the exchange, and its repetition before the peer ends the session (KIP-368). It never puts
 //! a secret into an error or a log.

@@ -13,19 +13,16 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use protocol::reader::STRING_BYTES_MAX;
-use raft::acl::{Operation, ResourceType};
+use raft::acl::{ACL_INCLUDE, Operation, ResourceType};
 use raft::{ExplicitSettings, Listing, ResourceKind, TopicImage};
 
 use crate::connection::access::Access;
+use crate::connection::admin::DELETE;
 
 const TOPICS_INCLUDE: &str = "mirror.topics.include";
 const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
 const GROUPS_INCLUDE: &str = "mirror.groups.include";
 const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
-const ACL_INCLUDE: &str = "mirror.acl.include";
-
-/// `ConfigOperation`: delete.
-const DELETE: i8 = 1;
 
 /// Why a command is not passed on.
 struct Refusal {

@@ -13,6 +13,7 @@ Examples:
 
 Chaos is on in `heliograph dev`. `heliograph server` needs chaos.enable=true and
 chaos.token; put that token into the environment variable HELIOGRAPH_TOKEN.
+The token and the login of your own `dev --user` are found automatically.
 Each command has its own --help, and `heliograph guide chaos` explains them all.
 
 Exit codes:

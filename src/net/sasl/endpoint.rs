@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use config::{Store, TlsConfig, TlsVersion};
+use config::{Store, TlsConfig};
 use http_body_util::Full;
 use hyper::http::request::Builder;
 use hyper::{Method, Request, StatusCode, Uri, header};
@@ -30,13 +30,7 @@ impl Endpoint {
         truststore: Option<Store>,
         connector: Arc<dyn Connector>,
     ) -> Endpoint {
-        let tls = TlsConfig {
-            truststore,
-            keystore: None,
-            check_hostname: true,
-            versions: vec![TlsVersion::V1_2, TlsVersion::V1_3],
-            cipher_suites: Vec::new(),
-        };
+        let tls = TlsConfig { truststore, ..TlsConfig::default() };
         let connector = match url.scheme_str() {
             Some("https") => Arc::new(TlsConnector::new(connector, tls).trusting_system()),
             _ => connector,
