@@ -30,7 +30,7 @@ def encrypted():
 def closed():
     arguments = ["--tls", "--acls", "--user", f"admin:{PASSWORD}", "--user", "bob:his", "--strict",
                  "--topic", "orders:2"]
-    with harness.Heliograph(4, links="tcp", arguments=arguments) as cluster:
+    with harness.Heliograph(2, links="tcp", arguments=arguments) as cluster:
         yield cluster
 
 
@@ -96,7 +96,7 @@ def test_secrets_are_only_in_files_of_their_owner(closed):
 def test_http_api_needs_the_token_which_the_chaos_tool_finds(closed):
     with pytest.raises(harness.ChaosError, match="unauthorized"):
         harness.chaos_request(closed.http)
-    assert len(harness.chaos_request(closed.http, token=closed.ready["http_token"])["nodes"]) == 4
+    assert len(harness.chaos_request(closed.http, token=closed.ready["http_token"])["nodes"]) == 2
     done = servers.run("chaos", "--http", closed.http, "--json", "status")
     assert json.loads(done.stdout)["cluster_id"] == closed.cluster_id, done
 
