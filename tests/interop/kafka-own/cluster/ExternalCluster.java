@@ -25,7 +25,6 @@ import org.apache.kafka.common.acl.AclBindingFilter;
 import org.apache.kafka.common.errors.TopicExistsException;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.protocol.ApiKeys;
-import org.apache.kafka.common.security.auth.SecurityProtocol;
 import org.apache.kafka.common.test.ClusterInstance;
 import org.apache.kafka.common.test.api.ClusterConfig;
 import org.apache.kafka.common.test.api.Type;
@@ -41,6 +40,7 @@ public final class ExternalCluster implements ClusterInstance {
     private final ClusterConfig config;
     private final Map<String, Throwable> notCreated = new ConcurrentHashMap<>();
     private Nodes nodes;
+    private Security security;
     private boolean started;
     private boolean stopped;
     private Map<Integer, KafkaBroker> brokers;
@@ -54,18 +54,30 @@ public final class ExternalCluster implements ClusterInstance {
     private Nodes nodes() {
         if (nodes == null) {
             int first = type() == Type.KRAFT ? FIRST_ISOLATED_CONTROLLER : 0;
-            nodes = new Nodes(clientListener().value(), controllerListenerName().value(),
+            Nodes.Listener clients =
+                new Nodes.Listener(clientListener().value(), config.brokerSecurityProtocol());
+            Nodes.Listener quorum = new Nodes.Listener(
+                controllerListenerName().value(), config.controllerSecurityProtocol());
+            nodes = new Nodes(quorum,
                 IntStream.range(first, first + config.numControllers()).boxed().toList());
-            IntStream.range(0, config.numBrokers()).forEach(nodes::addBroker);
+            IntStream.range(0, config.numBrokers()).forEach(id -> nodes.addBroker(id, clients));
             nodes.controllerIds().forEach(this::configure);
             nodes.brokerIds().forEach(this::configure);
         }
         return nodes;
     }
 
+    private Security security() {
+        if (security == null) {
+            security = new Security(config);
+        }
+        return security;
+    }
+
     private void configure(int id) {
         int replicas = Math.max(1, Math.min(3, config.numBrokers()));
         nodes.configure(id, Map.of("offsets.topic.replication.factor", replicas));
+        nodes.configure(id, security().serverSettings());
         nodes.configure(id, config.serverProperties());
         nodes.configure(id, config.perServerOverrideProperties().getOrDefault(id, Map.of()));
     }
@@ -74,10 +86,6 @@ public final class ExternalCluster implements ClusterInstance {
     public void start() {
         if (started) {
             return;
-        }
-        if (config.brokerSecurityProtocol() != SecurityProtocol.PLAINTEXT) {
-            throw new TestAbortedException(
-                "needs a listener with " + config.brokerSecurityProtocol());
         }
         if (config.standalone() && config.numControllers() > 1) {
             throw new TestAbortedException("needs controllers that join a running quorum");
@@ -206,7 +214,7 @@ public final class ExternalCluster implements ClusterInstance {
 
     @Override
     public Map<String, Object> setClientSslConfig(Map<String, Object> configs) {
-        return configs;
+        return security().withTls(configs);
     }
 
     @Override

@@ -5,15 +5,16 @@ import java.util.Properties;
 import kafka.server.BrokerServer;
 import kafka.server.ControllerServer;
 import kafka.server.KafkaConfig;
+import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.common.security.auth.SecurityProtocol;
-import org.opentest4j.TestAbortedException;
 
 /** The cluster for a test of Kafka's older harness: one controller, and brokers added to it. */
 public final class HarnessCluster {
     private static final int CONTROLLER_ID = 1000;
 
-    private final Nodes nodes = new Nodes("PLAINTEXT", "CONTROLLER", List.of(CONTROLLER_ID));
+    private final Nodes nodes = new Nodes(
+        new Nodes.Listener("CONTROLLER", SecurityProtocol.PLAINTEXT), List.of(CONTROLLER_ID));
     private final Thread testThread = Thread.currentThread();
 
     public HarnessCluster(Properties controllerSettings) {
@@ -23,12 +24,12 @@ public final class HarnessCluster {
     }
 
     public BrokerServer add(KafkaConfig config, boolean start) {
-        if (config.interBrokerSecurityProtocol() != SecurityProtocol.PLAINTEXT) {
-            throw new TestAbortedException(
-                "needs a listener with " + config.interBrokerSecurityProtocol());
-        }
         int id = config.brokerId();
-        nodes.addBroker(id);
+        SecurityProtocol protocol = config.interBrokerSecurityProtocol();
+        nodes.addBroker(id, new Nodes.Listener(protocol.name, protocol));
+        if (Security.hasSasl(protocol)) {
+            nodes.configure(id, Security.usersOfJaasFile(new ListenerName(protocol.name)));
+        }
         nodes.configure(id, config.originals());
         nodes.setLogDir(id, config.logDirs().get(0));
         if (start) {

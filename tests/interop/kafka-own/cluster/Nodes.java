@@ -13,7 +13,9 @@ import java.util.function.BiPredicate;
 import java.util.stream.Collectors;
 import kafka.server.KafkaConfig;
 import org.apache.kafka.common.Uuid;
+import org.apache.kafka.common.config.types.Password;
 import org.apache.kafka.common.errors.InterruptException;
+import org.apache.kafka.common.security.auth.SecurityProtocol;
 import org.apache.kafka.test.TestUtils;
 
 /** The brokers and controllers of a test, each in a process of its own: their roles and ports. */
@@ -33,56 +35,81 @@ final class Nodes {
         "replica.fetch.backoff.ms", "100",
         "group.initial.rebalance.delay.ms", "0");
 
+    /** Beside a secured listener for clients, a broker has this plain one for the harness. */
+    private static final String PROBE_LISTENER = "HARNESS";
     private static final String HOST = "localhost";
     private static final long WAIT_MS = 15_000;
     private static final long POLL_MS = 5;
 
     private final String clusterId = Uuid.randomUuid().toString();
-    private final String clientListener;
-    private final String controllerListener;
+    private final Listener controllerListener;
+    private final Map<Integer, Listener> clientListeners = new TreeMap<>();
+    private final Map<Integer, Integer> probePorts = new TreeMap<>();
     private final SortedMap<Integer, Integer> brokerPorts = new TreeMap<>();
     private final SortedMap<Integer, Integer> controllerPorts = new TreeMap<>();
     private final Map<Integer, ServerProcess> processes = new TreeMap<>();
     private final List<ServerProcess> starting = new ArrayList<>();
 
-    Nodes(String clientListener, String controllerListener, Collection<Integer> controllerIds) {
-        this.clientListener = clientListener;
+    record Listener(String name, SecurityProtocol protocol) {
+        String mapping() {
+            return name + ":" + protocol;
+        }
+    }
+
+    Nodes(Listener controllerListener, Collection<Integer> controllerIds) {
         this.controllerListener = controllerListener;
         controllerIds.forEach(id -> controllerPorts.put(id, Ports.next()));
     }
 
     /** Gives a node the broker role. It may be a controller, too. */
-    void addBroker(int id) {
-        brokerPorts.computeIfAbsent(id, any -> Ports.next());
+    void addBroker(int id, Listener listener) {
+        int port = brokerPorts.computeIfAbsent(id, any -> Ports.next());
+        boolean isPlain = listener.protocol() == SecurityProtocol.PLAINTEXT;
+        probePorts.computeIfAbsent(id, any -> isPlain ? port : Ports.next());
+        clientListeners.put(id, listener);
     }
 
     /** Changes a node's settings for its next start. Its roles must be known by now. */
     void configure(int id, Map<?, ?> settings) {
         Map<String, String> changes = new HashMap<>();
-        settings.forEach((key, value) -> changes.put(key.toString(), String.valueOf(value)));
+        settings.forEach((key, value) -> changes.put(key.toString(), text(value)));
         changes.keySet().removeAll(TOPOLOGY);
         processes.computeIfAbsent(id, this::newProcess).configure(changes);
+    }
+
+    private static String text(Object value) {
+        if (value instanceof List<?> list) {
+            return list.stream().map(Nodes::text).collect(Collectors.joining(","));
+        }
+        return value instanceof Password password ? password.value() : String.valueOf(value);
     }
 
     private ServerProcess newProcess(int id) {
         ServerProcess process = new ServerProcess(clusterId);
         Map<String, String> listenerByRole = new TreeMap<>();
+        String protocols = controllerListener.mapping();
         if (brokerPorts.containsKey(id)) {
-            listenerByRole.put("broker", clientListener + "://" + address(brokerPorts.get(id)));
-            process.configure(Map.of("inter.broker.listener.name", clientListener));
+            Listener clients = clientListeners.get(id);
+            String listeners = clients.name() + "://" + address(brokerPorts.get(id));
+            protocols = clients.mapping() + "," + protocols;
+            if (clients.protocol() != SecurityProtocol.PLAINTEXT) {
+                listeners += "," + PROBE_LISTENER + "://" + address(probePorts.get(id));
+                protocols += "," + PROBE_LISTENER + ":PLAINTEXT";
+            }
+            listenerByRole.put("broker", listeners);
+            process.configure(Map.of("inter.broker.listener.name", clients.name()));
         }
         if (controllerPorts.containsKey(id)) {
-            listenerByRole.put(
-                "controller", controllerListener + "://" + address(controllerPorts.get(id)));
+            listenerByRole.put("controller",
+                controllerListener.name() + "://" + address(controllerPorts.get(id)));
         }
         process.configure(TIMING);
         process.configure(Map.of(
             "node.id", String.valueOf(id),
             "process.roles", String.join(",", listenerByRole.keySet()),
             "listeners", String.join(",", listenerByRole.values()),
-            "listener.security.protocol.map",
-            clientListener + ":PLAINTEXT," + controllerListener + ":PLAINTEXT",
-            "controller.listener.names", controllerListener,
+            "listener.security.protocol.map", protocols,
+            "controller.listener.names", controllerListener.name(),
             "controller.quorum.voters", controllerPorts.entrySet().stream()
                 .map(voter -> voter.getKey() + "@" + address(voter.getValue()))
                 .collect(Collectors.joining(","))));
@@ -126,7 +153,8 @@ final class Nodes {
         Set<Integer> running = runningBrokers();
         try {
             TestUtils.waitForCondition(
-                () -> running.stream().allMatch(id -> agree.test(Wire.brokers(port(id)), running)),
+                () -> running.stream()
+                    .allMatch(id -> agree.test(Wire.brokers(probePort(id)), running)),
                 WAIT_MS, POLL_MS, () -> "not every broker lists the brokers " + running);
         } catch (InterruptedException interrupted) {
             throw new InterruptException(interrupted);
@@ -172,18 +200,23 @@ final class Nodes {
         return brokerPorts.get(brokerId);
     }
 
+    private int probePort(int brokerId) {
+        awaitReady();
+        return probePorts.get(brokerId);
+    }
+
     int controllerPort(int controllerId) {
         awaitReady();
         return controllerPorts.get(controllerId);
     }
 
-    /** The port of a running broker: this node if it is one, else one that can answer for it. */
+    /** A plain port of a running broker: this node if it is one, else one that answers for it. */
     int answeringPort(int id) {
-        return runningBrokers().contains(id) ? port(id) : anyPort();
+        return runningBrokers().contains(id) ? probePort(id) : anyPort();
     }
 
     int anyPort() {
-        return port(runningBrokers().stream().findFirst().orElse(brokerPorts.firstKey()));
+        return probePort(runningBrokers().stream().findFirst().orElse(brokerPorts.firstKey()));
     }
 
     static String addresses(List<Integer> ports) {
