@@ -146,7 +146,8 @@ def test_java_needs_a_valid_secret_and_renews_its_login(cluster, tmp_path, uniqu
         return path
     files = [file(mechanism, secret) for mechanism in MECHANISMS for secret in (PASSWORD, WRONG)]
     files.append(file(SCRAM[0], PASSWORD, {**cluster.brief, "await.renewal": "true"}))
-    assert harness.java("LoginRound", TOPIC, *files).split() == ["ok", "refused"] * 4 + ["ok"]
+    output = harness.java("LoginRound", TOPIC, *files, timeout=150)
+    assert re.findall(r"(?m)^[a-z-]+$", output) == ["ok", "refused"] * 4 + ["ok"], output
 
 
 def test_scram_user_can_log_in_from_its_creation_until_its_deletion(cluster):

@@ -5,7 +5,6 @@ import java.util.Properties;
 import kafka.server.BrokerServer;
 import kafka.server.ControllerServer;
 import kafka.server.KafkaConfig;
-import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.protocol.ApiKeys;
 import org.apache.kafka.common.security.auth.SecurityProtocol;
 
@@ -27,9 +26,6 @@ public final class HarnessCluster {
         int id = config.brokerId();
         SecurityProtocol protocol = config.interBrokerSecurityProtocol();
         nodes.addBroker(id, new Nodes.Listener(protocol.name, protocol));
-        if (Security.hasSasl(protocol)) {
-            nodes.configure(id, Security.usersOfJaasFile(new ListenerName(protocol.name)));
-        }
         nodes.configure(id, config.originals());
         nodes.setLogDir(id, config.logDirs().get(0));
         if (start) {

@@ -9,8 +9,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.Collectors;
-import javax.security.auth.login.AppConfigurationEntry;
-import javax.security.auth.login.Configuration;
 import org.apache.kafka.common.network.ListenerName;
 import org.apache.kafka.common.security.auth.SecurityProtocol;
 import org.apache.kafka.common.security.plain.PlainLoginModule;
@@ -71,16 +69,7 @@ final class Security {
         return all;
     }
 
-    /** Older tests put the users of PLAIN into this JVM's JAAS file, which nodes do not read. */
-    static Map<String, String> usersOfJaasFile(ListenerName listener) {
-        AppConfigurationEntry[] modules =
-            Configuration.getConfiguration().getAppConfigurationEntry("KafkaServer");
-        return modules == null ? Map.of() : List.of(modules).stream()
-            .filter(module -> module.getLoginModuleName().equals(PLAIN_MODULE))
-            .collect(Collectors.toMap(any -> jaasKey(listener), it -> jaas(it.getOptions())));
-    }
-
-    static boolean hasSasl(SecurityProtocol protocol) {
+    private static boolean hasSasl(SecurityProtocol protocol) {
         return protocol.name.startsWith("SASL");
     }
 
@@ -93,7 +82,7 @@ final class Security {
     }
 
     private static String jaas(Map<String, ?> options) {
-        return options.entrySet().stream().filter(option -> !option.getKey().equals("debug"))
+        return options.entrySet().stream()
             .map(option -> " " + option.getKey() + "=\"" + option.getValue() + "\"")
             .collect(Collectors.joining("", PLAIN_MODULE + " required", ";"));
     }
