@@ -6,6 +6,7 @@ use crate::image::{MetadataImage, MirrorRole, MirrorTopic, PartitionImage, Topic
 use crate::records::{MetadataRecord, MirrorDesired, MirrorTopicState, PartitionChange};
 
 /// One record as one line.
+#[expect(clippy::too_many_lines, reason = "one flat match over all records")]
 pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
     let topic =
         |id: TopicId| image.topics.name_of(id).map_or_else(|| short(id), |n| n.to_string());

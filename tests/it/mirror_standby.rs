@@ -190,7 +190,7 @@ async fn group_of_a_drill_is_rewound_once_its_members_are_gone(links: LinkMode) 
     join(&pair.standby, "billing", "consumer").await;
     pair.mirror(10).await;
     assert_eq!(pair.copied("billing").await, 10);
-    let history = pair.standby.seen(pair.standby.id("t", 0)).history;
+    let history = &pair.standby.seen(pair.standby.id("t", 0)).history;
     assert!(!history.has_copied_offsets, "the next coordinator would not rewind the group");
 
     let member =
