@@ -10,6 +10,7 @@ pub mod broker;
 pub mod context;
 pub mod listener_purpose;
 pub mod login;
+pub mod pending_logins;
 pub mod request_totals;
 pub mod session;
 pub mod started_request;
@@ -129,6 +130,9 @@ pub enum Error {
         /// The deadline.
         for_ms: u128,
     },
+    /// Too many clients of the listener have not logged in.
+    #[error("evicted before its login")]
+    Evicted,
     /// The client does not read its response.
     #[error("the client read no byte of a response for {for_ms} ms")]
     NotRead {
@@ -361,7 +365,7 @@ async fn begin(
     }
     context.broker.request_totals.on_request(api, frame_bytes);
     let context = context.with_request(version, client_id);
-    let budget = context.broker.request_budget(context.listener);
+    let budget = sasl::request_budget(&context);
     let unlimited = overdraws.then(ByteBudget::unlimited);
     let budget = unlimited.as_ref().unwrap_or(budget);
     let mut grant = Grant::default();

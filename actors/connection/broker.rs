@@ -11,6 +11,7 @@ use tokio::sync::OnceCell;
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
 use super::login::SaslListener;
+use super::pending_logins::PendingLogins;
 use super::producer_ids::ProducerIdSupply;
 use super::request_totals::RequestTotals;
 use crate::admission::{
@@ -51,6 +52,8 @@ pub struct Broker {
     pub long_lookups: LongWork,
     /// Limits the bytes of responses that clients have not read yet.
     pub response_budget: ResponseBudget,
+    /// Limits the connections that have yet to authenticate.
+    pub pending_logins: PendingLogins,
     /// Counts requests by API.
     pub request_totals: RequestTotals,
     /// Set once a lookup on this node has waited for the first group coordinators to load.
@@ -87,6 +90,7 @@ impl Broker {
             long_work: LongWork::default(),
             long_lookups: LongWork::default(),
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
+            pending_logins: PendingLogins::default(),
             request_totals: RequestTotals::default(),
             coordinators_awaited: OnceCell::new(),
             has_loaded_acls: AtomicBool::new(false),

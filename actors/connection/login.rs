@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::clock::millis;
@@ -84,11 +85,14 @@ pub struct Login {
     stage: Mutex<Stage>,
     /// The user and mechanism of the first login.
     identity: OnceLock<(String, usize)>,
+    /// Notified when a login succeeds.
+    pub(super) succeeded: Notify,
 }
 
 impl Login {
     pub(super) fn new(listener: Arc<SaslListener>) -> Login {
-        Login { listener, stage: Mutex::new(Stage::Start), identity: Default::default() }
+        let stage = Mutex::new(Stage::Start);
+        Login { listener, stage, identity: OnceLock::new(), succeeded: Notify::new() }
     }
 
     pub(super) fn stage(&self) -> Stage {
@@ -159,6 +163,7 @@ impl Login {
                 if *self.identity.get_or_init(|| (user.clone(), mechanism)) != (user, mechanism) {
                     return refuse(Failure::Changed);
                 }
+                self.succeeded.notify_one();
                 // On the wire, 0 means that the session does not expire.
                 let lifetime = lifetime.into_iter().chain(enabled.session_max).min();
                 let lifetime = lifetime.map(|it| it.clamp(Duration::from_millis(1), LIFETIME_MAX));

@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{Frame, FrameReader, LoginError};
+use net::{ByteBudget, Frame, FrameReader, LoginError};
 use protocol::api::{ApiKey, Response};
 use protocol::error_code::ErrorCode;
 use protocol::frame::{PREFIX_BYTES, request_frame};
@@ -56,7 +56,7 @@ pub async fn authenticate(
 }
 
 /// Requires a login of a new connection, if its listener uses SASL. The returned future completes
-/// only if the login is overdue.
+/// only if the login is overdue, or has to make room for others.
 pub(super) fn require_login<R: AsyncRead + Unpin>(
     context: &mut RequestContext,
     frames: &mut FrameReader<R>,
@@ -65,15 +65,30 @@ pub(super) fn require_login<R: AsyncRead + Unpin>(
         frames.set_limits(listener.config.frame_bytes_max, listener.budget.clone());
         context.login = Some(Arc::new(Login::new(Arc::clone(listener))));
     }
-    let login = context.login.clone();
+    let (login, broker) = (context.login.clone(), Arc::clone(&context.broker));
+    let (listener, address) = (Arc::clone(&context.listener_name), context.session.address);
     async move {
         if let Some(login) = login {
-            tokio::time::sleep(LOGIN_DEADLINE).await;
-            if login.user().is_none() {
-                return Error::NoLogin { for_ms: LOGIN_DEADLINE.as_millis() };
+            let evicted =
+                broker.pending_logins.until_evicted(&listener, address, &broker.host.clock);
+            tokio::select! {
+                biased;
+                () = login.succeeded.notified() => {}
+                () = evicted => return Error::Evicted,
+                () = tokio::time::sleep(LOGIN_DEADLINE) => {
+                    return Error::NoLogin { for_ms: LOGIN_DEADLINE.as_millis() };
+                }
             }
         }
         std::future::pending().await
+    }
+}
+
+/// The memory for a connection's requests. Before its login, it takes none from other clients.
+pub(super) fn request_budget(context: &RequestContext) -> &ByteBudget {
+    match &context.login {
+        Some(login) if login.user().is_none() => &login.listener.budget,
+        _ => context.broker.request_budget(context.listener),
     }
 }
 
@@ -103,7 +118,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         tokio::time::sleep(login.listener.config.failure_delay).await;
     } else if let Some(user) = login.user().filter(|_| is_first) {
         context.session = Arc::new(Session::of_user(user, context.session.address));
-        let budget = context.broker.request_budget(context.listener).clone();
+        let budget = request_budget(context).clone();
         frames.set_limits(context.broker.host.config.network.request_max_bytes, budget);
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };

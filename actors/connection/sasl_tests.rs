@@ -24,7 +24,7 @@ async fn node() -> TestNodes {
     let settings = "listeners=PLAINTEXT://:0,CONTROLLER://:0,OUT://:0
         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OUT:SASL_PLAINTEXT
         sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
-        sasl.server.max.receive.size=1000
+        sasl.server.max.receive.size=40000
         connections.max.reauth.ms=60000
         listener.name.out.plain.sasl.jaas.config=\
         org.apache.kafka.common.security.plain.PlainLoginModule required \
@@ -37,13 +37,17 @@ struct Client(DuplexStream);
 
 impl Client {
     fn connect(nodes: &TestNodes) -> Client {
+        Client::connect_from(nodes, [127, 0, 0, 1])
+    }
+
+    fn connect_from(nodes: &TestNodes, address: [u8; 4]) -> Client {
         let (near, stream) = tokio::io::duplex(64 * 1024);
         let connection = Connection {
             broker: Arc::clone(nodes.node(1)),
             listener: ListenerPurpose::InterBroker,
             listener_name: Arc::from("OUT"),
             stream,
-            peer: ([127, 0, 0, 1], 1).into(),
+            peer: (address, 1).into(),
             closed: Default::default(),
         };
         tokio::spawn(connection.run());
@@ -122,14 +126,14 @@ async fn request_pipelined_behind_a_login_is_served_only_if_that_succeeds() {
 #[tokio::test(start_paused = true)]
 async fn frame_limit_and_deadline_apply_only_until_the_login() {
     let nodes = node().await;
-    assert_eq!(Client::connect(&nodes).exchange(&1001_u32.to_be_bytes()).await, None);
+    assert_eq!(Client::connect(&nodes).exchange(&40_001_u32.to_be_bytes()).await, None);
     let (mut late, mut prompt) = (Client::connect(&nodes), Client::connect(&nodes));
     assert_eq!(prompt.log_in(ALICE).await, Some(0));
     for expected in [Some(0), Some(0), None] {
         assert_eq!(late.code(ApiVersionsRequest::default(), 0).await, expected);
         sleep(LOGIN_DEADLINE * 2 / 3).await;
     }
-    assert_eq!(prompt.code(message(&"x".repeat(5000)), 1).await, Some(34));
+    assert_eq!(prompt.code(message(&"x".repeat(50_000)), 1).await, Some(34));
     assert!(prompt.is_served().await);
 }
 
@@ -196,4 +200,29 @@ async fn scram_session_is_renewed_until_its_user_is_deleted() {
     nodes.agree(&carol(None));
     timeout(SESSION, connection.closed()).await.unwrap();
     assert_eq!(open(&nodes, "secret").await.unwrap_err().to_string(), wrong_password);
+}
+
+#[tokio::test(start_paused = true)]
+async fn flood_without_logins_displaces_only_its_own_oldest_connections() {
+    let nodes = node().await;
+    let (mut slow, mut user) =
+        (Client::connect_from(&nodes, [10, 0, 0, 1]), Client::connect(&nodes));
+    assert_eq!(user.log_in(ALICE).await, Some(0));
+    let limit = crate::connection::pending_logins::limit();
+    let mut flood: Vec<_> = (0..limit).map(|_| Client::connect(&nodes)).collect();
+    assert_eq!(flood[0].exchange(&[]).await, None);
+    assert_eq!(flood[1].log_in(ALICE).await, Some(0));
+    assert_eq!(slow.log_in(ALICE).await, Some(0));
+    assert!(user.is_served().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_before_a_login_needs_no_memory_of_other_clients() {
+    let nodes = node().await;
+    let budget = nodes.node(1).request_budget(ListenerPurpose::InterBroker);
+    let mut all = net::Grant::default();
+    budget.extend(&mut all, budget.total()).await;
+    budget.extend(&mut all, 1).await;
+    assert!(all.overdraws());
+    assert_eq!(Client::connect(&nodes).handshake(&"x".repeat(30_000), 1).await, Some(33));
 }

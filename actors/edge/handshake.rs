@@ -17,7 +17,14 @@ pub(super) async fn serve(connection: Connection<impl Stream + 'static>) {
         return connection.run().await;
     };
     let Connection { broker, listener, listener_name, stream, peer, closed } = connection;
-    match closed.run_until_cancelled(Box::pin(tls.accept(stream, DEADLINE))).await {
+    let evicted =
+        broker.pending_logins.until_evicted(&listener_name, peer.ip(), &broker.host.clock);
+    let accepted = tokio::select! {
+        biased;
+        accepted = closed.run_until_cancelled(Box::pin(tls.accept(stream, DEADLINE))) => accepted,
+        () = evicted => None,
+    };
+    match accepted {
         Some(Ok((stream, user))) => {
             let session = match user {
                 Some(user) => Session::of_user(&user, peer.ip()),

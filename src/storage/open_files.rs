@@ -41,6 +41,12 @@ impl OpenFiles {
         Arc::clone(OF_PROCESS.get_or_init(|| OpenFiles::new(raised_limit() / 2)))
     }
 
+    /// How many files may be open.
+    #[must_use]
+    pub fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// The number of open files.
     #[must_use]
     pub fn count(&self) -> usize {
