@@ -1,5 +1,7 @@
 //! Tests of which folders are accepted, and which are refused and left unchanged.
 
+use std::os::unix::fs::MetadataExt;
+
 use super::*;
 
 const FOLDER: &str = "/data";
@@ -82,4 +84,13 @@ fn a_used_folder_without_its_file_is_refused() {
     let refused = open(&disk).unwrap_err().to_string();
     assert!(refused.contains("meta.properties is missing"), "{refused}");
     assert!(!disk.exists(&Path::new(FOLDER).join(FILE)).unwrap());
+}
+
+#[test]
+fn only_the_owner_can_read_the_initial_users() {
+    let (directory, mut config) = (tempfile::tempdir().unwrap(), config(1));
+    config.log_dir = directory.path().to_owned();
+    config.metadata_log_dir = directory.path().to_owned();
+    initial_users::write(&Disk::os(), &config, &[]).unwrap();
+    assert_eq!(directory.path().join("initial-users").metadata().unwrap().mode() & 0o077, 0);
 }

@@ -20,6 +20,12 @@ pub fn parse_properties(text: &str) -> Result<Properties, Error> {
         let (key, value) = (unescape(key), unescape(value));
         if key.is_empty() {
             faults.push(Fault::Syntax { line, reason: "it has a value but no key".to_owned() });
+        } else if value.matches("-----END").count() > value.matches("-----BEGIN").count()
+            || key.contains("-----")
+        {
+            // The lines of a private key would be reported as the names of unknown settings.
+            let reason = "PEM text needs a backslash at the end of every line but its last";
+            faults.push(Fault::Syntax { line, reason: reason.to_owned() });
         } else {
             properties.insert(key, value);
         }
@@ -104,6 +110,17 @@ mod tests {
         assert_eq!(read["listeners"], "A://:1,B://:2");
         assert_eq!(read["a=b"], "c\td");
         assert_eq!(read["flag"], "");
+    }
+
+    #[test]
+    fn pem_text_that_lacks_a_backslash_is_refused_without_being_quoted() {
+        let whole = "key=\\\n-----BEGIN KEY----- \\\nsecret \\\nsecret\\\n-----END KEY-----";
+        assert_eq!(parse_properties(whole).unwrap().len(), 1);
+        for (at, _) in whole.match_indices('\\') {
+            let broken = [&whole[..at], &whole[at + 1..]].concat();
+            let error = parse_properties(&broken).unwrap_err().to_string();
+            assert!(error.contains("backslash") && !error.contains("secret"), "{error}");
+        }
     }
 
     #[test]

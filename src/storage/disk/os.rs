@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,7 +55,9 @@ impl OsDisk {
     }
 
     pub(super) fn create(&self, path: &Path) -> io::Result<OsFile> {
-        self.handle(OpenOptions::new().read(true).write(true).create(true).truncate(false), path)
+        // A directory that the operator has created may be open to everyone.
+        let mut options = OpenOptions::new();
+        self.handle(options.read(true).write(true).create(true).truncate(false).mode(0o600), path)
     }
 
     fn handle(&self, options: &OpenOptions, path: &Path) -> io::Result<OsFile> {
