@@ -3,16 +3,26 @@
 //! Files written for Apache Kafka should work as they are. So such a setting is ignored and named
 //! in a warning, unless ignoring it could lose data or open access.
 
+use super::security::HTTP_LISTENER;
 use crate::broker_keys;
 use crate::error::{Fault, nearest};
 use crate::listener::{ListenerKind, Listeners};
 use crate::listener_prefix::ListenerKey;
 use crate::properties::Properties;
 use crate::schema::{Function, Key, Scope};
+use crate::security_protocol::SecurityProtocol;
 
 /// Kafka passes settings with these prefixes on to plugins.
 const PLUGIN_PREFIXES: [&str; 4] =
     ["config.providers.", "remote.log.metadata.", "rlmm.config.", "rsm.config."];
+
+/// Settings that restrict access, and whose default does not.
+const RESTRICTIONS: [&str; 4] = [
+    "authorizer.class.name",
+    "connections.max.reauth.ms",
+    "mirror.admin.listeners",
+    "ssl.client.auth",
+];
 
 /// A setting without effect. Its value is not kept: it may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,6 +41,8 @@ enum Reason {
     BrokersOnly,
     /// No listener of this node has its name or its security protocol.
     NoListener,
+    /// It restricts nobody without the change that this text names.
+    Needs(&'static str),
     /// Kafka does not know it either.
     Unknown,
 }
@@ -46,6 +58,9 @@ impl IgnoredSetting {
                 "'{name}' has no effect on a controller: set it on brokers"
             )),
             Reason::NoListener => Fault::conflict(format!("No listener uses '{name}': remove it")),
+            Reason::Needs(what) => {
+                Fault::conflict(format!("'{name}' has no effect without {what}"))
+            }
             Reason::Unknown => Fault::unknown(&name, broker_keys::names()),
         }
     }
@@ -59,6 +74,7 @@ impl IgnoredSetting {
             }
             Reason::BrokersOnly => format!("{name} (it counts only in the files of brokers)"),
             Reason::NoListener => format!("{name} (no listener uses it)"),
+            Reason::Needs(what) => format!("{name} (it needs {what})"),
             Reason::Unknown => match nearest(name, broker_keys::names()) {
                 Some(known) => format!("{name} (unknown; did you mean {known}?)"),
                 None => format!("{name} (unknown)"),
@@ -87,13 +103,52 @@ pub(super) fn remove(
     }
     settings.retain(|name, raw| {
         let Some(reason) = reason_to_ignore(name, raw, listeners) else { return true };
+        if reason == Reason::Unknown
+            && let Some(meant) = misspelt_restriction(name)
+        {
+            faults.push(Fault::conflict(format!(
+                "Unknown setting '{name}' looks like '{meant}', which restricts access: correct \
+                 or remove it"
+            )));
+            return false;
+        }
         match key_in_use(name, listeners).and_then(|key| risk(key, raw)) {
             Some(risk) => faults.push(Fault::UnsafeToIgnore { name: name.clone(), risk }),
             None => ignored.push(IgnoredSetting { name: name.clone(), reason }),
         }
         false
     });
+    ignored.extend(incomplete_restrictions(settings, listeners));
     ignored
+}
+
+/// The restriction that an unknown name resembles, after any prefix.
+fn misspelt_restriction(name: &str) -> Option<&'static str> {
+    let key = ListenerKey::parse(name).map_or(name, |parts| parts.key);
+    let with_wrong_prefix = |known: &&str| name.starts_with("listener") && name.ends_with(*known);
+    let misspelt = nearest(key, RESTRICTIONS.into_iter());
+    misspelt.or_else(|| RESTRICTIONS.into_iter().find(with_wrong_prefix))
+}
+
+/// Valid settings that make a node look more closed than it is.
+fn incomplete_restrictions(settings: &Properties, listeners: &Listeners) -> Vec<IgnoredSetting> {
+    let is_set = |name: &str| {
+        let raw = settings.get(name).map_or("", |raw| raw.trim());
+        !raw.is_empty() && !raw.eq_ignore_ascii_case("none")
+    };
+    let has_authorizer = is_set("authorizer.class.name");
+    let mut protocols = listeners.protocols.iter();
+    let has_ssl =
+        protocols.any(|(name, it)| *it == SecurityProtocol::Ssl && name != HTTP_LISTENER);
+    [
+        ("allow.everyone.if.no.acl.found", has_authorizer, "authorizer.class.name"),
+        ("super.users", has_authorizer, "authorizer.class.name"),
+        ("ssl.client.auth", has_ssl, "the listener's prefix for SASL_SSL and HTTPS"),
+    ]
+    .into_iter()
+    .filter(|(name, applies, _)| is_set(name) && !applies)
+    .map(|(name, _, what)| IgnoredSetting { name: name.to_owned(), reason: Reason::Needs(what) })
+    .collect()
 }
 
 /// `None` if the setting is acted on.

@@ -91,3 +91,31 @@ fn prefixed_settings_are_described_without_their_secrets() {
     assert!(!format!("{described:?}{config:?}").contains("hunter2"));
     assert_eq!(loggable("listener.name.ssl.ssl.key.password", "hunter2"), "[hidden]");
 }
+
+#[test]
+fn misspelt_restriction_is_refused() {
+    for name in [
+        "authoriser.class.name",
+        "ssl.client-auth",
+        "listener.name.login.ssl.clientauth",
+        "listener.login.ssl.client.auth",
+    ] {
+        let text = read(&format!("{name}=x")).map(drop).expect_err(name).to_string();
+        assert!(text.contains(name) && text.contains("restricts access"), "{text}");
+    }
+}
+
+#[test]
+fn restriction_that_applies_to_nobody_is_reported() {
+    assert_eq!(read("").unwrap().ignored_warning(), None);
+    let no_ssl = "listeners=PLAINTEXT://b:1,LOGIN://b:2\nsecurity.inter.broker.protocol=PLAINTEXT";
+    for (lines, expected) in [
+        ("super.users=User:a", "authorizer.class.name"),
+        ("allow.everyone.if.no.acl.found=false", "authorizer.class.name"),
+        (no_ssl, "the listener's prefix"),
+    ] {
+        let config = read(lines).unwrap();
+        assert!(config.ignored_warning().unwrap().contains(expected), "{lines}");
+        assert!(config.check_strict().unwrap_err().to_string().contains(expected), "{lines}");
+    }
+}
