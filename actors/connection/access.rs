@@ -21,6 +21,9 @@ const CACHED_TOPICS_MAX: usize = 256;
 /// A denial that keeps occurring is logged once in a period of this length.
 const LOG_PERIOD_MS: i64 = 600_000;
 
+/// How much of a name tells denials apart in the log. It is hashed for each denied partition.
+const HASHED_BYTES_MAX: usize = 256;
+
 /// A missing right. It does not name the resource, whose name the caller may not know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[error("Authorization failed: this needs {operation} on the {resource_type}.")]
@@ -175,7 +178,8 @@ impl Access<'_> {
         }
         let (host, Caller { principal, address }) = (&self.context.broker.host, self.caller());
         let now = host.clock.now();
-        let cause = (principal, operation, resource_type, name, now.0 / LOG_PERIOD_MS);
+        let start = &name[..name.floor_char_boundary(HASHED_BYTES_MAX)];
+        let cause = (principal, operation, resource_type, start, now.0 / LOG_PERIOD_MS);
         host.log_limits.denials.admit(cause, now, || {
             let note = ": only 'super.users' get in until this node has loaded the ACLs";
             tracing::warn!(

@@ -39,6 +39,9 @@ const FOLLOWERS_FROM: i16 = 11;
 /// First version whose response has the endpoints of leaders.
 const ENDPOINTS_FROM: i16 = 16;
 
+/// Longer names are truncated, because sessions keep them. They are still too long for a topic.
+const NAME_BYTES_MAX: usize = 256;
+
 /// Everything read for one request, in response order.
 #[derive(Default)]
 struct Reads {
@@ -105,7 +108,8 @@ pub(super) async fn fetch_except(
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(allowed_bytes);
     let mut options = ReadOptions::of(&context, &request, replica);
     options.bytes_max = options.bytes_max.min(allowed_bytes);
-    let (kind, session) = match open_session(&context, request) {
+    let follower = replica.map(|(follower, _)| follower);
+    let (kind, session) = match open_session(&context, follower, request) {
         Ok(opened) => opened,
         Err(code) => {
             return FetchResponse { error_code: code.code(), ..FetchResponse::default() };
@@ -147,7 +151,6 @@ pub(super) async fn fetch_except(
         due = session.lock().moved();
     }
     let throttle_time_ms = spend(reads.records_len);
-    let follower = replica.map(|(follower, _)| follower);
     FetchResponse { throttle_time_ms, ..respond(&context, follower, kind, session, reads) }
 }
 
@@ -240,6 +243,7 @@ fn bytes_max(context: &RequestContext, request: &FetchRequest) -> usize {
 /// Opens a session for a full request, or continues one with its changes.
 fn open_session(
     context: &RequestContext,
+    follower: Option<NodeId>,
     request: FetchRequest,
 ) -> Result<(SessionKind, Arc<Mutex<Session>>), ErrorCode> {
     let sessions = &context.broker.fetch_sessions;
@@ -248,14 +252,22 @@ fn open_session(
     let forgotten = if epoch > 0 { forgotten(&request, by_id) } else { Vec::new() };
     let changed = partitions_of(request, by_id);
     let now = context.broker.host.clock.now();
+    // Another's session would show its topics, and let the caller move a follower's position.
+    let is_own = id != 0 && sessions.belongs_to(id, &context.session.principal, follower);
     if epoch <= 0 {
         // Epoch 0 replaces the named session with a new one; −1 closes it and opens none.
-        sessions.close(id);
-        let session = Session::new(by_id, changed);
+        if is_own {
+            sessions.close(id);
+        }
+        let mut session = Session::new(by_id, changed);
+        session.owner = Arc::clone(&context.session.principal);
         session.last_request().set(now);
         let is_kept = epoch == 0 && !session.is_empty();
         let kind = if is_kept { SessionKind::New } else { SessionKind::Temporary };
         return Ok((kind, Arc::new(Mutex::new(session))));
+    }
+    if !is_own {
+        return Err(ErrorCode::FetchSessionIdNotFound);
     }
     let request = Continuation { id, epoch, by_id, changed, forgotten };
     let Some(session) = sessions.resume(request, now)? else {
@@ -296,6 +308,7 @@ fn name_and_id(topic: &TopicRef) -> (&str, TopicId) {
 }
 
 fn topic_ref(by_id: bool, name: &str, id: uuid::Uuid) -> TopicRef {
+    let name = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
     if by_id { TopicRef::Id(TopicId(id)) } else { TopicRef::Name(TopicName::from(name)) }
 }
 

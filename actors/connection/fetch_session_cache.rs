@@ -135,6 +135,8 @@ pub struct Session {
     next_epoch: i32,
     /// Whether its requests name topics by id.
     by_id: bool,
+    /// The principal that opened it.
+    pub owner: Arc<str>,
 }
 
 impl Session {
@@ -362,6 +364,15 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(Some(session))
+    }
+
+    /// Whether a session exists, and was opened by this principal as this follower or as a client.
+    pub fn belongs_to(&self, id: i32, principal: &str, follower: Option<NodeId>) -> bool {
+        let cache = self.cache.lock();
+        let cached = cache.sessions.get(&id).filter(|cached| cached.follower == follower);
+        let session = cached.map(|cached| Arc::clone(&cached.session));
+        drop(cache);
+        session.is_some_and(|session| *session.lock().owner == *principal)
     }
 
     /// The partitions of a session; none if it does not exist.

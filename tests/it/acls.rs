@@ -263,3 +263,21 @@ async fn a_mirror_needs_no_acls_of_its_own() {
         assert_eq!(response.contains("error_code: 30"), is_denied, "{user}: {response}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_session_serves_only_its_owner_and_keeps_no_long_names() {
+    let fixture = secured("acl-sessions", 1, LinkMode::Local, &[]).await;
+    fixture.create(TOPIC, 1, 1).await;
+    let fetch = async |user: &str, request: FetchRequest| {
+        let response = call(&caller(fixture.any(), user, false), 12, request.into()).await;
+        FetchResponse::try_from(response.unwrap()).unwrap()
+    };
+    let mut full = FetchRequest::try_from(sample(&fixture, ApiKey::Fetch, 12)).unwrap();
+    (full.session_epoch, full.topics[0].topic) = (0, "x".repeat(30_000));
+    let session_id = fetch(ADMIN, full).await.session_id;
+    let next = |session_epoch| FetchRequest { session_id, session_epoch, ..Default::default() };
+    assert_eq!(fetch("bob", next(1)).await.error_code, 70);
+    assert_eq!(fetch(ADMIN, FetchRequest { replica_id: 1, ..next(1) }).await.error_code, 70);
+    fetch("bob", next(-1)).await;
+    assert_eq!(fetch(ADMIN, next(1)).await.responses[0].topic.len(), 256);
+}
