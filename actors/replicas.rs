@@ -232,8 +232,7 @@ impl ReplicasState {
             shared.fence();
             self.partitions.remove(&id);
             // The topic was deleted while this actor was down.
-            let incarnation = image.topics.by_id(id.topic_id).map(|topic| topic.log_incarnation);
-            if incarnation != Some(shared.incarnation)
+            if is_deleted(&image, shared)
                 && let Ok(log_dir) = self.host.log_dir()
             {
                 delete_log(&log_dir, shared.log_id());
@@ -258,8 +257,7 @@ impl ReplicasState {
         for id in &delta.removed_partitions {
             // The image may be newer than the delta, and what runs here may already be the
             // successor.
-            let incarnation = image.topics.by_id(id.topic_id).map(|topic| topic.log_incarnation);
-            if self.shared.get(id).is_none_or(|shared| Some(shared.incarnation) != incarnation) {
+            if self.shared.get(id).is_none_or(|shared| is_deleted(&image, shared)) {
                 self.remove(*id, delta.from_snapshot);
             }
         }
@@ -510,6 +508,13 @@ impl ReplicasState {
             self.lead_if_leaderless(&image, *id);
         }
     }
+}
+
+/// Whether a partition's topic is gone. Clients can choose ids, so its id may now be that of a
+/// topic with another name, and thus with other ACLs.
+fn is_deleted(image: &MetadataImage, shared: &PartitionShared) -> bool {
+    let topic = image.topics.by_id(shared.topic_id);
+    topic.is_none_or(|it| it.log_incarnation != shared.incarnation || it.name != shared.topic)
 }
 
 fn delete_log(log_dir: &storage::LogDir, log: LogId) {

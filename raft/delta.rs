@@ -176,7 +176,9 @@ impl MetadataDelta {
     ) {
         // The topic may have been deleted and recreated under its id in between.
         let gone = before.filter(|before| {
-            after.is_none_or(|after| after.log_incarnation != before.log_incarnation)
+            after.is_none_or(|it| {
+                it.log_incarnation != before.log_incarnation || it.name != before.name
+            })
         });
         if let Some(gone) = gone {
             self.removed_topics.insert(id, gone.name.clone());

@@ -118,3 +118,23 @@ async fn the_timeout_of_a_write_is_for_the_followers_alone() {
     let timeout = Duration::from_millis(1);
     assert_eq!(nodes.produce(1, followed, -1, timeout).await, Err(ErrorCode::RequestTimedOut));
 }
+
+#[tokio::test]
+async fn a_topic_that_takes_a_deleted_ones_id_gets_none_of_its_records() {
+    let mut nodes = TestNodes::start(1, "").await;
+    let topic_id = nodes.create("secret", 1, &[1]);
+    let id = at(topic_id, 0);
+    assert_eq!(acknowledged(&nodes, id).await, 0);
+    let mut records = vec![
+        MetadataRecord::RemoveTopic(raft::RemoveTopic { topic_id }),
+        MetadataRecord::Topic(raft::TopicRecord { name: "public".into(), topic_id }),
+    ];
+    let old = nodes.node(1).host.image().to_records().into_iter();
+    records.extend(old.filter(|record| matches!(record, MetadataRecord::Partition(_))));
+    nodes.agree(&records);
+    eventually("the new topic runs", || {
+        nodes.node(1).partitions.get(&id).is_some_and(|it| it.shared().topic.as_str() == "public")
+    })
+    .await;
+    assert_eq!(acknowledged(&nodes, id).await, 0);
+}
