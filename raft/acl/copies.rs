@@ -4,7 +4,7 @@
 //! ACL that a client creates here, before or after a copy, belongs to this cluster. So do the ACLs
 //! of stopped topics, and all of them once every topic is stopped or the mirror is deleted.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use config::schema::split_list;
@@ -15,8 +15,9 @@ use protocol::messages::record_mirror_acls_request::SourceAcl;
 use protocol::messages::{RecordMirrorAclsRequest, RecordMirrorAclsResponse};
 use serde::{Deserialize, Serialize};
 
+use super::image::EVERYONE;
 use super::rules::ACL_INCLUDE;
-use super::{Acl, AclsImage, ResourceType, WILDCARD};
+use super::{Acl, AclsImage, Operations, Permission, ResourceType, WILDCARD};
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::MetadataImage;
@@ -54,12 +55,15 @@ fn claim(mirror: &MirrorName, acl: &Acl, is_copy: bool) -> MetadataRecord {
 impl AclsImage {
     /// Whether only super users may read the topic for now.
     pub fn is_awaited_by(&self, topic: &str) -> bool {
-        self.awaiting.contains_key(topic)
+        self.pending_topics.contains_key(topic)
     }
 
     /// The topics that await their ACLs from this mirror.
-    pub fn awaiting<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = &'a TopicName> {
-        self.awaiting.iter().filter(move |(_, from)| ***from == *mirror).map(|(topic, _)| topic)
+    pub fn pending_topics<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = &'a TopicName> {
+        self.pending_topics
+            .iter()
+            .filter(move |(_, from)| ***from == *mirror)
+            .map(|(topic, _)| topic)
     }
 
     /// The ACLs that a mirror has copied, and may delete.
@@ -99,8 +103,8 @@ impl AclsImage {
 
     pub(crate) fn set_awaiting(&mut self, topic: &TopicName, mirror: Option<&MirrorName>) {
         match mirror {
-            Some(mirror) => self.awaiting.insert(topic.clone(), mirror.clone()),
-            None => self.awaiting.remove(topic),
+            Some(mirror) => self.pending_topics.insert(topic.clone(), mirror.clone()),
+            None => self.pending_topics.remove(topic),
         };
     }
 
@@ -110,7 +114,7 @@ impl AclsImage {
         let copies = self.copies.iter();
         let copies =
             copies.flat_map(|(mirror, acls)| acls.iter().map(move |it| claim(mirror, it, true)));
-        let awaiting = self.awaiting.iter().map(|(topic, mirror)| {
+        let awaiting = self.pending_topics.iter().map(|(topic, mirror)| {
             let (topic, mirror) = (topic.clone(), Some(mirror.clone()));
             MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls { topic, mirror })
         });
@@ -167,11 +171,17 @@ impl MetadataImage {
         let theirs: BTreeSet<Acl> =
             request.acls.iter().map(Acl::try_from).collect::<Result<_, _>>()?;
         let (acls, (stopped, mirrored)) = (&self.acls, self.topics_by_stop(&mirror));
+        let is_of_stopped =
+            |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
+        // A new permission for a prefix also reaches stopped topics, so its exceptions come along.
+        // A denial for everyone is no exception to one user's: it may close the old topic.
+        let new = theirs.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
+        let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
         let added = Vec::from_iter(theirs.iter().filter(|acl| {
             let copiers = Vec::from_iter(acls.copiers(acl));
             let is_local = copiers.is_empty() && acls.contains(acl);
-            let is_of_stopped = applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
-            !is_local && !is_of_stopped && !copiers.contains(&&mirror)
+            let is_wanted = !is_of_stopped(acl) || new.are_limited_by(acl);
+            !is_local && is_wanted && !copiers.contains(&&mirror)
         }));
         let gone = acls.copied_by(&mirror).filter(|acl| !theirs.contains(*acl));
         let gone = Vec::from_iter(gone.filter(|acl| !applies_to_any(acl, &stopped)));
@@ -185,7 +195,7 @@ impl MetadataImage {
             _ => claim(&mirror, acl, false),
         }));
         let covered = BTreeSet::from_iter(&request.new_topics);
-        for topic in acls.awaiting(&mirror).cloned() {
+        for topic in acls.pending_topics(&mirror).cloned() {
             if self.topics.id_of(&topic).is_some_and(|id| covered.contains(&id.0)) {
                 records.push(MetadataRecord::TopicAwaitsAcls(TopicAwaitsAcls {
                     topic,
@@ -196,6 +206,25 @@ impl MetadataImage {
         Ok(Decision::new(records, RecordMirrorAclsResponse::default()))
     }
 
+    /// How many of a source's `omitted` denials may limit the `selected` permissions there.
+    /// Denials on topics count only if they apply to a topic that is being mirrored.
+    pub fn count_missing_denials(
+        &self,
+        mirror: &str,
+        selected: &BTreeSet<Acl>,
+        omitted: &[Acl],
+    ) -> usize {
+        let (grants, (_, mirrored)) = (Grants::of(selected.iter()), self.topics_by_stop(mirror));
+        let types = BTreeSet::from_iter(grants.0.keys().map(|(of, _)| *of));
+        let missing = omitted.iter().filter(|acl| {
+            let is_for_all = acl.principal == EVERYONE && types.contains(&acl.resource_type);
+            (is_for_all || grants.are_limited_by(acl))
+                && (acl.resource_type != ResourceType::Topic || applies_to_any(acl, &mirrored))
+                && !self.acls.contains(acl)
+        });
+        missing.count()
+    }
+
     /// After a change of `mirror.acl.include`: without rules, the mirror's copies belong to this
     /// cluster, and no topic waits for more.
     pub(crate) fn on_acl_rules_changed(&mut self, mirror: &str) {
@@ -204,9 +233,32 @@ impl MetadataImage {
         }
         let acls = Arc::make_mut(&mut self.acls);
         acls.copies.remove(mirror);
-        for topic in Vec::from_iter(acls.awaiting(mirror).cloned()) {
-            acls.awaiting.remove(&topic);
+        for topic in Vec::from_iter(acls.pending_topics(mirror).cloned()) {
+            acls.pending_topics.remove(&topic);
         }
+    }
+}
+
+/// What some ACLs allow each principal on any resource of a type.
+struct Grants<'a>(BTreeMap<(ResourceType, &'a str), Operations>);
+
+impl<'a> Grants<'a> {
+    fn of(acls: impl Iterator<Item = &'a Acl>) -> Grants<'a> {
+        let mut grants = Grants(BTreeMap::new());
+        for acl in acls.filter(|acl| acl.permission == Permission::Allow) {
+            let allowed = grants.0.entry((acl.resource_type, acl.principal.as_str())).or_default();
+            allowed.0 |= Operations::covered_by(acl.operation, acl.permission).0;
+        }
+        grants
+    }
+
+    /// Whether the ACL denies something that is granted to its principal or to everyone.
+    fn are_limited_by(&self, acl: &'a Acl) -> bool {
+        let denied = Operations::covered_by(acl.operation, acl.permission);
+        acl.permission == Permission::Deny
+            && [acl.principal.as_str(), EVERYONE].into_iter().any(|principal| {
+                self.0.get(&(acl.resource_type, principal)).is_some_and(|it| it.0 & denied.0 != 0)
+            })
     }
 }
 

@@ -13,7 +13,7 @@ use protocol::ids::TopicName;
 use super::{Acl, Operation, Operations, PatternType, Permission, ResourceType, WILDCARD};
 use crate::mirror_name::MirrorName;
 
-const EVERYONE: &str = "User:*";
+pub(super) const EVERYONE: &str = "User:*";
 
 /// Whose rights are looked up.
 #[derive(Clone, Copy, Debug)]
@@ -34,7 +34,7 @@ pub struct AclsImage {
     /// Those of the ACLs that mirrors have copied.
     pub(super) copies: BTreeMap<MirrorName, OrdSet<Acl>>,
     /// New topics, each with the mirror that has yet to copy its ACLs.
-    pub(super) awaiting: OrdMap<TopicName, MirrorName>,
+    pub(super) pending_topics: OrdMap<TopicName, MirrorName>,
 }
 
 impl AclsImage {

@@ -107,3 +107,17 @@ def test_patterns_start_and_stop_only_topics_that_the_caller_may(users, single, 
     operator.set("m", "mirror.topics.include=new-.*")
     admin.run("acls --add --deny-principal User:op --topic x --resource-pattern-type prefixed")
     operator.set("m", "mirror.topics.include=newer-.*", CLUSTER)
+
+
+def test_another_source_needs_the_rights_on_all_topics_of_the_mirror(users, single, unique):
+    admin, operator = users
+    own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
+    elsewhere = "bootstrap.servers=127.0.0.1:1"
+    admin.create("m", [f"bootstrap.servers={single.bootstrap}"])
+    admin.run(f"mirrors --start --mirror m --topics {own},{foreign}")
+    for change in (elsewhere, "mirror.topic.properties.exclude=x"):
+        operator.set("m", change, CLUSTER, "the mirror's topics")
+    admin.run(f"acls --add --allow-principal User:op --topic {foreign} --operation AlterConfigs")
+    operator.set("m", elsewhere)
+    admin.set("m", "mirror.topics.include=new-.*")
+    operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, "all topics")

@@ -24,6 +24,9 @@ const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
 const GROUPS_INCLUDE: &str = "mirror.groups.include";
 const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 
+/// The settings that decide which records and settings a mirror writes to its topics.
+const CONTENT_KEYS: [&str; 2] = ["bootstrap.servers", "mirror.topic.properties.exclude"];
+
 /// Why a command is not passed on.
 struct Refusal {
     code: i16,
@@ -55,6 +58,11 @@ pub(super) fn authorize(
         }
         Request::StopMirrorTopics(ref it) => {
             check_stops(access, &it.mirror_name, &it.patterns, TopicImage::is_read_only)
+        }
+        Request::DeleteMirror(ref it)
+            if image.acls.pending_topics(&it.mirror_name).next().is_some() =>
+        {
+            check_admin(access, "Topics would become readable without the source's ACLs.")
         }
         _ => Ok(()),
     };
@@ -129,10 +137,7 @@ struct Change<'a> {
 impl Change<'_> {
     fn check(&self) -> Result<(), Refusal> {
         if let Some(reason) = self.reason_for_cluster_right() {
-            self.access.check_cluster(Operation::Alter).map_err(|denial| Refusal {
-                code: denial.code().code(),
-                message: format!("{denial} {reason}"),
-            })?;
+            check_admin(self.access, &reason)?;
         }
         let image = self.access.image();
         let excluded = &list(self.after, TOPICS_EXCLUDE) - &list(self.before, TOPICS_EXCLUDE);
@@ -163,11 +168,31 @@ impl Change<'_> {
         if self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE) {
             return Some("The patterns could overwrite the offsets of any group.".to_owned());
         }
+        let is_changed = |key: &&str| self.before.get(*key) != self.after.get(*key);
+        if let Some(key) = CONTENT_KEYS.into_iter().find(is_changed)
+            && !self.may_alter_its_topics()
+        {
+            return Some(format!(
+                "ALTER_CONFIGS on the mirror's topics (with patterns, on all topics) is enough \
+                 too: '{key}' decides what is copied to them."
+            ));
+        }
         let reason =
             "ALTER_CONFIGS on all topics is enough too: patterns also start future topics.";
         (self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE)
             && !self.access.allows_on_all(Operation::AlterConfigs, ResourceType::Topic))
         .then(|| reason.to_owned())
+    }
+
+    /// Whether the caller could start each topic that the mirror copies or may discover.
+    fn may_alter_its_topics(&self) -> bool {
+        let (operation, of) = (Operation::AlterConfigs, ResourceType::Topic);
+        if is_set(self.after, TOPICS_INCLUDE) {
+            return self.access.allows_on_all(operation, of);
+        }
+        let image = self.access.image();
+        let mut copied = image.mirror_topics(self.mirror).filter(|topic| topic.is_read_only());
+        copied.all(|topic| self.access.allows(operation, of, &topic.name))
     }
 
     /// Whether an include pattern is added, or an exclude pattern is removed that limited one.
@@ -189,6 +214,14 @@ impl Change<'_> {
     fn unnamed_keys(&self) -> impl Iterator<Item = &'static Key> {
         config::mirror_keys().iter().filter(|key| !self.named.contains(key.name))
     }
+}
+
+/// Checks ALTER on the cluster, which is needed for this reason.
+fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), Refusal> {
+    access.check_cluster(Operation::Alter).map_err(|denial| Refusal {
+        code: denial.code().code(),
+        message: format!("{denial} {reason}"),
+    })
 }
 
 /// Checks the right to stop each affected topic of a mirror that a pattern matches.

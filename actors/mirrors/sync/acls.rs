@@ -9,7 +9,7 @@ use protocol::messages::{
     DescribeAclsRequest, DescribeAclsResponse, RecordMirrorAclsRequest, RecordMirrorAclsResponse,
 };
 use raft::MetadataImage;
-use raft::acl::{Acl, AclRules};
+use raft::acl::{Acl, AclRules, Permission};
 
 use super::{CALL_DEADLINE, SOURCE_DEADLINE, SyncContext, expect};
 use crate::controller_client;
@@ -21,7 +21,7 @@ const ANY: i8 = 1;
 /// Bounds the memory for a source's ACLs, whose response names each resource only once.
 const SELECTED_BYTES_MAX: usize = 32 << 20;
 
-/// Runs the step and records its result. `source` says whether the source's identity was confirmed.
+/// Runs the step and records its result. `source` is the outcome of checking the source's id.
 pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
     let (host, mirror, status) = (&context.host, context.mirror(), &context.shared.syncs);
     let image = host.image();
@@ -36,7 +36,7 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
         Err(error) => Err(error.to_owned()),
     };
     let is_enforced = host.config.authorizer.is_some();
-    let result = match (copied, image.acls.awaiting(mirror).next()) {
+    let result = match (copied, image.acls.pending_topics(mirror).next()) {
         (Ok(_), _) if !is_enforced => {
             Err("the ACLs are copied but not enforced: set 'authorizer.class.name'".to_owned())
         }
@@ -54,9 +54,9 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     let (host, mirror) = (&context.host, context.mirror());
     let rules = before.acl_rules(mirror);
     let selection = AclRules::parse(&rules).map_err(|error| error.to_string())?;
-    let (acls, invalid) = select(describe(context).await?, &selection)?;
+    let (acls, omitted, invalid) = select(describe(context).await?, &selection)?;
     let theirs = BTreeSet::from_iter(acls.iter().filter_map(|acl| Acl::try_from(acl).ok()));
-    let new = before.acls.awaiting(mirror).filter_map(|topic| before.topics.id_of(topic));
+    let new = before.acls.pending_topics(mirror).filter_map(|topic| before.topics.id_of(topic));
     let new_topics = new.map(|id| id.0).collect();
     let request = RecordMirrorAclsRequest { mirror: mirror.to_owned(), rules, new_topics, acls };
     // Most syncs find no difference, and need not occupy the controller.
@@ -72,7 +72,9 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
         after.replay_batch(&changes.records).map_err(|error| error.to_string())?;
     }
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
+    let missing = after.count_missing_denials(mirror, &theirs, &omitted);
     let notes = [
+        (missing, "denial(s) are not copied, so users may have more rights here: add *;*;*;DENY"),
         (invalid, "ACL(s) of the source are not valid here, and are not copied"),
         (kept, "ACL(s) are gone at the source, and are kept for stopped topics"),
     ];
@@ -102,12 +104,13 @@ async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, String>
     }
 }
 
-/// The ACLs that the rules select, and how many others could not be understood.
+/// The ACLs that the rules select, the denials that they omit, and how many ACLs are invalid.
 fn select(
     response: DescribeAclsResponse,
     rules: &AclRules,
-) -> Result<(Vec<SourceAcl>, usize), String> {
+) -> Result<(Vec<SourceAcl>, Vec<Acl>, usize), String> {
     let (mut selected, mut invalid, mut bytes) = (Vec::new(), 0, 0);
+    let (mut omitted, mut omitted_bytes) = (Vec::new(), 0);
     for resource in response.resources {
         for entry in resource.acls {
             let theirs = SourceAcl {
@@ -124,6 +127,13 @@ fn select(
                     bytes += acl.encoded_bytes_max();
                     selected.push(theirs);
                 }
+                Ok(acl)
+                    if acl.permission == Permission::Deny
+                        && omitted_bytes < SELECTED_BYTES_MAX =>
+                {
+                    omitted_bytes += acl.encoded_bytes_max();
+                    omitted.push(acl);
+                }
                 Ok(_) => {}
                 Err(_) => invalid += 1,
             }
@@ -132,5 +142,5 @@ fn select(
             }
         }
     }
-    Ok((selected, invalid))
+    Ok((selected, omitted, invalid))
 }

@@ -103,6 +103,10 @@ async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable(
         wait_for_users(&here, "a").await;
         here.stop_mirroring_in(MIRROR, TOPIC).await;
         assert_eq!(read().await, 29, "a stop does not open the topic");
+        let delete = DeleteMirrorRequest { mirror_name: MIRROR.to_owned() };
+        grant(&here, "auditor", &[(Cluster, Describe)]).await;
+        assert_eq!(call(&alice, 0, delete.into()).await.unwrap().error_code(), 31);
+        delete_acls(&here, "auditor").await;
         match is_repaired {
             true => delete_acls(&source, "auditor").await,
             false => here.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await,
@@ -111,4 +115,26 @@ async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable(
         let _: DeleteTopicsResponse = here.ask(1, sample(&here, ApiKey::DeleteTopics, 6)).await;
     }
     wait_for_users(&here, "a").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn denials_are_copied_with_their_permissions_or_reported() {
+    let (source, here) = clusters("acl-denials").await;
+    source.create("orders-eu", 1, 1).await;
+    here.set(MIRROR_CONFIG, MIRROR, INCLUDE, Some("*;*;*;*;User:[a-z]")).await;
+    here.start_mirroring_in(MIRROR, TOPIC).await;
+    here.start_mirroring_in(MIRROR, "orders-eu").await;
+    here.wait_for_images("a sync", |it| it.acls.pending_topics(MIRROR).count() == 0).await;
+    here.stop_mirroring_in(MIRROR, "orders-eu").await;
+    let deny = |user: &str, topic: &str| AclCreation {
+        resource_name: topic.to_owned(),
+        permission_type: Permission::Deny.code(),
+        ..allow(user, (Topic, Write))
+    };
+    let mut creations = Vec::from(["a", "b"].map(|user| deny(user, "orders-eu")));
+    creations.extend([deny("*", TOPIC), deny("*", "other"), deny("unselected", TOPIC)]);
+    creations.push(allow("a", (Topic, Write)));
+    let _: CreateAclsResponse = source.ask(1, CreateAclsRequest { creations }).await;
+    wait_for_users(&here, "a a").await;
+    wait_for_report(&here, "1 denial(s) are not copied").await;
 }
