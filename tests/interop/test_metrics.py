@@ -118,7 +118,7 @@ def test_only_the_three_pages_can_be_read(single):
     assert (status, text) == (200, "") and int(headers["Content-Length"]) > 1000
     assert request(url, "/")[0] == 404
     status, headers, _ = request(url, "/metrics", "POST")
-    assert (status, headers["Allow"]) == (405, "GET, HEAD")
+    assert (status, headers["Allow"]) == (405, "GET,HEAD")
 
 
 def test_a_node_is_ready_only_while_clients_can_use_it():
