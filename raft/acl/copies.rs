@@ -174,13 +174,16 @@ impl MetadataImage {
         let is_of_stopped =
             |acl: &Acl| applies_to_any(acl, &stopped) && !applies_to_any(acl, &mirrored);
         // A new permission for a prefix also reaches stopped topics, so its exceptions come along.
-        // A denial for everyone is no exception to one user's: it may close the old topic.
+        // But no right here is taken away: a denial may be meant to close only the old topic.
+        let held = Grants::of(acls.iter().filter(|acl| applies_to_any(acl, &stopped)));
         let new = theirs.iter().filter(|acl| applies_to_any(acl, &stopped) && !acls.contains(acl));
         let new = Grants::of(new.filter(|acl| !is_of_stopped(acl)));
         let added = Vec::from_iter(theirs.iter().filter(|acl| {
             let copiers = Vec::from_iter(acls.copiers(acl));
             let is_local = copiers.is_empty() && acls.contains(acl);
-            let is_wanted = !is_of_stopped(acl) || new.are_limited_by(acl);
+            let is_exception =
+                new.are_limited_by(acl) && !held.are_limited_by(acl) && acl.principal != EVERYONE;
+            let is_wanted = !is_of_stopped(acl) || is_exception;
             !is_local && is_wanted && !copiers.contains(&&mirror)
         }));
         let gone = acls.copied_by(&mirror).filter(|acl| !theirs.contains(*acl));

@@ -73,8 +73,11 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     }
     let kept = after.acls.copied_by(mirror).filter(|acl| !theirs.contains(*acl)).count();
     let missing = after.count_missing_denials(mirror, &theirs, &omitted);
+    let denials = theirs.iter().filter(|acl| acl.permission == Permission::Deny);
+    let late = denials.filter(|acl| !after.acls.contains(acl)).count();
     let notes = [
         (missing, "denial(s) are not copied, so users may have more rights here: add *;*;*;DENY"),
+        (late, "denial(s) on stopped topics are not copied"),
         (invalid, "ACL(s) of the source are not valid here, and are not copied"),
         (kept, "ACL(s) are gone at the source, and are kept for stopped topics"),
     ];

@@ -137,4 +137,14 @@ async fn denials_are_copied_with_their_permissions_or_reported() {
     let _: CreateAclsResponse = source.ask(1, CreateAclsRequest { creations }).await;
     wait_for_users(&here, "a a").await;
     wait_for_report(&here, "1 denial(s) are not copied").await;
+
+    // The old topic is closed to c, who already writes to the new one.
+    let creations = vec![allow("c", (Topic, Write))];
+    let _: CreateAclsResponse = source.ask(1, CreateAclsRequest { creations }).await;
+    wait_for_users(&here, "a a c").await;
+    let wider = AclCreation { host: "127.0.0.1".to_owned(), ..allow("c", (Topic, Write)) };
+    let creations = vec![deny("c", "orders-eu"), wider];
+    let _: CreateAclsResponse = source.ask(1, CreateAclsRequest { creations }).await;
+    wait_for_users(&here, "a a c c").await;
+    wait_for_report(&here, "2 denial(s) on stopped topics").await;
 }
