@@ -23,6 +23,7 @@ use tokio::time::{Instant, timeout_at};
 use super::access::Denial;
 use super::context::RequestContext;
 use super::listener_view::leader_endpoints;
+use super::serving_replica::is_current;
 use super::started_request::{Answer, StartedRequest};
 use super::validation::Validation;
 use crate::error::Error;
@@ -186,7 +187,8 @@ async fn begin_partition(
     if image.topics.partition(id).is_none() {
         return refused(id.partition, &Error::answer(ErrorCode::UnknownTopicOrPartition));
     }
-    let Some(handle) = context.broker.partitions.get(&id) else {
+    let running = context.broker.partitions.get(&id);
+    let Some(handle) = running.filter(|it| is_current(it, image, id)) else {
         return refused(id.partition, &Error::answer(ErrorCode::NotLeaderOrFollower));
     };
     let records = data.records.unwrap_or_default();

@@ -47,11 +47,18 @@ pub fn serving_replica(
     if image.topics.partition(id).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
-    let handle = running.ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let handle =
+        running.filter(|it| is_current(it, image, id)).ok_or(ErrorCode::NotLeaderOrFollower)?;
     let view = handle.shared().view().ok_or(ErrorCode::NotLeaderOrFollower)?;
     let serving = view.serving();
     check_serving(serving, leader_epoch, replicas)?;
     Ok(ServingReplica { handle, view, serving })
+}
+
+/// Whether the replica is of the topic whose name was authorized, and not of a deleted one that
+/// had the same id.
+pub fn is_current(replica: &PartitionHandle, image: &MetadataImage, id: TopicIdPartition) -> bool {
+    image.topics.name_of(id.topic_id) == Some(&replica.shared().topic)
 }
 
 /// Whether a replica may answer. The epoch is checked before the role, so that an outdated client
