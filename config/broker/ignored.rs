@@ -140,10 +140,11 @@ fn incomplete_restrictions(settings: &Properties, listeners: &Listeners) -> Vec<
     let mut protocols = listeners.protocols.iter();
     let has_ssl =
         protocols.any(|(name, it)| *it == SecurityProtocol::Ssl && name != HTTP_LISTENER);
+    let has_prefix = settings.keys().any(|name| name.ends_with(".ssl.client.auth"));
     [
         ("allow.everyone.if.no.acl.found", has_authorizer, "authorizer.class.name"),
         ("super.users", has_authorizer, "authorizer.class.name"),
-        ("ssl.client.auth", has_ssl, "the listener's prefix for SASL_SSL and HTTPS"),
+        ("ssl.client.auth", has_ssl || has_prefix, "the listener's prefix for SASL_SSL and HTTPS"),
     ]
     .into_iter()
     .filter(|(name, applies, _)| is_set(name) && !applies)

@@ -137,8 +137,7 @@ async fn serve(
 fn warn_of_open_listeners(config: &BrokerConfig) {
     for listener in config.listeners.iter().filter(|at| !config.security.authenticates(at)) {
         let (name, bind) = (&listener.name, &listener.bind);
-        let is_loopback = bind.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        if !is_loopback && !bind.host.eq_ignore_ascii_case("localhost") {
+        if !is_loopback(&bind.host) {
             tracing::warn!(
                 node = config.node_id,
                 "listener {name} on {bind} is open to other machines without a login: use \
@@ -146,6 +145,20 @@ fn warn_of_open_listeners(config: &BrokerConfig) {
             );
         }
     }
+    let sends_token = config.chaos.token.is_some() && config.security.http_tls.is_none();
+    if sends_token
+        && let Some(bind) = config.http_listener.as_ref()
+        && !is_loopback(&bind.host)
+    {
+        tracing::warn!(
+            node = config.node_id,
+            "chaos.token reaches {bind} unencrypted: begin http.listener with https://"
+        );
+    }
+}
+
+fn is_loopback(host: &str) -> bool {
+    host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) || host.eq_ignore_ascii_case("localhost")
 }
 
 /// Announces that the nodes are ready, and stays pending until dropped.

@@ -160,7 +160,8 @@ def test_server_warns_once_about_each_listener_that_is_open_to_other_machines(is
             **ACLS, "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,MUTUAL:SSL",
             "ssl.keystore.location": issuers[0].nodes, "ssl.truststore.location": issuers[0].file,
             "listener.name.mutual.ssl.client.auth": "required",
-            "sasl.enabled.mechanisms": "SCRAM-SHA-256"}
+            "sasl.enabled.mechanisms": "SCRAM-SHA-256", "http.listener": ":0", **servers.CHAOS}
         lines = cluster.start().processes[1].logged().splitlines()
         (warning,) = [line for line in lines if "without a login" in line]
         assert " WARN " in warning and "listener SSL " in warning
+        assert sum("chaos.token" in line and "unencrypted" in line for line in lines) == 1
