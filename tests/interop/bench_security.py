@@ -108,13 +108,19 @@ def with_acls(broker):
             for right in [*rights, ("team-", "PREFIXED", "User:ANONYMOUS")]]
     create(broker, "team-1-orders", 1)
     load = produce, broker.plain | SMALL_BATCHES, "team-1-orders", RECORDS // ACL_ROUNDS
+    every = AclBindingFilter("TOPIC", None, "ANY", None, None, "ANY", "ANY")
+
+    def cpu_with(count):
+        harness.eventually(lambda: len(admin.describe_acls(every).result(60)) == count)
+        return broker.cpu_for(*load)
+
     shares = []
     for _ in range(ACL_ROUNDS):
-        without = broker.cpu_for(*load)
+        without = cpu_with(0)
         for first in range(0, ACLS, 1000):
             for created in admin.create_acls(acls[first:first + 1000]).values():
                 created.result(60)
-        shares.append(100 * broker.cpu_for(*load) / without)
+        shares.append(100 * cpu_with(ACLS) / without)
         for pattern in ("LITERAL", "PREFIXED"):
             half = AclBindingFilter("TOPIC", None, pattern, None, None, "ANY", "ANY")
             assert admin.delete_acls([half])[half].result(60)
