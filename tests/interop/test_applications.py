@@ -115,6 +115,7 @@ class Connect:
             return json.loads(response.read() or b"null")
 
 
+@pytest.mark.long
 def test_connect_copies_a_file_and_goes_on_after_a_restart(cluster, tmp_path):
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
     written = []

@@ -33,6 +33,7 @@ def kafkas(cluster, *arguments):
     return harness.tool("ConfigCommand", "--bootstrap-server", cluster.bootstrap, *arguments)
 
 
+@pytest.mark.long
 def test_topics_and_brokers_are_printed_as_by_kafkas_tool(destination, unique):
     topic = create_topic(destination, unique("printed"), 1, **{"segment.ms": "1234567"})
     of_topic = ["--entity-type", "topics", "--entity-name", topic]

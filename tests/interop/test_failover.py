@@ -128,6 +128,7 @@ def test_stop_with_the_source_dead_and_the_destination_restarted(pair):
 
 
 @pytest.mark.promise_stop_never_needs_the_source
+@pytest.mark.long
 def test_stop_of_empty_partitions(pair):
     source, destination = pair
     cli = destination.mirrors()
@@ -142,6 +143,7 @@ def test_stop_of_empty_partitions(pair):
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.long
 def test_destination_killed_again_and_again_while_mirroring(pair):
     source, destination = pair
     cli = destination.mirrors()
@@ -162,6 +164,7 @@ def test_destination_killed_again_and_again_while_mirroring(pair):
     load.assert_kept(acknowledged, records, topic)
 
 
+@pytest.mark.long
 def test_failed_retry(pair):
     """FAILED 30 s after the source dies, and MIRRORING again by itself once it is back."""
     source, destination = pair

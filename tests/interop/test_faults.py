@@ -71,13 +71,15 @@ def kill_partitions(cluster, topic, turn):
 
 
 @pytest.mark.promise_acknowledged_is_kept
-@pytest.mark.parametrize("links", [pytest.param("local", marks=pytest.mark.long), "tcp"])
+@pytest.mark.parametrize("links", ["local", "tcp"])
+@pytest.mark.long
 def test_a_node_crashed_and_started_again_50_times(links):
     run(links, crash_and_start)
 
 
 @pytest.mark.promise_acknowledged_is_kept
-@pytest.mark.parametrize("links", ["local", pytest.param("tcp", marks=pytest.mark.long)])
+@pytest.mark.parametrize("links", ["local", "tcp"])
+@pytest.mark.long
 def test_a_partition_actor_killed_50_times(links):
     run(links, kill_partitions)
 

@@ -49,6 +49,7 @@ def test_kill_of_one_process(cluster, source):
         cluster.start()
 
 
+@pytest.mark.long
 def test_kill_of_a_majority(cluster, source):
     with Workload(cluster, source, "kill-majority"):
         survivor = cluster.nodes[cluster.controller()]
@@ -90,6 +91,7 @@ def nodes_dialled_by(process, cluster):
             if ports & {node.port, node.controller_port}}
 
 
+@pytest.mark.long
 def test_two_nodes_in_one_process_and_a_third_in_another(source):
     with servers.Cluster(overrides=CLUSTER_SETTINGS, together=[(1, 2)]) as cluster:
         assert [node["id"] for node in cluster.processes[1].wait_ready()["nodes"]] == [1, 2]

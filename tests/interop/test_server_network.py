@@ -55,6 +55,7 @@ def test_leader_cut_off_from_everything(network, cluster, source):
         network.heal()
 
 
+@pytest.mark.long
 def test_controller_cut_off_from_its_peers_but_not_from_clients(network, cluster, source):
     """Its partitions have two leaders, which both receive writes and fetch from the source."""
     with Workload(cluster, source, "split") as workload:
@@ -64,6 +65,7 @@ def test_controller_cut_off_from_its_peers_but_not_from_clients(network, cluster
         network.heal()
 
 
+@pytest.mark.long
 def test_one_link_cut_between_the_controller_and_a_leader(network, cluster, source):
     """The third node reaches both, so each of them could have a majority."""
     with Workload(cluster, source, "one-link") as workload:

@@ -157,7 +157,8 @@ def assert_equal(source, cli, topics, folder):
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("seconds", [
     pytest.param(30, marks=pytest.mark.timeout(400)),
-    pytest.param(20 * 60, marks=[pytest.mark.long, pytest.mark.timeout(2400)])])
+    pytest.param(20 * 60, marks=pytest.mark.timeout(2400))])
+@pytest.mark.long
 def test_a_mirror_equals_its_source_after_a_while(seconds, tmp_path):
     with harness.Kafka(nodes=NODES, overrides=SOURCE) as source, \
             harness.Heliograph(nodes=NODES, overrides=DESTINATION) as destination:

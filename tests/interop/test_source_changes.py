@@ -112,6 +112,7 @@ class Election:
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.long
 def test_log_convergence_after_unclean_elections(source, destination, cli, unique):
     """Records that the source loses go here too: while it is mirrored, and when a failed-over
     topic is mirrored again."""
@@ -205,6 +206,7 @@ def restarted(source):
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.long
 def test_log_convergence(source, restarted):
     destination, acknowledged = restarted
     for mirror, topics in CONVERGING.items():
@@ -217,6 +219,7 @@ def test_log_convergence(source, restarted):
             assert acknowledged[topic].keys() <= {key for _, _, key, _ in found}, topic
 
 
+@pytest.mark.long
 def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     """The source's leader epochs rose above the first ones here, and consumers check them."""
     destination, _ = restarted
@@ -230,6 +233,7 @@ def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     assert not set(read[0]) & set(read[1]), "read twice"
 
 
+@pytest.mark.long
 def test_failover_after_rolling_restarts(source, restarted):
     destination, _ = restarted
     cli = destination.mirrors()

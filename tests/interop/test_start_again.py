@@ -107,6 +107,7 @@ def test_a_stopped_topic_started_again_keeps_its_prefix(source, destination):
 
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("links", ["local", "tcp"])
+@pytest.mark.long
 def test_a_node_is_down_while_it_is_mirrored_again(source, links):
     """Each node leads one partition and follows two: both kinds of replicas come back."""
     with harness.Heliograph(nodes=3, links=links,

@@ -40,6 +40,7 @@ def test_topics_are_listed_described_and_deleted(sut, topic):
     assert "short-lived" not in listed.split()
 
 
+@pytest.mark.long
 def test_leaders_are_elected(sut, topic):
     command = ["LeaderElectionCommand", *bootstrap(sut), "--election-type"]
     output = harness.tool(*command, "unclean", "--topic", topic, "--partition", "0")
@@ -71,6 +72,7 @@ def test_groups_are_listed_and_described(sut, topic):
     assert "Empty" in state
 
 
+@pytest.mark.long
 def test_configs_are_altered_and_described(sut, topic):
     command = ["ConfigCommand", *bootstrap(sut), "--entity-type", "topics", "--entity-name", topic]
     harness.java("org.apache.kafka.tools.ConfigCommand", *command[1:], "--alter", "--add-config",
