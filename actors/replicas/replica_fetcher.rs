@@ -34,7 +34,7 @@ use storage::epochs::EpochStart;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::error::{Error, Refusal};
+use crate::error::Error;
 use crate::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::host::Host;
 use crate::leader_client;
@@ -549,12 +549,12 @@ async fn apply_partition(
     if let Some(EpochEnd { epoch, end_offset: end }) = diverging {
         let before = partition.shared().view().map(|view| FollowerPosition::of(&view));
         let after = partition.diverged(leader_epoch, epoch, end, APPEND_DEADLINE).await?;
-        // An immediate retry would get the same response.
-        return if before == Some(after) {
-            Err(Refusal::NotFollower(leader_epoch).into())
-        } else {
-            Ok(Applied::Cut)
-        };
+        if before == Some(after) {
+            // The logs diverge below this one's start, so a retry would get the same response.
+            let start = Offset(data.log_start_offset.max(0));
+            partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await?;
+        }
+        return Ok(Applied::Cut);
     }
     if batches.is_empty() && !known.is_empty() {
         return Ok(Applied::Continued);

@@ -169,6 +169,19 @@ async fn a_log_that_diverged_is_cut_before_it_is_fetched_again() {
     assert_eq!(follower.respond(nothing()).await, (3, vec![(0, 1)]));
 }
 
+#[tokio::test]
+async fn a_log_that_diverges_below_its_start_begins_again_at_the_leaders() {
+    let mut follower = Follower::start().await;
+    let id = at(follower.nodes.create("t", 1, &[2, 1]), 0);
+    let error_code = ErrorCode::OffsetOutOfRange.code();
+    let deleted = PartitionData { error_code, log_start_offset: 11, ..PartitionData::default() };
+    follower.respond(with(id, deleted)).await;
+    let diverging_epoch = EpochEndOffset { epoch: 0, end_offset: 7 };
+    let diverged = PartitionData { diverging_epoch, log_start_offset: 5, ..Default::default() };
+    assert_eq!(follower.respond(with(id, diverged)).await.1, [(0, 11)]);
+    assert_eq!(follower.respond(nothing()).await.1, [(0, 5)]);
+}
+
 /// The new leader lacks records because of which an earlier one's compaction has removed others.
 #[tokio::test]
 async fn a_copy_that_will_never_be_complete_starts_over() {
