@@ -402,7 +402,7 @@ impl MirrorFetcherState {
             Stage::Fetching { short: false, .. } => {
                 // The old connection stays busy until that wait ends, and its session is lost.
                 self.second_lane = !self.second_lane;
-                self.session.restart();
+                self.restart_session();
                 self.send_request();
             }
             Stage::Fetching { short: true, .. }
@@ -421,7 +421,7 @@ impl MirrorFetcherState {
             return;
         };
         if std::mem::take(&mut self.renew) {
-            self.session.restart();
+            self.restart_session();
         }
         let short = Instant::now() < self.short_until;
         let mut limits = FetchLimits::from(&self.host.config.mirror_fetch);
@@ -483,7 +483,8 @@ impl MirrorFetcherState {
             Ok(answer) => {
                 // A client above its quota gets no records (KIP-219): that is no news of any.
                 let is_empty = answer.response.responses.is_empty();
-                self.on_broker_answered(answer.response.throttle_time_ms <= 0 || !is_empty);
+                let is_served = answer.response.throttle_time_ms <= 0 || !is_empty;
+                self.on_broker_answered(is_served && answer.response.error_code == 0);
                 self.count_response(&answer.response);
                 if self.outstanding.is_empty() {
                     self.process(answer);
@@ -512,7 +513,7 @@ impl MirrorFetcherState {
         let code = ErrorCode::from_code(answer.response.error_code);
         if code != ErrorCode::None {
             tracing::debug!(mirror = %self.shared.name, fetcher = ?self.id, ?code, "new session");
-            self.session.restart();
+            self.restart_session();
             self.was_interrupted = true;
             return self.back_off();
         }
@@ -527,6 +528,12 @@ impl MirrorFetcherState {
         self.send_request();
     }
 
+    /// Responses in the next session confirm only the ends that it has reported itself.
+    fn restart_session(&mut self) {
+        self.session.restart();
+        self.last_answer = SharedMoment::default();
+    }
+
     fn on_broker_answered(&mut self, has_news: bool) {
         if has_news {
             self.last_answer.set(self.host.clock.now());
@@ -538,7 +545,7 @@ impl MirrorFetcherState {
 
     fn on_link_failed(&mut self, why: &str) {
         self.report_unreachable(why, self.partitions.keys().copied());
-        self.session.restart();
+        self.restart_session();
         self.was_interrupted = true;
         self.report_link_failed(why, self.sent_at);
         self.back_off();
@@ -554,7 +561,7 @@ impl MirrorFetcherState {
 
     /// The broker refuses all requests: the partitions' state machines decide when to try again.
     fn on_refused(&mut self, error: &SourceError) {
-        self.session.restart();
+        self.restart_session();
         let ids: Vec<TopicIdPartition> = self.partitions.keys().copied().collect();
         // It can be reached: an earlier failure to do so would hide this one.
         self.shared.offsets.clear(ids.iter().copied());

@@ -133,6 +133,11 @@ impl SourceOffsets {
         seen.stopped_at = None;
     }
 
+    /// Whether all that is known of the partition predates the start of its fetching.
+    pub fn awaits_first_response(&self, partition: TopicIdPartition) -> bool {
+        self.seen.lock().get(&partition).is_some_and(|seen| seen.tracker.awaits_first_response())
+    }
+
     /// Fetching of the partition ends.
     pub fn end(&self, partition: TopicIdPartition) {
         if let Some(seen) = self.seen.lock().get_mut(&partition) {

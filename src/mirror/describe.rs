@@ -113,6 +113,12 @@ impl LagTracker {
         });
     }
 
+    /// Whether the source has not answered since fetching began.
+    #[must_use]
+    pub fn awaits_first_response(&self) -> bool {
+        self.begun_at.is_some()
+    }
+
     /// Whether the source's end is unknown.
     #[must_use]
     pub fn is_unknown(&self) -> bool {

@@ -41,10 +41,11 @@ fn failovers_and_failbacks_match_the_model() {
     run_all(seeds(12));
 }
 
-/// These found a hole after a failback (36, 37), and a dry run that hid local records (101).
+/// These found a hole after a failback (36, 37), a dry run that hid local records (101), and
+/// outdated ends of the source (716, 1837).
 #[test]
 fn seeds_that_found_faults_match_the_model() {
-    run_all([36, 37, 101]);
+    run_all([36, 37, 101, 716, 1837]);
 }
 
 #[test]

@@ -168,7 +168,7 @@ impl MirrorState {
     }
 
     pub(super) fn on_stop_fetching(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
-        if !self.reports_ends(id) {
+        if !self.reports_ends(id) || self.shared.offsets.awaits_first_response(id) {
             self.shared.offsets.outdate(id, self.host.clock.now());
         }
         let released = self.release(id);

@@ -318,6 +318,14 @@ impl Story {
         local
     }
 
+    async fn leaders(&self, site: usize) -> Vec<i32> {
+        let mut leaders = Vec::new();
+        for partition in &self.partitions {
+            leaders.push(self.sites[site].leader(partition.index).await.0.0);
+        }
+        leaders
+    }
+
     /// Makes the standby a copy again. The operator agrees to discard what a dry run reports.
     async fn start(&mut self) {
         let standby = 1 - self.primary;
@@ -331,6 +339,7 @@ impl Story {
         assert!(reported >= after, "a dry run hides local records: {reported} of {after}");
         assert!(reported <= before, "a dry run counts common records: {reported}, not {before}");
         self.trace.note(&format!("site {standby}: start, discarding {local:?}"));
+        let leaders = self.leaders(standby).await;
         self.sites[standby].start(if reported == 0 { Start::Keep } else { Start::Discard }).await;
         let is_interrupted = self.one_in(8);
         if is_interrupted {
@@ -338,11 +347,12 @@ impl Story {
             self.restart(usize::from(self.one_in(2))).await;
         }
         let rows = self.sites[standby].wait_for("MIRRORING", |row| row.state == "MIRRORING").await;
+        let is_interrupted = is_interrupted || leaders != self.leaders(standby).await;
         for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
             partition.model.start(standby);
             let cut = usize::try_from(row.records_cut - partition.records_cut[standby]).unwrap();
             let kept = local.iter().filter(|value| !partition.model.is_removable(**value));
-            // A crash between the truncation and the next stored state loses the count.
+            // A crash or an election before the next stored state loses the count.
             let expected = if is_interrupted { 0 } else { kept.count() }..=local.len();
             assert!(expected.contains(&cut), "describe counts {cut} discarded, not {expected:?}");
         }
