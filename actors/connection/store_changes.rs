@@ -97,11 +97,10 @@ async fn fault(
             .then(|| format!("Send this request to broker {name}, which checks its own stores."));
     }
     for listener in &listeners {
-        // The settings of a listener that is gone may be deleted.
-        let is_set = after.keys().any(|key| listener_of_store_key(key).as_ref() == Some(listener));
-        if (is_set || host.security.tls(listener).is_some())
-            && let Err(error) = host.security.check_change(listener, after).await
-        {
+        if host.security.tls(listener).is_none() {
+            // Kafka accepts them too: the next start may add the listener.
+            tracing::warn!(?listener, "changed stores have no effect: no such listener with TLS");
+        } else if let Err(error) = host.security.check_change(listener, after).await {
             return Some(error.to_string());
         }
     }
