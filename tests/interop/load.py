@@ -74,7 +74,7 @@ def read_all(bootstrap, topic, partitions, isolation="read_committed", timeout=6
     client = Consumer({"bootstrap.servers": bootstrap, "group.id": "read-all", "log_level": 0,
                        "enable.auto.commit": False, "isolation.level": isolation,
                        "enable.partition.eof": True, "auto.offset.reset": "earliest", **settings})
-    found, ended = [], set()
+    found, ended, ends = [], set(), {}
     deadline = time.monotonic() + timeout
     client.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
     while len(ended) < partitions:
@@ -85,6 +85,12 @@ def read_all(bootstrap, topic, partitions, isolation="read_committed", timeout=6
             elif not message.error():
                 key = message.key().decode() if message.key() else None
                 found.append((message.partition(), message.offset(), key, message.value()))
+                # Under steady load no fetch comes back empty, so the client reports no end.
+                if message.partition() not in ends:
+                    at = TopicPartition(topic, message.partition())
+                    ends[at.partition] = client.get_watermark_offsets(at, cached=True)[1]
+                if 0 <= ends[message.partition()] <= message.offset():
+                    ended.add(message.partition())
     client.close()
     return found
 

@@ -8,7 +8,7 @@ import harness
 import pytest
 import wire
 
-DESCRIBE_DELEGATION_TOKEN = 41
+ALTER_REPLICA_LOG_DIRS = 34
 
 
 def quorum_status(*bootstrap):
@@ -91,7 +91,7 @@ def test_kafka_log_dirs_lists_every_replica(sut, unique):
 def test_request_for_a_missing_api_logs_one_warning_with_the_client_id(single):
     for _ in range(3):
         with wire.Connection(single.bootstrap) as connection, pytest.raises(ConnectionError):
-            connection.ask(DESCRIBE_DELEGATION_TOKEN, 2, b"\0" + wire.TAGS)
+            connection.ask(ALTER_REPLICA_LOG_DIRS, 2, b"\0" + wire.TAGS)
     warnings = harness.eventually(
-        lambda: re.findall(r"WARN.*API key 41 .*", single.process.log.read_text()))
+        lambda: re.findall(r"WARN.*API key 34 .*", single.process.log.read_text()))
     assert len(warnings) == 1 and '"interop-wire"' in warnings[0], warnings

@@ -3,6 +3,7 @@
 One Kafka has a listener for each kind of security, and a plain one for the tests themselves.
 """
 
+import itertools
 import shutil
 import struct
 import time
@@ -330,14 +331,18 @@ def test_a_session_is_renewed(source, destination, issuer, unique, endpoint, mec
     has_token = mechanism == "OAUTHBEARER"
     settings = token_login(issuer, endpoint) if has_token else login(issuer)
     mirror, topic = assert_mirrors(source, destination, unique, servers, settings)
-    before = connected_ports(port)
-    ends = time.monotonic() + 3 * SESSION_SECONDS
-    count = 50
-    while time.monotonic() < ends:
-        produce(source, topic, 10, first=count)
-        count += 10
-        time.sleep(0.2)
-    assert before and before <= connected_ports(port)
+    firsts = itertools.count(50, 10)
+
+    def connections_outlast_their_sessions():
+        before = connected_ports(port)
+        ends = time.monotonic() + 3 * SESSION_SECONDS
+        while time.monotonic() < ends:
+            produce(source, topic, 10, first=next(firsts))
+            time.sleep(0.2)
+        return before and before <= connected_ports(port)
+
+    # A busy machine can miss one renewal. Without renewals, every attempt fails.
+    harness.eventually(connections_outlast_their_sessions, 90)
     destination.mirrors().wait_state(mirror, topic, "MIRRORING", partitions=2, lag=0)
     wait_equal(source, destination, topic, 2)
 

@@ -121,7 +121,9 @@ def kinds_on_disk(destination):
 
 @pytest.mark.promise_stop_never_needs_the_source
 @pytest.mark.promise_mirrored_is_byte_equal
-@pytest.mark.parametrize("step", steps())
+@pytest.mark.parametrize("step", [
+    pytest.param(step, marks=pytest.mark.long if index % 6 else ())
+    for index, step in enumerate(steps())])
 def test_a_crash_inside_a_step_of_stop(step):
     assert step != "none", "actors/ names no fail point of the stop flow"
     with harness.Kafka(nodes=1) as source:
