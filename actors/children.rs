@@ -202,13 +202,11 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         name: &str,
         start: impl FnOnce(Spawner) -> F,
     ) -> Result<(), ActorProcessingErr> {
-        let (number, spawner) = self.begin(&key, name);
+        let (_number, spawner) = self.begin(&key, name);
         let cell = start(spawner).await.map_err(|error| why_not_started(&error))?;
-        let event = ChildEvent::Started(Ok(cell));
-        match self.on_message(ChildMsg { key, start: number, event }) {
-            Some(Change::Ended(ended)) => Err(ended.ending.why().into()),
-            Some(Change::Running(..) | Change::Due(_)) | None => Ok(()),
-        }
+        // If it has ended already, its supervision event is still queued, with the real reason.
+        self.on_running(key, cell);
+        Ok(())
     }
 
     /// Like [`Children::start_required`], for an actor.
@@ -253,13 +251,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
                 // known yet.
                 self.on_ended(key, Ending::Failed("it ended right after its start".to_owned()))
             }
-            (Some(entry), ChildEvent::Started(Ok(cell))) => {
-                self.keys.insert(cell.get_id(), key.clone());
-                entry.cell = Some(cell.clone());
-                entry.incarnation.on_started(cell.clone());
-                entry.offline = false;
-                Some(Change::Running(key, cell))
-            }
+            (Some(_), ChildEvent::Started(Ok(cell))) => self.on_running(key, cell),
             (None, ChildEvent::Started(Ok(cell))) => {
                 cell.stop(None);
                 None
@@ -287,6 +279,15 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         let (child, ending) = ending_of(event)?;
         let key = self.keys.remove(&child)?;
         self.on_ended(key, ending)
+    }
+
+    fn on_running(&mut self, key: K, cell: ActorCell) -> Option<Change<K>> {
+        let entry = self.entries.get_mut(&key)?;
+        self.keys.insert(cell.get_id(), key.clone());
+        entry.cell = Some(cell.clone());
+        entry.incarnation.on_started(cell.clone());
+        entry.offline = false;
+        Some(Change::Running(key, cell))
     }
 
     fn on_ended(&mut self, key: K, ending: Ending) -> Option<Change<K>> {
@@ -446,6 +447,8 @@ mod tests {
     enum ParentMsg {
         Child(ChildMsg<&'static str>),
         Start(Start),
+        /// Starts a required child that is stopped before its start returns.
+        StartRequired,
         Forget,
     }
 
@@ -526,6 +529,15 @@ mod tests {
                     state.children.start("child", "child", start);
                     None
                 }
+                ParentMsg::StartRequired => {
+                    let start = |spawner: Spawner| async move {
+                        let started = spawner.spawn(Child, Start::Well).await?;
+                        started.stop_and_wait(Some("its reason".to_owned()), None).await.unwrap();
+                        Ok(started)
+                    };
+                    state.children.start_required("child", "child", start).await?;
+                    None
+                }
                 ParentMsg::Start(start) => {
                     state.children.spawn("child", "child", Child, start);
                     None
@@ -573,6 +585,14 @@ mod tests {
         cell.kill();
         assert!(matches!(next(&mut changes).await, Change::Ended(_)));
         assert!(matches!(next(&mut changes).await, Change::Due("child")));
+    }
+
+    #[tokio::test]
+    async fn a_required_child_that_ends_at_once_is_reported_with_its_reason() {
+        let (parent, mut changes) = parent().await;
+        parent.cast(ParentMsg::StartRequired).unwrap();
+        let Change::Ended(ended) = next(&mut changes).await else { panic!("it ended") };
+        assert_eq!(ended.ending.why(), "its reason");
     }
 
     #[tokio::test]

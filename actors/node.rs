@@ -210,6 +210,8 @@ impl Actor for Node {
         for part in state.parts() {
             let start = state.spawn_part(part);
             if let Err(why) = state.children.start_required(part, part.name(), start).await {
+                // An earlier part that has failed for good is the cause.
+                let why = state.host.failure().map_or(why, Into::into);
                 state.end_failed().await;
                 return Err(why);
             }
