@@ -151,6 +151,6 @@ def measure(report):
     tls, acls, quota = figures(OurBroker)
     for what, ours, kafka in zip(("produce", "fetch"), tls, kafka_tls):
         report.line(f"{what} over TLS, per broker CPU second", ours, "MB/CPU s", kafka, 3 * kafka)
-    report.line(f"CPU with {ACLS:,} ACLs, of that with none", acls, "%", kafka_acls, 105, True)
+    report.line(f"CPU time added by {ACLS:,} ACLs", acls - 100, "%", kafka_acls - 100, 5, True)
     for what, ours, kafka in zip(("produce", "fetch"), quota, kafka_quota):
         report.line(f"{what} rate: deviation from its quota", ours, "%", kafka, 10, True)

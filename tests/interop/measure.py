@@ -51,7 +51,7 @@ class Report:
         """Prints a row. The target is a minimum, or a maximum if `at_most`."""
         verdict = ""
         if target is not None:
-            share = target / value if at_most else value / target
+            share = target / max(value, target) if at_most else value / target
             verdict = f"{'at most' if at_most else 'at least'} {target:.0f}: "
             verdict += "ok" if share >= 1 else "nearly" if share >= 0.8 else "SHORT"
             if share < 0.5:
