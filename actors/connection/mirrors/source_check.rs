@@ -31,7 +31,8 @@ async fn try_check(
     context: &RequestContext,
     request: DescribeMirrorsRequest,
 ) -> Result<SourceStatus, String> {
-    if !context.is_broker() && !context.administers_mirrors() {
+    let is_forwarded = context.peer.is_some() || context.is_from_node();
+    if !is_forwarded && !context.administers_mirrors() {
         return Err("mirrors are not administered over this listener".to_owned());
     }
     let [name] = &request.mirror_names[..] else {
@@ -63,4 +64,28 @@ async fn try_check(
         uncopied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;
     let client = mirror.source_client(timeout).await.ok_or_else(not_running)?;
     Ok(SourceChecker { host, shared: mirror.shared(), client, until, uncopied }.run(check).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use protocol::ids::NodeId;
+
+    use super::*;
+    use crate::connection::listener_purpose::ListenerPurpose;
+    use crate::test_nodes::TestNodes;
+
+    #[tokio::test]
+    async fn only_nodes_check_a_source_over_a_shared_listener_that_does_not_administer_mirrors() {
+        let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
+        let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
+        let client =
+            RequestContext::of_client(node, ListenerPurpose::InterBroker, "L".into(), host);
+        let broker = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
+        for (context, error) in [(client, "not administered"), (broker, "must name one mirror")] {
+            let status = check(&context, DescribeMirrorsRequest::default()).await;
+            assert!(status.errors[0].contains(error), "{:?}", status.errors);
+        }
+    }
 }
