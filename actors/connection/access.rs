@@ -249,7 +249,7 @@ impl Access<'_> {
                 let allowed = found.unwrap_or(*without_acl);
                 // The source may have a denial for this topic that is not here yet.
                 match resource_type == ResourceType::Topic && image.acls.is_awaited_by(name) {
-                    true => allowed.without(Operation::Read),
+                    true => allowed.without(Operation::Read).without(Operation::Write),
                     false => allowed,
                 }
             }

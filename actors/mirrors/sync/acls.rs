@@ -41,7 +41,7 @@ pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
             Err("the ACLs are copied but not enforced: set 'authorizer.class.name'".to_owned())
         }
         (Err(error), Some(topic)) if is_enforced => Err(format!(
-            "{error}; new topics such as {topic} are unreadable until this works or \
+            "{error}; new topics such as {topic} cannot be read or written until this works or \
              'mirror.acl.include' is removed"
         )),
         (result, _) => result,

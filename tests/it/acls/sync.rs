@@ -103,6 +103,7 @@ async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable(
         wait_for_users(&here, "a").await;
         here.stop_mirroring_in(MIRROR, TOPIC).await;
         assert_eq!(read().await, 29, "a stop does not open the topic");
+        assert!(!alice.access().allows(Write, Topic, TOPIC));
         let delete = DeleteMirrorRequest { mirror_name: MIRROR.to_owned() };
         grant(&here, "auditor", &[(Cluster, Describe)]).await;
         assert_eq!(call(&alice, 0, delete.into()).await.unwrap().error_code(), 31);
@@ -112,6 +113,7 @@ async fn an_error_at_the_source_deletes_nothing_and_keeps_new_topics_unreadable(
             false => here.set(MIRROR_CONFIG, MIRROR, INCLUDE, None).await,
         }
         eventually("the topic is readable", async || read().await == 0).await;
+        assert!(alice.access().allows(Write, Topic, TOPIC));
         let _: DeleteTopicsResponse = here.ask(1, sample(&here, ApiKey::DeleteTopics, 6)).await;
     }
     wait_for_users(&here, "a").await;
