@@ -28,8 +28,9 @@ use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
 use crate::host::Host;
 
-/// ListOffsets' timestamp for the end of a log.
+/// ListOffsets' timestamps for the end and the start of a log.
 const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
 
 /// The isolation levels at which a log ends at its high watermark, and its last stable offset.
 const READ_UNCOMMITTED: i8 = 0;
@@ -161,10 +162,14 @@ impl SourceChecker<'_> {
         leader: i32,
         led: &mut [SourcePartitionStatus],
     ) -> Result<(), String> {
-        let high_watermarks = self.list_offsets(leader, led, READ_UNCOMMITTED).await?;
-        let stable_offsets = self.list_offsets(leader, led, READ_COMMITTED).await?;
+        let high_watermarks = self.list_offsets(leader, led, LATEST, READ_UNCOMMITTED).await?;
+        let (stable_offsets, starts) = tokio::try_join!(
+            self.list_offsets(leader, led, LATEST, READ_COMMITTED),
+            self.list_offsets(leader, led, EARLIEST, READ_UNCOMMITTED)
+        )?;
         for partition in led {
             let key = (partition.topic_name.clone(), partition.partition_index);
+            partition.log_start_offset = starts.get(&key).copied().unwrap_or(-1);
             if let (Some(end), Some(stable)) =
                 (high_watermarks.get(&key), stable_offsets.get(&key))
             {
@@ -178,9 +183,10 @@ impl SourceChecker<'_> {
         &self,
         leader: i32,
         led: &[SourcePartitionStatus],
+        timestamp: i64,
         isolation_level: i8,
     ) -> Result<BTreeMap<(String, i32), i64>, String> {
-        let request = list_offsets_request(led, isolation_level);
+        let request = list_offsets_request(led, timestamp, isolation_level);
         let response: ListOffsetsResponse = self.call(leader, request.into()).await?;
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
@@ -225,15 +231,19 @@ fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<String> {
     partitions.into_iter().chain(groups).collect()
 }
 
-fn list_offsets_request(led: &[SourcePartitionStatus], isolation_level: i8) -> ListOffsetsRequest {
-    let latest = |partition: &SourcePartitionStatus| ListOffsetsPartition {
+fn list_offsets_request(
+    led: &[SourcePartitionStatus],
+    timestamp: i64,
+    isolation_level: i8,
+) -> ListOffsetsRequest {
+    let query = |partition: &SourcePartitionStatus| ListOffsetsPartition {
         partition_index: partition.partition_index,
-        timestamp: LATEST,
+        timestamp,
         ..ListOffsetsPartition::default()
     };
     let topics = led.chunk_by(|a, b| a.topic_name == b.topic_name).map(|topic| ListOffsetsTopic {
         name: topic[0].topic_name.clone(),
-        partitions: topic.iter().map(latest).collect(),
+        partitions: topic.iter().map(query).collect(),
     });
     let topics = topics.collect();
     ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() }

@@ -28,7 +28,7 @@ use protocol::api::{Request, Response};
 use super::shared::MirrorShared;
 use super::source::survey::Survey;
 use super::source::{self, Failure, SurveyPlan, check_cluster};
-use super::sync_status::{Step, StepResult};
+use super::sync_status::{Step, StepResult, UncopiedOffsets};
 use crate::controller_client::{self, Forwarding};
 use crate::host::Host;
 
@@ -79,6 +79,21 @@ pub async fn run(context: SyncContext) {
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
     drop(copy_offsets(&context).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
+}
+
+/// The last sync of a drain: what a stop would leave outdated for ever. Returns the result for the
+/// offsets; errors of settings and ACLs appear in the stop's summary.
+///
+/// # Errors
+/// The source does not answer, or as [`copy_offsets`].
+pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, String> {
+    let (config, _survey) = survey_source(context).await?;
+    Box::pin(acls::sync(context, Ok(()))).await;
+    let copied = locate::copied_topics(context).await;
+    let result = settings::sync(context, &config, &copied).await.map(|()| None);
+    let now = context.host.clock.wall_time();
+    context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
+    copy_offsets(context).await
 }
 
 /// Lists everything that the source has.

@@ -376,6 +376,7 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
             last_mirror_epoch: leader_epoch,
             last_stop: None,
             mirroring_from_us: None,
+            has_copied_topic: false,
             is_same_topic: true,
         };
         let stop = LeadershipEvent::ControllerChanged { desired: DesiredState::Stopped, record };

@@ -61,7 +61,7 @@ pub struct CommonPrefix {
 /// What the most recent stop says about the common prefix, and the newest leader epoch that it
 /// can contain; with `NONE`, there is nothing to compare.
 ///
-/// Returns `None` if the log has records but was never mirrored, in either direction.
+/// Returns `None` if the log has records but its topic was never mirrored, in either direction.
 #[must_use]
 pub fn limit(
     log: &LogFacts,
@@ -82,6 +82,8 @@ pub fn limit(
             (end, record.is_same_source, record.last_mirror_epoch)
         }
         _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
+        // The partition was added after the source's last sync, so none of it was copied.
+        _ if source.has_copied_topic => (Offset::ZERO, true, LeaderEpoch::NONE),
         _ => return None,
     };
     Some((CommonPrefix { end: end.min(log.end), is_proven }, epoch))

@@ -9,6 +9,7 @@ import harness
 import load
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import ConfigResource, NewPartitions
 from test_mirror import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
@@ -212,3 +213,60 @@ def test_stop_warns_of_a_source_that_is_still_written_to(source, destination, un
     assert done.returncode == 0
     assert f"the source is still being written to: {mirrored.topic}." in done.stderr, done
     assert " lacks at least " in done.stderr, done
+
+
+def test_drain_after_a_drill_copies_settings_and_names_what_the_drill_left(
+        source, destination, unique):
+    mirrored = Mirrored(source, destination, unique("drilled"))
+    topic, cli, admin = mirrored.topic, mirrored.cli, harness.admin(destination.bootstrap)
+
+    def commit_to(cluster, offset):
+        with contextlib.closing(Consumer({"bootstrap.servers": cluster.bootstrap,
+                                          "group.id": topic})) as consumer:
+            commit(consumer, topic, offset)
+
+    def retention(cluster):
+        resource = ConfigResource("topic", topic)
+        client = harness.admin(cluster.bootstrap)
+        return client.describe_configs([resource])[resource].result(30)["retention.ms"].value
+
+    cli.must("--stop", *mirrored.selection, "--wait")
+    (deletion,) = admin.delete_records([TopicPartition(topic, 0, 20)]).values()
+    deletion.result(30)
+    commit_to(source, 30)
+    cli.must("--start", *mirrored.selection, "--wait")
+    with contextlib.closing(Consumer({"bootstrap.servers": destination.bootstrap,
+                                      "group.id": topic})) as consumer:
+        harness.eventually(
+            lambda: consumer.committed([TopicPartition(topic, 0)], 30)[0].offset == 30)
+    harness.eventually(lambda: commit_to(destination, 90) or "read further here" in cli.must(
+        "--describe", *mirrored.selection), interval=1)
+    source_admin = harness.admin(source.bootstrap)
+    (change,) = source_admin.alter_configs(
+        [ConfigResource("topic", topic, set_config={"retention.ms": "-1"})]).values()
+    change.result(30)
+    harness.eventually(lambda: retention(source) == "-1")
+
+    done = cli.run("--stop", "--drain", *mirrored.selection)
+    warnings = " ".join(done.stderr.split())
+    assert done.returncode == 0 and f"they will skip records: {topic}" in warnings, done
+    assert "older records that were deleted here" in warnings, done
+    harness.eventually(lambda: retention(destination) == "-1")
+
+
+def test_partition_that_was_never_copied_does_not_block_a_failback(unique):
+    with harness.Heliograph(nodes=1) as primary, harness.Heliograph(nodes=1) as standby:
+        mirrored = Mirrored(primary, standby, unique("grown"))
+        topic, back = mirrored.topic, primary.mirrors()
+        mirrored.cli.must("--stop", *mirrored.selection, "--wait")
+        for cluster in (primary, standby):
+            admin = harness.admin(cluster.bootstrap)
+            admin.create_partitions([NewPartitions(topic, 2)])[topic].result(30)
+        producer = Producer({"bootstrap.servers": primary.bootstrap})
+        producer.produce(topic, "late", partition=1)
+        assert producer.flush(30) == 0
+        back.create(topic, standby.bootstrap)
+        refused = back.run("--start", *mirrored.selection)
+        assert refused.returncode == 1 and "--discard-local-records" in refused.stderr, refused
+        back.must("--start", *mirrored.selection, "--discard-local-records", "--wait")
+        assert [row["destinationOffset"] for row in back.rows(topic, topic)] == [100, 0]

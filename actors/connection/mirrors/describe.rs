@@ -163,6 +163,7 @@ async fn report(
     let MirrorReport { state, row, high_watermark, failure, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
     described.high_watermark = high_watermark.0;
+    described.log_start_offset = partition.shared().view().map_or(-1, |view| view.log_start().0);
     if let Some(failure) = failure.filter(|_| state == MirroringState::Stopped) {
         // The advice that follows the cause no longer applies.
         let cause = failure.split(';').next().unwrap_or_default();
@@ -412,8 +413,10 @@ async fn complete(
         for (key, at, role) in unanswered {
             let reported = rows.get(&key);
             let mut row = stored_row(at, &role, stored.get(&at), reported);
-            (row.high_watermark, row.source_heard_ms) =
-                reported.map_or((-1, -1), |row| (row.high_watermark, row.source_heard_ms));
+            (row.log_start_offset, row.high_watermark, row.source_heard_ms) = reported
+                .map_or((-1, -1, -1), |it| {
+                    (it.log_start_offset, it.high_watermark, it.source_heard_ms)
+                });
             if !role.is_read_only() {
                 let failed = reported.filter(|row| row.attempt < 0);
                 row.attempt = failed.map_or(row.attempt, |failed| failed.attempt);

@@ -41,6 +41,12 @@ impl TopicNotes {
                     "offsets were not copied for groups that had members here: {groups}"
                 ));
             }
+            if let Err(groups) = join_errors(Vec::from_iter(status.groups_ahead)) {
+                problems.push(format!(
+                    "groups have read further here than at the source; unless they have moved \
+                     here, reset their offsets or they will skip records: {groups}"
+                ));
+            }
             match status.uncopied_settings {
                 Some(Ok(theirs)) => {
                     let explicit = image.configs.topic_settings(&topic.name);

@@ -228,7 +228,7 @@ impl MirrorState {
             // Requests whose callers have given up must not pile up behind a slow source.
             drop(context.shared.offset_copies.acquire().await);
             if !reply.is_closed() {
-                respond(reply, sync::copy_offsets(&context).await);
+                respond(reply, sync::before_stop(&context).await);
             }
         });
     }

@@ -234,15 +234,19 @@ impl Survey {
     /// As [`Survey::leader`], and if the source did not report its mirrors.
     pub fn facts(&self, partition: &SourcePartition) -> Result<SourceFacts, TopicFault> {
         let leader = self.leader(partition)?;
-        let row = match &self.mirrors {
-            None => None,
+        let rows = match &self.mirrors {
+            None => &BTreeMap::new(),
             Some(Err(error)) => return Err(TopicFault::Failed(error.clone())),
-            Some(Ok(mirrors)) => mirrors.rows.get(&(partition.topic.clone(), partition.partition)),
+            Some(Ok(mirrors)) => &mirrors.rows,
         };
+        let key = |index| (partition.topic.clone(), index);
+        let row = rows.get(&key(partition.partition));
+        let mut of_topic = rows.range(key(PartitionIndex(0))..=key(PartitionIndex(i32::MAX)));
         Ok(SourceFacts {
             leader_epoch: leader.epoch,
             last_mirror_epoch: row.map_or(LeaderEpoch::NONE, |row| row.last_mirror_epoch),
             last_stop: row.and_then(|row| row.last_stop),
+            has_copied_topic: of_topic.any(|(_, row)| row.last_stop.is_some()),
             mirroring_from_us: row.and_then(|row| row.active.clone()),
             is_same_topic: matches!(
                 self.topics.get(&partition.topic),

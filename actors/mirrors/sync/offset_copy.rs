@@ -130,6 +130,7 @@ fn note_topics(
                 topic.offsets_copied_at = Some(time);
             }
             topic.groups_in_use = committed.refused.get(&id).cloned().unwrap_or_default();
+            topic.groups_ahead = committed.ahead.get(&id).cloned().unwrap_or_default();
         });
     }
 }

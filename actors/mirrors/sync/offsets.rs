@@ -53,6 +53,8 @@ pub(super) struct Committed {
     in_use: Vec<String>,
     /// The same groups, by the topics in which their offsets were refused.
     pub(super) refused: BTreeMap<TopicId, BTreeSet<String>>,
+    /// Groups that stay ahead of the source's, by topic.
+    pub(super) ahead: BTreeMap<TopicId, BTreeSet<String>>,
     /// Partitions in which an offset is still to be copied.
     pub(super) incomplete: BTreeSet<TopicIdPartition>,
 }
@@ -115,6 +117,10 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
                     None => changes.end_deferral(*id, group),
                 }
                 changes.note(*id, group, found.offset, now);
+                let is_ahead = known[group].get(id).is_some_and(|here| *here > found.offset);
+                if is_ahead && !due[group].contains_key(id) {
+                    committed.ahead.entry(id.topic_id).or_default().insert(group.clone());
+                }
             } else {
                 committed.incomplete.insert(*id);
             }

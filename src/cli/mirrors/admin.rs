@@ -472,6 +472,7 @@ fn partition_row(
         cut_offset: partition.cut_offset,
         copy_incomplete: partition.copy_incomplete,
         high_watermark: partition.high_watermark,
+        log_start_offset: partition.log_start_offset,
         source_heard_ms: partition.source_heard_ms,
         ..PartitionRow::default()
     }

@@ -9,6 +9,9 @@ use super::admin::{MirrorAdmin, TopicPreview, TopicRequest};
 use super::count::Count;
 use super::start::{in_the_way, incomparable, notes, to_be_stopped};
 
+const FOLLOWS_DELETIONS: &str = "Old records that the source has deleted would be deleted here \
+                                 too, whatever the retention here is.";
+
 /// Previews `--start`, with or without `--discard-local-records`.
 pub async fn start(
     admin: &MirrorAdmin,
@@ -36,6 +39,9 @@ pub async fn start(
         });
     }
     outcome.notes.extend(notes(previews.iter().map(|preview| &preview.outcome)));
+    if !existing.is_empty() {
+        outcome.notes.push(FOLLOWS_DELETIONS.to_owned());
+    }
     outcome.notes.extend(to_be_stopped(admin, request, "would be").await);
     let keeps_some = !discard && previews.iter().any(|one| in_the_way(one).is_some());
     if keeps_some || !incomparable(&previews).is_empty() {
@@ -86,7 +92,7 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
             "Topic {topic} would be mirrored. Whether it has records that the source lacks is not \
              known yet."
         )),
-        None => Ok(format!("Topic {topic} would be mirrored, and no record would be discarded.")),
+        None => Ok(format!("Topic {topic} would be mirrored, and nothing would be truncated.")),
     }
 }
 

@@ -40,6 +40,8 @@ pub struct PartitionRow {
     pub copy_incomplete: bool,
     /// The first offset that consumers cannot read here yet; -1 if unknown.
     pub high_watermark: i64,
+    /// The log start here; -1 if unknown.
+    pub log_start_offset: i64,
     /// When the source last confirmed its offset, in ms since 1970; -1 if unknown.
     pub source_heard_ms: i64,
     /// The time that the groups' copied offsets in this topic date from; -1 if unknown, and -2 if
@@ -193,6 +195,7 @@ pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
         cut_offset: -1,
         copy_incomplete: false,
         high_watermark: 100 - lag,
+        log_start_offset: 0,
         source_heard_ms: -1,
         offsets_copied_ms: -1,
         topic_problems: Vec::new(),

@@ -162,6 +162,8 @@ pub struct SourceFacts {
     pub mirroring_from_us: Option<String>,
     /// Where the source last stopped copying this log, if it reports that.
     pub last_stop: Option<Stop>,
+    /// Whether the source reports a stop for any partition of the topic.
+    pub has_copied_topic: bool,
     /// Whether the source named the topic's id, and it is ours. Without ids, a topic created again
     /// looks like the old one.
     pub is_same_topic: bool,

@@ -28,6 +28,7 @@ fn a_log_that_was_never_a_copy_ends_with_the_reason() {
         last_mirror_epoch: LeaderEpoch::NONE,
         last_stop: None,
         mirroring_from_us: None,
+        has_copied_topic: false,
         is_same_topic: true,
     };
     let (leader_epoch, desired) = (LeaderEpoch(3), DesiredState::Active);

@@ -238,6 +238,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
                 end: words.offset("copied"),
             }),
             mirroring_from_us: words.values.get("loop").map(|name| (*name).to_owned()),
+            has_copied_topic: words.values.contains_key("copied"),
             is_same_topic: !words.has("without-id"),
         })
         .into(),

@@ -266,6 +266,7 @@ mod tests {
             partition_index: 0,
             high_watermark: 100,
             last_stable_offset: 100,
+            log_start_offset: 0,
         }];
         let groups = vec![SourceGroupStatus { group_id: "g".to_owned(), ..Default::default() }];
         let mut status = SourceStatus { partitions, groups, ..SourceStatus::default() };

@@ -38,7 +38,7 @@ impl<'a> Report<'a> {
         let mut losses = Vec::new();
         for row in &description.rows {
             let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
-            let is_growing = source.growing.contains(&row.topic);
+            let is_growing = source.may_grow(&row.topic);
             let records = match (copied_end(row), end) {
                 (None, _) => Count::Unknown,
                 (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
@@ -59,7 +59,7 @@ impl<'a> Report<'a> {
                 source_heard_ms: source.status.heard_ms,
                 ..PartitionRow::default()
             };
-            let records = Count::new(end, !source.growing.contains(topic));
+            let records = Count::new(end, !source.may_grow(topic));
             losses.push(Loss { row, records, is_fresh: true });
         }
         losses.sort_by_cached_key(|loss| (loss.row.topic.clone(), loss.row.partition));
@@ -112,6 +112,9 @@ impl<'a> Report<'a> {
         if let Some(error) = status.errors.first() {
             lines.push(format!("The source could not be checked: {error}"));
         }
+        if self.source.is_unconfirmed {
+            lines.push("It did not answer again in time, and may still be written to.".to_owned());
+        }
         let stale = self.losses.iter().filter(|loss| !loss.is_fresh).map(|loss| &loss.row);
         let stale: Vec<&PartitionRow> = stale.collect();
         if !stale.is_empty() {
@@ -122,6 +125,13 @@ impl<'a> Report<'a> {
             ));
         }
         for (topic, _, losses) in self.topics() {
+            let truncated: i64 = losses.iter().map(|loss| loss.row.records_cut).sum();
+            if truncated > 0 {
+                lines.push(format!(
+                    "Topic {topic}: mirroring has truncated {truncated} record(s) here that the \
+                     source did not have."
+                ));
+            }
             let stopped = losses.iter().filter(|loss| loss.row.is(MirroringState::Stopped));
             let ids: BTreeSet<&i64> =
                 stopped.flat_map(|loss| &loss.row.aborted_producers).collect();
@@ -139,13 +149,17 @@ impl<'a> Report<'a> {
     /// A warning for each stopped topic that is known to lack records.
     pub fn loss_warnings(&self) -> Vec<String> {
         let warnings = self.topics().filter_map(|(topic, records, losses)| {
-            let is_first_copy = losses.iter().any(|Loss { row, records, .. }| {
-                let is_unfetched = row.source_offset < 0 && copied_end(row) == Some(0);
-                *records != Count::Exact(0) && (row.copy_incomplete || is_unfetched)
-            });
+            let is_first_copy = losses
+                .iter()
+                .any(|loss| loss.records != Count::Exact(0) && loss.row.copy_incomplete);
+            let is_empty = losses.iter().all(|loss| copied_end(&loss.row) == Some(0));
             let early = "was stopped before its first copy was complete";
             let lacks = format!("lacks {records} record(s) of the source");
             match (is_first_copy, records.minimum()) {
+                (false, 0) if is_empty && records == Count::Unknown => Some(format!(
+                    "Warning: topic {topic} is empty here, and it is not known whether the source \
+                     had records."
+                )),
                 (false, 0) => None,
                 (false, _) => Some(format!("Warning: topic {topic} {lacks}.")),
                 (true, 0) => Some(format!("Warning: topic {topic} {early}.")),
@@ -177,6 +191,14 @@ impl<'a> Report<'a> {
             let places = problems::places_of(&absent);
             lines.push(format!("partitions exist only at the source: {places}"));
         }
+        let short = self.starting_later();
+        if !short.is_empty() {
+            lines.push(format!(
+                "the source still has older records that were deleted here, and are not counted \
+                 as lost: {}. Only a new copy, after deleting the topic here, brings them back.",
+                problems::places_of(&short)
+            ));
+        }
         let failed = self.description.rows.iter().filter(|row| row.is(MirroringState::Failed));
         lines.extend(problems::lines(&failed.cloned().collect::<Vec<_>>(), &BTreeMap::new()));
         lines.extend(problems::of_topics(&self.description.rows));
@@ -199,6 +221,7 @@ impl<'a> Report<'a> {
                 "lastMirrorEpoch": if is_stopped { row.last_mirror_epoch } else { -1 },
                 "abortedProducers": is_stopped.then_some(&row.aborted_producers),
                 "recordsLost": records.json(),
+                "recordsTruncated": row.records_cut,
                 "sourceHeardMs": row.source_heard_ms,
                 "offsetsCopiedMs": row.offsets_copied_ms,
             })
@@ -209,9 +232,24 @@ impl<'a> Report<'a> {
                 "answered": self.source.status.heard_ms >= 0,
                 "errors": self.source.status.errors,
                 "growingTopics": self.source.growing,
+                "topicsWithOlderRecords":
+                    BTreeSet::from_iter(self.starting_later().iter().map(|row| &row.topic)),
                 "unmirroredTopics": self.unmirrored(),
             },
         })
+    }
+
+    /// The partitions whose log starts later here than at the source.
+    fn starting_later(&self) -> Vec<&PartitionRow> {
+        let partitions = self.source.status.partitions.iter();
+        let starts: BTreeMap<(&str, i32), i64> = partitions
+            .map(|it| ((it.topic_name.as_str(), it.partition_index), it.log_start_offset))
+            .collect();
+        let rows = self.description.rows.iter().filter(|row| {
+            let start = starts.get(&(row.topic.as_str(), row.partition));
+            start.is_some_and(|start| (0..row.log_start_offset).contains(start))
+        });
+        rows.collect()
     }
 
     fn unmirrored(&self) -> Vec<&str> {
@@ -260,6 +298,7 @@ mod tests {
                 partition_index,
                 high_watermark: *end,
                 last_stable_offset: *end,
+                log_start_offset: 0,
             });
         let status =
             SourceStatus { heard_ms: 0, partitions: partitions.collect(), ..Default::default() };
@@ -287,6 +326,8 @@ mod tests {
         assert_eq!(report(stopped(0), &source(&[600])).0, "500");
         let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
         assert_eq!(report(stopped(0), &growing).0, "at least 500");
+        let unconfirmed = Observation { is_unconfirmed: true, ..source(&[600]) };
+        assert_eq!(report(stopped(0), &unconfirmed).0, "at least 500");
         assert_eq!(report(stopped(0), &source(&[40])).0, "?", "the source has lost records");
     }
 
@@ -302,7 +343,10 @@ mod tests {
         let unfetched =
             PartitionRow { source_offset: -1, lag: -1, last_mirror_epoch: -1, ..stopped(100) };
         let (lost, text) = report(unfetched.clone(), &Observation::default());
-        assert!(lost == "?" && text.contains("before its first copy was complete"), "{text}");
+        assert!(lost == "?" && text.contains("is empty here"), "{text}");
+        let (_, text) =
+            report(PartitionRow { copy_incomplete: true, ..stopped(7) }, &source(&[100]));
+        assert!(text.contains("before its first copy was complete"), "{text}");
         let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));
         assert!(lost == "?" && !text.contains("Warning"), "{text}");
     }
@@ -315,6 +359,15 @@ mod tests {
             let (lost, text) = report(row, &source(&[100]));
             assert!(lost == "at least 0" && text.contains("the logs differ"), "{lost}: {text}");
         }
+    }
+
+    #[test]
+    fn truncated_and_deleted_records_are_named() {
+        let row = PartitionRow { records_cut: 50, log_start_offset: 80, ..stopped(0) };
+        let (_, text) = report(row, &source(&[100]));
+        assert!(text.contains("truncated 50 record(s)"), "{text}");
+        assert!(text.contains("older records that were deleted here"), "{text}");
+        assert!(!report(stopped(0), &source(&[100])).1.contains("record"));
     }
 
     #[test]

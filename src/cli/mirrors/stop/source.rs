@@ -22,6 +22,15 @@ pub struct Observation {
     pub status: SourceStatus,
     /// The topics that grew between two responses.
     pub growing: BTreeSet<String>,
+    /// The second response did not arrive, so any topic may be growing.
+    pub is_unconfirmed: bool,
+}
+
+impl Observation {
+    /// Whether the source may have more of a topic than it reported.
+    pub fn may_grow(&self, topic: &str) -> bool {
+        self.is_unconfirmed || self.growing.contains(topic)
+    }
 }
 
 /// Queries the source about `topics`, and again after `window` unless that is zero.
@@ -45,15 +54,16 @@ pub async fn observe(
         status
     };
     let first = query().await;
-    if !first.partitions.is_empty() && !window.is_zero() {
-        // A distant source needs as long again for its second response.
-        sleep_until(began + window.min(DEADLINE.saturating_sub(began.elapsed() * 2))).await;
-        let second = query().await;
-        if second.heard_ms >= 0 {
-            return Observation { growing: growing(&first, &second), status: second };
-        }
+    if first.partitions.is_empty() || window.is_zero() {
+        return Observation { status: first, ..Observation::default() };
     }
-    Observation { status: first, growing: BTreeSet::new() }
+    // A distant source needs as long again for its second response.
+    sleep_until(began + window.min(DEADLINE.saturating_sub(began.elapsed() * 2))).await;
+    let second = query().await;
+    if second.heard_ms < 0 {
+        return Observation { status: first, growing: BTreeSet::new(), is_unconfirmed: true };
+    }
+    Observation { growing: growing(&first, &second), status: second, is_unconfirmed: false }
 }
 
 /// The high watermark of each partition; -1 if unknown.
