@@ -216,7 +216,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         context.session = Arc::new(session);
         let budget = broker.request_budget(listener);
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
-        let mut frames = FrameReader::new(reading, frame_bytes_max, budget.clone());
+        let frame_budget = sasl::request_budget(&context).clone();
+        let mut frames = FrameReader::new(reading, frame_bytes_max, frame_budget);
         let login_overdue = sasl::require_login(&mut context, &mut frames);
         let idle_max = broker.host.config.network.connections_max_idle;
         let (holding, throttle) = (Holding::default(), Throttle::default());

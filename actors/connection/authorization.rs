@@ -134,6 +134,10 @@ fn check_whole(
         Rule::Cluster(operation) | Rule::ClusterIfController(operation) => {
             access.check_cluster(operation)
         }
+        // The caller could probe for the ids of hidden topics, or take one before a mirror does.
+        Rule::TopicsOrCluster(..) if chooses_topic_id(request) => {
+            access.check_cluster(Operation::ClusterAction)
+        }
         Rule::GroupAndTopics(operation, _) => check(operation, Group, group_of(request)),
         Rule::Mirror(operation) => check(operation, ClusterMirror, mirror_of(request).0),
         Rule::MirrorAndTopics(on_mirror, on_topics) => {
@@ -182,6 +186,10 @@ fn mirror_of(request: &Request) -> (Option<&str>, Vec<&str>) {
         Request::ResumeMirrorTopics(it) => with_topics!(it),
         _ => (None, Vec::new()),
     }
+}
+
+fn chooses_topic_id(request: &Request) -> bool {
+    matches!(request, Request::CreateTopics(it) if it.topics.iter().any(|it| it.mirror_info.is_some()))
 }
 
 fn refuse_whole(

@@ -54,10 +54,11 @@ pub fn refused(request: &Request, error: &Error) -> Response {
             CreatePartitionsResponse { results: topics.collect(), ..Default::default() }.into()
         }
         Request::ElectLeaders(request) => {
+            // Without the message, which would be copied for every four bytes of the request.
             let refused = |partition: &i32| PartitionResult {
                 partition_id: *partition,
                 error_code,
-                error_message: error_message.clone(),
+                error_message: None,
             };
             let topics = request.topic_partitions.iter().flatten();
             let results = topics.map(|topic| ReplicaElectionResult {

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 
 use super::context::RequestContext;
 use super::holding::Holding;
+use super::listener_purpose::ListenerPurpose;
 use super::login::{Failure, Login, Stage, refusal};
 use super::scram_credentials::credential_of;
 use super::session::Session;
@@ -84,11 +85,15 @@ pub(super) fn require_login<R: AsyncRead + Unpin>(
     }
 }
 
-/// The memory for a connection's requests. Before its login, it takes none from other clients.
+/// The memory for a connection's requests. Before its login, it takes none from other clients,
+/// and only nodes share the memory that the quorum depends on.
 pub(super) fn request_budget(context: &RequestContext) -> &ByteBudget {
     match &context.login {
         Some(login) if login.user().is_none() => &login.listener.budget,
-        _ => context.broker.request_budget(context.listener),
+        _ if context.is_broker() && context.access().is_node() => {
+            context.broker.request_budget(context.listener)
+        }
+        _ => context.broker.request_budget(ListenerPurpose::Client),
     }
 }
 

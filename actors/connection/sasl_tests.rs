@@ -226,3 +226,15 @@ async fn request_before_a_login_needs_no_memory_of_other_clients() {
     assert!(all.overdraws());
     assert_eq!(Client::connect(&nodes).handshake(&"x".repeat(30_000), 1).await, Some(33));
 }
+
+#[tokio::test]
+async fn user_without_cluster_action_takes_no_memory_from_the_quorum() {
+    let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let nodes = TestNodes::start(1, on).await;
+    let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::Controller);
+    let of_quorum = nodes.node(1).request_budget(listener);
+    let user = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
+    let peer = RequestContext { session: Arc::new(Session::internal()), ..user.clone() };
+    assert!(std::ptr::eq(request_budget(&peer), of_quorum));
+    assert!(!std::ptr::eq(request_budget(&user), of_quorum));
+}

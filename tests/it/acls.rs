@@ -281,3 +281,24 @@ async fn a_fetch_session_serves_only_its_owner_and_keeps_no_long_names() {
     fetch("bob", next(-1)).await;
     assert_eq!(fetch(ADMIN, next(1)).await.responses[0].topic.len(), 256);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_nodes_choose_the_id_of_a_new_topic() {
+    let fixture = secured("acl-topic-id", 1, LinkMode::Local, &[]).await;
+    let alice = caller(fixture.any(), "alice", false);
+    for (right, code) in [(Create, 31), (ClusterAction, 0)] {
+        grant(&fixture, "alice", &[(Cluster, right)]).await;
+        let topic = create_topics_request::CreatableTopic {
+            name: "chosen".to_owned(),
+            num_partitions: 1,
+            replication_factor: 1,
+            mirror_info: Some(create_topics_request::MirrorInfo {
+                topic_id: "00000000-0000-0000-0000-0000000000aa".parse().unwrap(),
+            }),
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let response = call(&alice, 8, request.into()).await.unwrap();
+        assert_eq!(CreateTopicsResponse::try_from(response).unwrap().topics[0].error_code, code);
+    }
+}
