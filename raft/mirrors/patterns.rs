@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use config::schema::{Valid, split_list};
-use mirror::patterns::PatternSet;
+use mirror::patterns::{PatternSet, ends_discovery};
 use protocol::reader::STRING_BYTES_MAX;
 
 use crate::acl::{ACL_INCLUDE, AclRules};
@@ -67,10 +67,9 @@ pub(crate) fn check_setting(name: &str, value: &str) -> Result<(), Error> {
 
 /// A mirror's settings after a Stop of these patterns, which then discover no more topics.
 pub(super) fn without_included(before: &ExplicitSettings, stopped: &[String]) -> ExplicitSettings {
-    let stopped: BTreeSet<&str> = stopped.iter().map(|pattern| pattern.trim()).collect();
     let included = before.get(INCLUDE).map(|list| split_list(list)).unwrap_or_default();
     let (removed, kept): (Vec<String>, Vec<String>) =
-        included.into_iter().partition(|pattern| stopped.contains(pattern.as_str()));
+        included.into_iter().partition(|pattern| ends_discovery(stopped, pattern));
     let mut after = before.clone();
     if !removed.is_empty() {
         after.insert(INCLUDE.to_owned(), kept.join(","));

@@ -57,7 +57,7 @@ Examples:
 source.properties needs at least bootstrap.servers, the source's addresses.
 
 Patterns are Java's regular expressions without look-around and back-references.
-A started pattern discovers new topics until --stop is given the same pattern.
+A started pattern discovers new topics until --stop is given it, or '.*'.
 
 On another implementation of KIP-1279, --dry-run, --export and --drain are
 refused, and a topic that exists starts only with --discard-local-records.

@@ -117,6 +117,13 @@ pub fn is_literal(argument: &str) -> bool {
     names::name_fault(argument).is_none()
 }
 
+/// Whether a stop of these patterns ends the discovery of topics by `included`: it names that
+/// pattern, or stops everything.
+#[must_use]
+pub fn ends_discovery(stopped: &[String], included: &str) -> bool {
+    stopped.iter().any(|pattern| [included, ".*"].contains(&pattern.trim()))
+}
+
 /// The regular expression that a pattern stands for.
 fn expression(pattern: &str) -> String {
     java_regex::translate(if pattern == "*" { ".*" } else { pattern })

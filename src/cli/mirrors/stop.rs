@@ -25,7 +25,7 @@ use crate::cli::columns::{paragraph, terminal_width};
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long the source is watched for writes.
-const WRITE_WINDOW: Duration = Duration::from_millis(700);
+const WRITE_WINDOW: Duration = Duration::from_millis(500);
 
 /// Runs `--stop` in any of its modes.
 pub async fn run(
@@ -67,7 +67,17 @@ pub async fn run(
     if !earlier.is_empty() {
         outcome.notes.push(format!("These topics were stopped already: {}", some_of(&earlier)));
     }
-    let source = source::observe(admin, request, &running, window).await;
+    let mut source = source::observe(admin, request, &names.into_iter().collect(), window).await;
+    let grown = source.remove_moved_ends(&description.rows, &running);
+    if !grown.is_empty() {
+        let is_undrained = matches!(mode, StopMode::Drain { .. }) && running.is_empty();
+        let lines = if is_undrained { &mut outcome.failures } else { &mut outcome.notes };
+        lines.push(format!(
+            "The source has records past the earlier stop of {}. Unless it has mirrored them from \
+             here, they are missing here.",
+            some_of(&grown)
+        ));
+    }
     let report = Report::new(&description, &source);
     outcome.notes.extend(report.loss_warnings().into_iter().chain(report.warnings()));
     if mode == StopMode::Briefly {

@@ -1,10 +1,10 @@
 //! What a stop means for topics that appear at the source later: its own patterns are removed from
-//! `mirror.topics.include`, and all others go on discovering topics.
+//! `mirror.topics.include`, and all others go on discovering topics. `.*` removes them all.
 
 use std::time::Duration;
 
 use config::schema::split_list;
-use mirror::patterns::{PatternSet, is_literal};
+use mirror::patterns::{PatternSet, ends_discovery, is_literal};
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 
@@ -51,8 +51,10 @@ pub fn outcome(
     if included.is_none() {
         notes.push(format!("{INCLUDE} could not be read: patterns may go on discovering topics."));
     }
-    let (removed, kept): (Vec<String>, Vec<String>) =
-        included.into_iter().flatten().partition(|it| request.topics.patterns.contains(it));
+    let (removed, kept): (Vec<String>, Vec<String>) = included
+        .into_iter()
+        .flatten()
+        .partition(|it| ends_discovery(&request.topics.patterns, it));
     if !removed.is_empty() {
         notes.push(format!("These patterns {are} removed from {INCLUDE}: {}", removed.join(",")));
         if topics.is_empty() {
@@ -61,7 +63,9 @@ pub fn outcome(
     }
     // Otherwise the outcome already says that nothing matches.
     if !topics.is_empty() || !removed.is_empty() {
-        let others = request.topics.patterns.iter().filter(|pattern| !removed.contains(pattern));
+        let others = request.topics.patterns.iter().filter(|pattern| {
+            !removed.iter().any(|it| ends_discovery(std::slice::from_ref(pattern), it))
+        });
         outcome.failures.extend(others.filter(|pattern| matches_none(pattern, topics)).map(
             |pattern| {
                 format!("Pattern '{pattern}' matches no topic of mirror {}.", request.mirror)

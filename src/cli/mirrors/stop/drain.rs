@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use mirror::MirroringState;
+use mirror::patterns::ends_discovery;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
 
@@ -37,11 +38,12 @@ pub async fn wait(
     timeout: Option<Duration>,
 ) -> Result<Vec<String>> {
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
-    let mut active = vec!["the first response".to_owned()];
+    let mut active = vec!["the source's first response".to_owned()];
     let draining = async {
         let outcomes = super::preview(admin, request).await?;
         let included = discovery::included(admin, request.mirror).await;
-        let discovers = included.iter().flatten().any(|it| request.topics.patterns.contains(it));
+        let discovers =
+            included.iter().flatten().any(|it| ends_discovery(&request.topics.patterns, it));
         let mut failures = discovery::outcome(request, &outcomes, included, "would be").failures;
         if !failures.is_empty() {
             failures.push("Nothing was stopped.".to_owned());

@@ -8,6 +8,7 @@ use protocol::messages::describe_mirrors_response::SourceStatus;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::cli::mirrors::admin::{MirrorAdmin, TopicRequest};
+use crate::cli::mirrors::render::PartitionRow;
 
 /// Time limit for everything: in a disaster, the operator is waiting.
 const DEADLINE: Duration = Duration::from_secs(1);
@@ -27,6 +28,24 @@ pub struct Observation {
 }
 
 impl Observation {
+    /// Forgets the ends of topics that were stopped earlier, unless they are where the copy ended:
+    /// the source may have mirrored those topics back. Returns the ones that have grown there.
+    pub fn remove_moved_ends<'a>(
+        &mut self,
+        rows: &'a [PartitionRow],
+        running: &BTreeSet<&str>,
+    ) -> Vec<&'a str> {
+        let (mut moved, mut grown, ends) = (BTreeSet::new(), BTreeSet::new(), ends(&self.status));
+        for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
+            let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
+            moved.extend((end != row.last_mirrored_offset + 1).then_some(row.topic.as_str()));
+            grown.extend((end > row.last_mirrored_offset + 1).then_some(row.topic.as_str()));
+        }
+        self.status.partitions.retain(|partition| !moved.contains(partition.topic_name.as_str()));
+        self.growing.retain(|topic| !moved.contains(topic.as_str()));
+        grown.into_iter().collect()
+    }
+
     /// Whether the source may have more of a topic than it reported.
     pub fn may_grow(&self, topic: &str) -> bool {
         self.is_unconfirmed || self.growing.contains(topic)
