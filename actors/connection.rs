@@ -214,7 +214,8 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let node = Arc::clone(&broker);
         let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
         context.session = Arc::new(session);
-        let budget = broker.request_budget(listener);
+        // Callers other than nodes take the clients' memory on every listener.
+        let budgets = [listener, ListenerPurpose::Client].map(|it| broker.request_budget(it));
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
         let frame_budget = sasl::request_budget(&context).clone();
         let mut frames = FrameReader::new(reading, frame_bytes_max, frame_budget);
@@ -230,7 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 overdue = login_overdue => Err(overdue),
                 read = reads => read,
                 written = writes => written,
-                held = holding.until_overdue(budget) => {
+                held = holding.until_overdue(&budgets) => {
                     Err(Error::HoldsMemory { for_ms: held.as_millis() })
                 }
                 idle = until_idle(&traffic, idle_max) => idle,

@@ -189,7 +189,8 @@ fn mirror_of(request: &Request) -> (Option<&str>, Vec<&str>) {
 }
 
 fn chooses_topic_id(request: &Request) -> bool {
-    matches!(request, Request::CreateTopics(it) if it.topics.iter().any(|it| it.mirror_info.is_some()))
+    let Request::CreateTopics(request) = request else { return false };
+    request.topics.iter().any(|topic| topic.mirror_info.is_some())
 }
 
 fn refuse_whole(

@@ -61,13 +61,14 @@ impl Holding {
     /// Waits until requests have held too much for too long while others waited for memory, and
     /// returns how long. A Fetch may wait for weeks, or its response for a client that does not
     /// read, while the requests behind it keep their memory.
-    pub(super) async fn until_overdue(&self, budget: &ByteBudget) -> Duration {
+    pub(super) async fn until_overdue(&self, budgets: &[&ByteBudget]) -> Duration {
         loop {
             self.0.more.notified().await;
             let mut short = Duration::ZERO;
             while !self.0.granted.lock().is_empty() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                short = if budget.has_waiters() { short + CHECK_INTERVAL } else { Duration::ZERO };
+                let is_short = budgets.iter().any(|budget| budget.has_waiters());
+                short = if is_short { short + CHECK_INTERVAL } else { Duration::ZERO };
                 if let Some(held) = self.held_too_long(short) {
                     return held;
                 }
@@ -108,7 +109,7 @@ mod tests {
         let much = granted(&budget, 99 * MIB).await;
         let little = granted(&budget, MIB / 4).await;
         let held = (large.hold(much.bytes()), small.hold(little.bytes()));
-        let alone = tokio::time::timeout(LONG, large.until_overdue(&budget)).await;
+        let alone = tokio::time::timeout(LONG, large.until_overdue(&[&budget])).await;
         assert!(alone.is_err(), "nobody else needs it");
 
         let overdrawn = granted(&budget, 90 * MIB).await;
@@ -126,8 +127,8 @@ mod tests {
         small.0.more.notify_one();
         tokio::select! {
             biased;
-            held = large.until_overdue(&budget) => assert_eq!(held, HELD_MIN),
-            _ = small.until_overdue(&budget) => panic!("it holds next to nothing"),
+            held = large.until_overdue(&[&budget]) => assert_eq!(held, HELD_MIN),
+            _ = small.until_overdue(&[&budget]) => panic!("it holds next to nothing"),
             () = busy => {}
         }
         drop((held, much, overdrawn));

@@ -87,12 +87,14 @@ pub async fn run(context: SyncContext) {
 /// # Errors
 /// The source does not answer, or as [`copy_offsets`].
 pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, String> {
+    let permit = context.shared.offset_copies.acquire().await;
     let (config, _survey) = survey_source(context).await?;
     Box::pin(acls::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
     let result = settings::sync(context, &config, &copied).await.map(|()| None);
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
+    drop(permit);
     copy_offsets(context).await
 }
 

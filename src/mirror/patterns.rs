@@ -121,7 +121,7 @@ pub fn is_literal(argument: &str) -> bool {
 /// pattern, or stops everything.
 #[must_use]
 pub fn ends_discovery(stopped: &[String], included: &str) -> bool {
-    stopped.iter().any(|pattern| [included, ".*"].contains(&pattern.trim()))
+    stopped.iter().any(|pattern| [included, ".*", "*"].contains(&pattern.trim()))
 }
 
 /// The regular expression that a pattern stands for.

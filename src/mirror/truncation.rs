@@ -83,7 +83,9 @@ pub fn limit(
         }
         _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
         // The partition was added after the source's last sync, so none of it was copied.
-        _ if source.has_copied_topic => (Offset::ZERO, true, LeaderEpoch::NONE),
+        _ if source.has_copied_topic && source.is_same_topic => {
+            (Offset::ZERO, true, LeaderEpoch::NONE)
+        }
         _ => return None,
     };
     Some((CommonPrefix { end: end.min(log.end), is_proven }, epoch))

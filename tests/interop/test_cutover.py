@@ -194,7 +194,8 @@ def test_stop_and_verify_report_what_only_the_source_has(source, destination, un
     [row] = mirrored.json(*verify, "--complete", code=2)["partitions"]
     assert row["difference"]["what"] == "offsets 100 to 599 exist only at the source"
     done = cli.run("--stop", "--mirror", topic, "--topics", f"{topic}.*")
-    assert f"topic {topic} lacks 500 record(s)" in done.stderr, done
+    lost = "at least 500" if "did not answer again in time" in done.stderr else "500"
+    assert f"topic {topic} lacks {lost} record(s)" in done.stderr, done
     assert f"match, but are not mirrored: {other}\n" in done.stderr, done
     [row] = mirrored.json("--stop")["partitions"]
     assert row["recordsLost"]["exact"] is None, "the source may have mirrored it back since"

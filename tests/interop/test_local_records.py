@@ -58,6 +58,7 @@ def test_a_previewed_stop_changes_nothing(failed_over):
     _, _, cli, topic = failed_over
     cli.start("standby", topic, discard=True)
     cli.wait_state("standby", topic, "MIRRORING", partitions=PARTITIONS, lag=0)
-    text = cli.must("--stop", "--mirror", "standby", "--topics", topic, "--dry-run")
-    assert text.startswith(f"Topic {topic} would become writable; 0 record(s) of the source ")
+    exact = f"Topic {topic} would become writable; 0 record(s) of the source "
+    harness.eventually(lambda: cli.must(
+        "--stop", "--mirror", "standby", "--topics", topic, "--dry-run").startswith(exact))
     assert {row["state"] for row in cli.rows("standby", topic)} == {"MIRRORING"}

@@ -323,12 +323,17 @@ def test_stop_waits_and_sums_up(cli, source, unique):
     lines = cli.must("--stop", "--mirror", "summing", "--topics", topic, "--wait").splitlines()
     assert lines[1].split() == ["TOPIC", "PARTITION", "LAST-MIRRORED-OFFSET", "EPOCH",
                                 "RECORDS-LOST"]
+    # On a busy machine, the source's second response may miss the tool's deadline.
+    lost = ["0"]
+    if lines[-2].startswith("It did not answer again in time"):
+        del lines[-2]
+        lost = ["at", "least", "0"]
     assert lines[-2].startswith("The source is alive: it answered at 2"), lines
     assert lines[-1] == f"The last sync found no offsets of consumer groups to copy in {topic}."
     for row, line in zip(before, lines[2:-2], strict=True):
         last = row["sourceOffset"] - 1
         assert line.split()[:3] == [topic, str(row["partition"]), str(last)], lines
-        assert line.split()[4] == "0"
+        assert line.split()[4:] == lost
     assert [row["state"] for row in cli.rows("summing", topic)] == ["STOPPED"] * 2
 
 

@@ -413,10 +413,9 @@ async fn complete(
         for (key, at, role) in unanswered {
             let reported = rows.get(&key);
             let mut row = stored_row(at, &role, stored.get(&at), reported);
-            (row.log_start_offset, row.high_watermark, row.source_heard_ms) = reported
-                .map_or((-1, -1, -1), |it| {
-                    (it.log_start_offset, it.high_watermark, it.source_heard_ms)
-                });
+            row.log_start_offset = reported.map_or(-1, |row| row.log_start_offset);
+            row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
+            row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);
             if !role.is_read_only() {
                 let failed = reported.filter(|row| row.attempt < 0);
                 row.attempt = failed.map_or(row.attempt, |failed| failed.attempt);

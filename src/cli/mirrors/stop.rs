@@ -69,8 +69,11 @@ pub async fn run(
     }
     let mut source = source::observe(admin, request, &names.into_iter().collect(), window).await;
     let grown = source.remove_moved_ends(&description.rows, &running);
+    let is_undrained = matches!(mode, StopMode::Drain { .. }) && running.is_empty();
+    if is_undrained && source.status.heard_ms < 0 {
+        outcome.failures.push("Nothing was drained, and the source does not answer.".to_owned());
+    }
     if !grown.is_empty() {
-        let is_undrained = matches!(mode, StopMode::Drain { .. }) && running.is_empty();
         let lines = if is_undrained { &mut outcome.failures } else { &mut outcome.notes };
         lines.push(format!(
             "The source has records past the earlier stop of {}. Unless it has mirrored them from \

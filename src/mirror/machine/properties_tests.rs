@@ -99,21 +99,21 @@ fn error() -> impl Strategy<Value = SourceError> {
 
 fn source() -> impl Strategy<Value = SourceEvent> {
     prop_oneof![
-            4 => (epoch(), epoch(), any::<bool>()).prop_map(|(leader, lme, looping)| {
-                SourceEvent::Facts(SourceFacts {
-                    leader_epoch: leader,
-                    last_mirror_epoch: lme,
-                    last_stop: looping.then_some(Stop { leader_epoch: leader, end: Offset(3) }),
-                    mirroring_from_us: (looping && leader.0 % 4 == 0).then(|| "back".into()),
-                    has_copied_topic: looping,
-    is_same_topic: leader.0 % 3 != 0,
-                })
-            }),
-            2 => (offset(), any::<bool>())
-                .prop_map(|(end, is_proven)| SourceEvent::Compared(CommonPrefix { end, is_proven })),
-            3 => error().prop_map(SourceEvent::Failed),
-            1 => Just(SourceEvent::Reached),
-        ]
+        4 => (epoch(), epoch(), any::<bool>()).prop_map(|(leader, lme, looping)| {
+            SourceEvent::Facts(SourceFacts {
+                leader_epoch: leader,
+                last_mirror_epoch: lme,
+                last_stop: looping.then_some(Stop { leader_epoch: leader, end: Offset(3) }),
+                mirroring_from_us: (looping && leader.0 % 4 == 0).then(|| "back".into()),
+                has_copied_topic: looping,
+                is_same_topic: leader.0 % 3 != 0,
+            })
+        }),
+        2 => (offset(), any::<bool>())
+            .prop_map(|(end, is_proven)| SourceEvent::Compared(CommonPrefix { end, is_proven })),
+        3 => error().prop_map(SourceEvent::Failed),
+        1 => Just(SourceEvent::Reached),
+    ]
 }
 
 fn logs() -> impl Strategy<Value = LogEvent> {

@@ -128,8 +128,8 @@ impl<'a> Report<'a> {
             let truncated: i64 = losses.iter().map(|loss| loss.row.records_cut).sum();
             if truncated > 0 {
                 lines.push(format!(
-                    "Topic {topic}: mirroring has truncated {truncated} record(s) here that the \
-                     source did not have."
+                    "Topic {topic}: mirroring has truncated {truncated} record(s) here to agree \
+                     with the source."
                 ));
             }
             let stopped = losses.iter().filter(|loss| loss.row.is(MirroringState::Stopped));
@@ -202,10 +202,16 @@ impl<'a> Report<'a> {
         let failed = self.description.rows.iter().filter(|row| row.is(MirroringState::Failed));
         lines.extend(problems::lines(&failed.cloned().collect::<Vec<_>>(), &BTreeMap::new()));
         lines.extend(problems::of_topics(&self.description.rows));
-        let offsets = self.description.syncs.values().flatten();
-        let offsets = offsets.filter(|sync| sync.name == syncs::GROUP_OFFSETS);
-        let errors = offsets.filter_map(|sync| sync.last_error.as_ref());
-        lines.extend(errors.map(|error| format!("the last sync of group offsets: {error}")));
+        // Without the source every step fails, and one line says enough.
+        let is_alive = self.source.status.heard_ms >= 0;
+        for sync in self.description.syncs.values().flatten() {
+            if let Some(error) = &sync.last_error
+                && (is_alive && ["ACLs", "settings"].contains(&sync.name.as_str())
+                    || sync.name == syncs::GROUP_OFFSETS)
+            {
+                lines.push(format!("the last sync of {}: {error}", sync.name));
+            }
+        }
         let lines = lines.iter().map(|line| format!("Warning: {line}"));
         lines.chain(problems::of_stopped(&self.description.rows)).collect()
     }
