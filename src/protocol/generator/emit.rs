@@ -190,9 +190,10 @@ fn emit_refused(out: &mut String, each: &Struct<'_>) {
     line(out, "/// A copy with this code wherever the version has one, and without its content.");
     line(out, "pub fn refused(&self, code: i16, version: i16) -> Self {");
     line(out, "let mut this = Self::default();");
-    let code = each.fields.iter().find(|field| field.name == "ErrorCode");
+    let code = each.fields.iter().find(|field| is_error_code(field));
     let has_code = code.map(|field| condition(field.versions, each.versions));
-    let mut coded = "this.error_code = code;".to_owned();
+    let mut coded =
+        code.map(|field| format!("this.{} = code;", field_name(field))).unwrap_or_default();
     let mut open = String::new();
     for field in each.fields {
         let name = field_name(field);
@@ -200,7 +201,7 @@ fn emit_refused(out: &mut String, each: &Struct<'_>) {
         let copy = format!("this.{name} = self.{name}.clone();");
         let is_content = !matches!(field.kind, Type::Array(_) | Type::Struct(_))
             && !matches!(field.kind, Type::Bytes | Type::Records);
-        if is_content && field.name != "ErrorCode" && !is_text(field) {
+        if is_content && !is_error_code(field) && !is_text(field) {
             coded.push_str(&guarded(inside.as_deref(), &copy));
         }
         let has_items = matches!(&field.kind, Type::Array(element)
@@ -226,6 +227,10 @@ fn emit_refused(out: &mut String, each: &Struct<'_>) {
         Some(Some(inside)) => line(out, &format!("if {inside} {{ {coded} }} else {{ {open} }}")),
     }
     line(out, "this\n}\n}");
+}
+
+fn is_error_code(field: &Field) -> bool {
+    matches!(field.name.as_str(), "ErrorCode" | "PartitionErrorCode")
 }
 
 /// Whether a field is a text for humans, which may be truncated.
@@ -365,6 +370,11 @@ fn form(kind: &Type) -> Form {
     }
 }
 
+/// The byte that stands for a null struct. Under a tag, Kafka writes it as an unsigned varint.
+fn null_struct(field: &Field) -> i8 {
+    if field.tag.is_some() { 0 } else { -1 }
+}
+
 /// Statements that write one field in a version where it exists.
 fn write_field(field: &Field, within: Versions, out: &str) -> String {
     let name = field_name(field);
@@ -386,7 +396,7 @@ fn write_field(field: &Field, within: Versions, out: &str) -> String {
         present.clone()
     };
     let null = match form(&field.kind) {
-        Form::Struct => format!("{out}.put_i8(-1);"),
+        Form::Struct => format!("{out}.put_i8({});", null_struct(field)),
         Form::String => format!("put_null_string({out}, flexible);"),
         Form::Array => format!("put_null_array({out}, flexible);"),
         Form::Bytes => format!("put_null_bytes({out}, flexible);"),
@@ -469,7 +479,10 @@ fn read_field(field: &Field, within: Versions) -> String {
             let Type::Array(element) = &field.kind else { unreachable!("by its form") };
             format!("input.nullable_array(flexible, |input| Ok({}))?", read_value(element))
         }
-        Form::Struct => format!("if input.i8()? < 0 {{ None }} else {{ Some({present}) }}"),
+        Form::Struct => {
+            let null = null_struct(field);
+            format!("if input.i8()? <= {null} {{ None }} else {{ Some({present}) }}")
+        }
         Form::Bytes => "input.nullable_bytes(flexible)?".to_owned(),
     };
     match condition(field.nullable, field.versions.intersect(within)) {

@@ -19,7 +19,8 @@ public final class CodecCheck {
     private static final List<String> PLACES = List.of(
         "org.apache.kafka.common.message.%sData",
         "org.apache.kafka.common.message.%s",
-        "org.apache.kafka.coordinator.group.generated.%s");
+        "org.apache.kafka.coordinator.group.generated.%s",
+        "org.apache.kafka.coordinator.transaction.generated.%s");
 
     private final Map<String, Constructor<?>> constructors = new HashMap<>();
 

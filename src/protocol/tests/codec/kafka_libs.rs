@@ -35,11 +35,12 @@ pub fn java() -> Command {
 /// Every message layout in the jars, by name.
 pub fn layouts() -> BTreeMap<String, Value> {
     let mut layouts = BTreeMap::new();
-    for jar in ["kafka-clients-4.4.0.jar", "kafka-group-coordinator-4.4.0.jar"] {
+    for module in ["clients", "group-coordinator", "transaction-coordinator"] {
+        let jar = format!("kafka-{module}-4.4.0.jar");
         let unpacked = tempfile::tempdir().unwrap();
         let status = Command::new("jar")
             .arg("xf")
-            .arg(std::fs::canonicalize(folder().join(jar)).unwrap())
+            .arg(std::fs::canonicalize(folder().join(&jar)).unwrap())
             .arg("common/message")
             .current_dir(unpacked.path())
             .status()

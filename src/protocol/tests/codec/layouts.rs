@@ -140,13 +140,18 @@ fn is_true(layout: &Value) -> bool {
     layout == &Value::Bool(true) || layout == &Value::String("true".to_owned())
 }
 
+/// A tagged field may name its versions only as `taggedVersions`.
+fn field_versions(field: &Value) -> Versions {
+    versions(field, if field.get("versions").is_some() { "versions" } else { "taggedVersions" })
+}
+
 /// A line that describes all of a field except its nested fields.
 fn json_line(field: &Value, within: Versions) -> String {
     let kind = field["type"].as_str().unwrap();
     format!(
         "{} {kind} {} nullable {} tag {:?} default {:?} ignorable {}",
         field["name"].as_str().unwrap(),
-        versions(field, "versions").intersect(within),
+        field_versions(field).intersect(within),
         versions(field, "nullableVersions").intersect(within),
         field.get("tag").and_then(Value::as_u64),
         default_of(kind, json_default(field).as_deref()),
@@ -170,8 +175,9 @@ fn our_line(field: &Field, within: Versions) -> String {
 fn json_lines(fields: &Value, within: Versions, depth: usize, lines: &mut Vec<String>) {
     for field in fields.as_array().into_iter().flatten() {
         lines.push(format!("{}{}", "  ".repeat(depth), json_line(field, within)));
-        if let Some(tagged) = field.get("taggedVersions") {
-            assert_eq!(Some(tagged), field.get("versions"), "a tag in some versions only");
+        if field.get("taggedVersions").is_some() {
+            let tagged = versions(field, "taggedVersions");
+            assert_eq!(tagged, field_versions(field), "a tag in some versions only");
         }
         json_lines(&field["fields"], within, depth + 1, lines);
     }
