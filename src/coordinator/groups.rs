@@ -6,7 +6,9 @@ mod join;
 mod listing;
 mod membership;
 mod mirrored;
+mod offset_access;
 pub mod offset_fetch;
+mod offset_store;
 mod offsets;
 #[cfg(test)]
 mod properties_tests;
@@ -37,9 +39,10 @@ use uuid::Uuid;
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
-use group::{Group, Member};
+use group::{Group, GroupState, Member};
 use join::Join;
 pub use mirrored::MirroredPartitions;
+use offset_store::OffsetStore;
 use offsets::Commit;
 pub use records::GroupRecord;
 use removal::{Removal, RemovalAnswer};
@@ -252,9 +255,54 @@ impl LeaveAnswer {
 pub struct GroupMachine {
     config: GroupLimits,
     mirrored: Box<dyn MirroredPartitions>,
-    groups: BTreeMap<String, Group>,
+    groups: Groups,
+    offsets: OffsetStore,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
+}
+
+/// The groups that have or had members.
+#[derive(Debug, Default)]
+struct Groups {
+    classic: BTreeMap<String, Group>,
+}
+
+impl Groups {
+    fn contains(&self, group_id: &str) -> bool {
+        self.classic.contains_key(group_id)
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &String> {
+        self.classic.keys()
+    }
+
+    fn has_members(&self, group_id: &str) -> bool {
+        self.classic.get(group_id).is_some_and(|group| group.state != GroupState::Empty)
+    }
+
+    fn generation(&self, group_id: &str) -> i32 {
+        self.classic.get(group_id).map_or(0, |group| group.generation)
+    }
+
+    /// Removes a group that never had members.
+    fn drop_if_pristine(&mut self, group_id: &str) {
+        if self.classic.get(group_id).is_some_and(Group::is_pristine) {
+            self.classic.remove(group_id);
+        }
+    }
+
+    /// Removes a group whose tombstone is committed, unless it has had another generation since.
+    fn on_deleted(&mut self, group_id: &str, generation: i32, now: TimestampMs) {
+        if let Some(group) = self.classic.get_mut(group_id)
+            && group.state == GroupState::Empty
+            && group.generation == generation
+        {
+            // Member ids that were promised since remain.
+            let pending_members = std::mem::take(&mut group.pending_members);
+            *group = Group { pending_members, ..Group::new(group_id, now) };
+        }
+        self.drop_if_pristine(group_id);
+    }
 }
 
 /// What a group needs from its shard to handle one event.
@@ -262,6 +310,7 @@ struct Context<'a> {
     now: TimestampMs,
     config: &'a GroupLimits,
     mirrored: &'a dyn MirroredPartitions,
+    offsets: &'a mut OffsetStore,
     pending: &'a mut BTreeMap<Token, Pending>,
     last_token: &'a mut u64,
     out: Vec<Effect<GroupResponse, GroupTimer>>,
@@ -307,38 +356,25 @@ impl GroupMachine {
         GroupMachine {
             config,
             mirrored,
-            groups: BTreeMap::new(),
+            groups: Groups::default(),
+            offsets: OffsetStore::default(),
             pending: BTreeMap::new(),
             last_token: 0,
         }
     }
 
     /// Splits the shard's state, so that a group and the rest can change together.
-    fn split(&mut self, now: TimestampMs) -> (&mut BTreeMap<String, Group>, Context<'_>) {
-        let GroupMachine { config, mirrored, groups, pending, last_token } = self;
-        (
-            groups,
-            Context { now, config, mirrored: &**mirrored, pending, last_token, out: Vec::new() },
-        )
-    }
-
-    /// Removes a group that never had members or offsets.
-    fn drop_if_pristine(&mut self, group_id: &str) {
-        if self.groups.get(group_id).is_some_and(Group::is_pristine) {
-            self.groups.remove(group_id);
-        }
+    fn split(&mut self, now: TimestampMs) -> (&mut Groups, Context<'_>) {
+        let GroupMachine { config, mirrored, groups, offsets, pending, last_token } = self;
+        let (mirrored, out) = (&**mirrored, Vec::new());
+        (groups, Context { now, config, mirrored, offsets, pending, last_token, out })
     }
 
     /// The committed offsets of a group: topic, partition, offset. For tests and diagnosis.
     #[must_use]
     pub fn committed(&self, group_id: &str) -> Vec<(String, i32, i64)> {
-        self.groups.get(group_id).map_or_else(Vec::new, |group| {
-            group
-                .offsets
-                .iter()
-                .map(|((topic, partition), offset)| (topic.clone(), *partition, offset.offset))
-                .collect()
-        })
+        let offsets = self.offsets.of(group_id);
+        offsets.map(|((topic, index), offset)| (topic.clone(), *index, offset.offset)).collect()
     }
 
     fn on_group_appended(
@@ -350,7 +386,7 @@ impl GroupMachine {
         let (groups, mut cx) = self.split(now);
         match pending {
             Pending::Assignment { group_id, generation, assignments } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_assignment_appended(&mut cx, generation, assignments, result);
                 }
             }
@@ -360,11 +396,11 @@ impl GroupMachine {
                 }
             }
             Pending::StaticMember { group_id, old, new_id, answer } => {
-                let group = groups.get_mut(&group_id);
+                let group = groups.classic.get_mut(&group_id);
                 join::on_static_member_appended(group, &mut cx, *old, &new_id, answer, result);
             }
             Pending::Offsets { group_id, to, commit } => {
-                offsets::on_appended(groups, &mut cx, &group_id, to, commit, result);
+                offsets::on_appended(&mut cx, &group_id, to, commit, result);
             }
             Pending::Removal { removal, answer } => {
                 removal::on_appended(groups, &mut cx, removal, answer, result);
@@ -380,13 +416,13 @@ impl Machine for GroupMachine {
     type Timer = GroupTimer;
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
-        records::replay(&mut self.groups, key, value)
+        records::replay(&mut self.groups, &mut self.offsets, key, value)
     }
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
-        for group in groups.values() {
+        for group in groups.classic.values() {
             for member in group.members.values() {
                 cx.set_timer(group.member_timer(&member.id), member.session_timeout_ms);
             }
@@ -451,19 +487,19 @@ impl Machine for GroupMachine {
         let (groups, mut cx) = self.split(now);
         let group_id = match timer {
             GroupTimer::Member { group_id, member_id } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_member_timeout(&mut cx, &member_id);
                 }
                 group_id
             }
             GroupTimer::Join { group_id } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_join_timeout(&mut cx);
                 }
                 group_id
             }
             GroupTimer::Sync { group_id } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_sync_timeout(&mut cx);
                 }
                 group_id
@@ -471,7 +507,7 @@ impl Machine for GroupMachine {
             GroupTimer::Expiry => return self.on_expiry_check(now),
         };
         let effects = cx.out;
-        self.drop_if_pristine(&group_id);
+        self.groups.drop_if_pristine(&group_id);
         effects
     }
 
@@ -479,7 +515,7 @@ impl Machine for GroupMachine {
         let pending = std::mem::take(&mut self.pending);
         let (groups, mut cx) = self.split(TimestampMs(0));
         let code = ErrorCode::NotCoordinator;
-        for group in groups.values_mut() {
+        for group in groups.classic.values_mut() {
             for member in group.members.values_mut() {
                 member.answer_waiting(&mut cx, code);
             }

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
-use uuid::Uuid;
 
 use super::{Context, GroupTimer, join, sync};
 use crate::machine::RequestId;
@@ -69,25 +68,6 @@ pub(super) struct Member {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct CommittedOffset {
-    pub offset: i64,
-    pub leader_epoch: i32,
-    pub metadata: String,
-    pub commit_timestamp: i64,
-    pub topic_id: Uuid,
-    /// The number of the partition's last truncation before the commit; 0 without one.
-    pub truncation: i32,
-}
-
-impl CommittedOffset {
-    /// Whether the offset was committed for the topic with this id. A recreated topic has another
-    /// one.
-    pub(super) fn belongs_to(&self, topic_id: Uuid) -> bool {
-        self.topic_id == topic_id
-    }
-}
-
-#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Group {
     pub id: String,
     pub protocol_type: Option<String>,
@@ -101,7 +81,6 @@ pub(super) struct Group {
     pub pending_members: BTreeSet<String>,
     pub state: GroupState,
     pub state_since: TimestampMs,
-    pub offsets: BTreeMap<(String, i32), CommittedOffset>,
 }
 
 impl Member {
@@ -142,7 +121,6 @@ impl Group {
             pending_members: BTreeSet::new(),
             state: GroupState::Empty,
             state_since: now,
-            offsets: BTreeMap::new(),
         }
     }
 
@@ -152,7 +130,6 @@ impl Group {
             && self.generation == 0
             && self.members.is_empty()
             && self.pending_members.is_empty()
-            && self.offsets.is_empty()
     }
 
     /// Kafka's name of the state.

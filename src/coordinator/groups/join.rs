@@ -101,11 +101,11 @@ impl GroupMachine {
             join.refuse(&mut cx, code);
             return cx.out;
         }
-        let group_is_new = !groups.contains_key(&group_id);
+        let group_is_new = !groups.contains(&group_id) && !cx.offsets.has_group(&group_id);
         if join.request.member_id.is_empty() {
-            groups.entry(group_id.clone()).or_insert_with(|| Group::new(&group_id, now));
+            groups.classic.entry(group_id.clone()).or_insert_with(|| Group::new(&group_id, now));
         }
-        match groups.get_mut(&group_id) {
+        match groups.classic.get_mut(&group_id) {
             None => join.refuse(&mut cx, ErrorCode::UnknownMemberId),
             Some(group) => {
                 group.on_join(&mut cx, join);
@@ -117,7 +117,7 @@ impl GroupMachine {
             }
         }
         let effects = cx.out;
-        self.drop_if_pristine(&group_id);
+        self.groups.drop_if_pristine(&group_id);
         effects
     }
 }

@@ -1,7 +1,11 @@
 //! ListGroups (versions 0 to 5) and DescribeGroups (0 to 6). Owns how groups appear to clients.
 
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
@@ -16,13 +20,22 @@ const CLASSIC: &str = "classic";
 const NOT_FOUND_VERSION: i16 = 6;
 
 impl GroupMachine {
+    /// A group that has only offsets appears as an empty classic one.
+    fn classic_group(&self, group_id: &str) -> Option<Cow<'_, Group>> {
+        self.groups.classic.get(group_id).map(Cow::Borrowed).or_else(|| {
+            let empty = || Cow::Owned(Group::new(group_id, TimestampMs::NONE));
+            self.offsets.has_group(group_id).then(empty)
+        })
+    }
+
     pub(super) fn list(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
         let matches = |filter: &[String], value: &str| {
             filter.is_empty() || filter.iter().any(|accepted| accepted.eq_ignore_ascii_case(value))
         };
-        let groups = self
-            .groups
-            .values()
+        let ids: BTreeSet<&String> = self.groups.ids().chain(self.offsets.group_ids()).collect();
+        let groups = ids
+            .into_iter()
+            .filter_map(|id| self.classic_group(id))
             .filter(|group| matches(&request.states_filter, group.state_name()))
             .filter(|_| matches(&request.types_filter, CLASSIC))
             .map(|group| ListedGroup {
@@ -36,7 +49,7 @@ impl GroupMachine {
     }
 
     pub(super) fn describe(&self, group_id: &str, api_version: i16) -> DescribedGroup {
-        match self.groups.get(group_id) {
+        match self.classic_group(group_id) {
             Some(group) => group.describe(),
             None if api_version >= NOT_FOUND_VERSION => DescribedGroup {
                 error_code: ErrorCode::GroupIdNotFound.code(),

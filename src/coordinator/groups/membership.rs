@@ -27,7 +27,7 @@ impl GroupMachine {
         let result = if request.group_id.is_empty() {
             Err(ErrorCode::InvalidGroupId)
         } else {
-            match groups.get(&request.group_id) {
+            match groups.classic.get(&request.group_id) {
                 None => Err(ErrorCode::UnknownMemberId),
                 Some(group) => group.on_heartbeat(&mut cx, request),
             }
@@ -52,7 +52,7 @@ impl GroupMachine {
             [MemberIdentity { member_id: request.member_id.clone(), ..MemberIdentity::default() }];
         let leaving: &[MemberIdentity] =
             if api_version < MEMBERS_VERSION { &single } else { &request.members };
-        let members: Vec<MemberResponse> = match groups.get_mut(&request.group_id) {
+        let members: Vec<MemberResponse> = match groups.classic.get_mut(&request.group_id) {
             _ if request.group_id.is_empty() => all(leaving, ErrorCode::InvalidGroupId),
             None => all(leaving, ErrorCode::UnknownMemberId),
             Some(group) => group.on_leave(&mut cx, leaving),
@@ -67,7 +67,7 @@ impl GroupMachine {
         }
         cx.answer_leave(LeaveAnswer { to, response }, last_token);
         let effects = cx.out;
-        self.drop_if_pristine(&request.group_id);
+        self.groups.drop_if_pristine(&request.group_id);
         effects
     }
 }

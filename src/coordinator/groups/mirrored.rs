@@ -7,7 +7,7 @@ use std::fmt::Debug;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
 use uuid::Uuid;
 
-use super::group::CommittedOffset;
+use super::offset_store::CommittedOffset;
 
 /// What the cluster's metadata says about the mirroring of partitions.
 pub trait MirroredPartitions: Debug + Send {

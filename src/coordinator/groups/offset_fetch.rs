@@ -16,7 +16,7 @@ use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use uuid::Uuid;
 
 use super::GroupMachine;
-use super::group::CommittedOffset;
+use super::offset_store::CommittedOffset;
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
@@ -137,13 +137,13 @@ impl GroupMachine {
         &self,
         request: &OffsetFetchRequestGroup,
     ) -> OffsetFetchResponseGroup {
-        let Some(group) = self.groups.get(&request.group_id) else {
-            return nothing_committed(request);
-        };
+        if let Err(code) = self.groups.check_fetch(request) {
+            return refused(request, code, MANY_GROUPS_VERSION);
+        }
         let Some(requested) = &request.topics else {
             // Only the caller knows which topics still exist, so it gets every name with every id.
             let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-            for ((topic, partition), committed) in &group.offsets {
+            for ((topic, partition), committed) in self.offsets.of(&request.group_id) {
                 let belongs_to = |last: &OffsetFetchResponseTopics| {
                     last.name == *topic && last.topic_id == committed.topic_id
                 };
@@ -174,7 +174,8 @@ impl GroupMachine {
                     .partition_indexes
                     .iter()
                     .map(|index| {
-                        let committed = group.offsets.get(&(topic.name.clone(), *index));
+                        let committed =
+                            self.offsets.get(&request.group_id, &(topic.name.clone(), *index));
                         let committed = committed
                             .filter(|offset| offset.belongs_to(topic.topic_id))
                             .map(|offset| offset.lowered(*index, &*self.mirrored));

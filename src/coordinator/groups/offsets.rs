@@ -1,7 +1,5 @@
-//! OffsetCommit, versions 2 to 10. Owns who may commit; an offset takes effect only once its
+//! OffsetCommit, versions 2 to 10. An offset takes effect only once its
 //! record is committed. The caller has checked the topics, and passes each with its name and id.
-
-use std::collections::BTreeMap;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
@@ -10,14 +8,12 @@ use protocol::messages::offset_commit_response::{
 };
 use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use super::group::{CommittedOffset, Group, GroupState};
 use super::mirrored::partition_id;
+use super::offset_access::Committer;
+use super::offset_store::CommittedOffset;
 use super::{Context, GroupMachine, GroupResponse, OffsetName, Pending, records};
 use crate::machine::{Effects, RequestId, client_code};
 use crate::record_form::KEY_STRING_BYTES_MAX;
-
-/// The first version in which a missing group is GROUP_ID_NOT_FOUND (KIP-848).
-const GROUP_NOT_FOUND_VERSION: i16 = 9;
 
 /// A commit that is being appended.
 #[derive(Debug)]
@@ -58,24 +54,23 @@ impl GroupMachine {
         api_version: i16,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
-        let checked = match groups.get(&request.group_id) {
-            _ if request.group_id.len() > KEY_STRING_BYTES_MAX => Err(ErrorCode::InvalidGroupId),
-            Some(group) => group.check_commit(&request),
-            // A consumer that assigns its own partitions has no group before its first commit.
-            None if request.generation_id_or_member_epoch < 0 => Ok(()),
-            None if api_version >= GROUP_NOT_FOUND_VERSION => Err(ErrorCode::GroupIdNotFound),
-            None => Err(ErrorCode::IllegalGeneration),
+        let committer = Committer {
+            group_id: &request.group_id,
+            member_id: &request.member_id,
+            instance_id: request.group_instance_id.as_deref(),
+            generation: request.generation_id_or_member_epoch,
+            api_version,
+            is_transactional: false,
         };
-        if let Err(code) = checked {
+        let partitions = request.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index))
+        });
+        if let Err(code) = groups.check_commit(&mut cx, &committer, partitions) {
             let commit = Commit { response: accept_all(&request), offsets: Vec::new() };
             cx.reply(to, GroupResponse::CommitOffsets(commit.answer(code)));
             return cx.out;
         }
         let group_id = request.group_id.clone();
-        let group = groups.entry(group_id.clone()).or_insert_with(|| Group::new(&group_id, now));
-        if request.generation_id_or_member_epoch >= 0 {
-            group.touch(&mut cx, &request.member_id);
-        }
         let commit = take(&cx, request);
         if commit.offsets.is_empty() {
             cx.reply(to, GroupResponse::CommitOffsets(commit.response));
@@ -89,11 +84,8 @@ impl GroupMachine {
                 .collect();
             let pending = Pending::Offsets { group_id: group_id.clone(), to, commit };
             cx.append(records, pending);
-            return cx.out;
         }
-        let effects = cx.out;
-        self.drop_if_pristine(&group_id);
-        effects
+        cx.out
     }
 }
 
@@ -146,7 +138,6 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest) -> Commit {
 }
 
 pub(super) fn on_appended(
-    groups: &mut BTreeMap<String, Group>,
     cx: &mut Context<'_>,
     group_id: &str,
     to: RequestId,
@@ -156,9 +147,9 @@ pub(super) fn on_appended(
     let code = result.err().map_or(ErrorCode::None, commit_code);
     if code == ErrorCode::None {
         // The log has the offsets, even if the group was removed meanwhile.
-        let group =
-            groups.entry(group_id.to_owned()).or_insert_with(|| Group::new(group_id, cx.now));
-        group.offsets.extend(commit.offsets.iter().cloned());
+        for (place, committed) in &commit.offsets {
+            cx.offsets.insert(group_id, place.clone(), committed.clone());
+        }
     }
     cx.reply(to, GroupResponse::CommitOffsets(commit.answer(code)));
 }
@@ -172,27 +163,5 @@ fn commit_code(code: ErrorCode) -> ErrorCode {
         ErrorCode::InvalidCommitOffsetSize
     } else {
         client_code(code)
-    }
-}
-
-impl Group {
-    fn check_commit(&self, request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
-        let generation = request.generation_id_or_member_epoch;
-        if generation < 0 && self.state == GroupState::Empty {
-            return Ok(());
-        }
-        let instance_id = request.group_instance_id.as_deref();
-        if generation < 0 && request.member_id.is_empty() && instance_id.is_none() {
-            // While a group has members, only they may commit.
-            return Err(ErrorCode::UnknownMemberId);
-        }
-        self.check_generation(&request.member_id, instance_id, generation)?;
-        match self.state {
-            // The new assignment is unknown, so the partition may belong to another member now.
-            GroupState::CompletingRebalance { .. } => Err(ErrorCode::RebalanceInProgress),
-            GroupState::Empty
-            | GroupState::PreparingRebalance { .. }
-            | GroupState::Stable { .. } => Ok(()),
-        }
     }
 }

@@ -354,7 +354,7 @@ fn members_with_very_many_protocols_agree_on_one() {
     while !world.unanswered.is_empty() {
         world.end_join_phase();
     }
-    let group = &world.machine.groups["g"];
+    let group = &world.machine.groups.classic["g"];
     assert_eq!((group.members.len(), group.protocol.as_deref()), (2, Some("059990")));
 }
 
@@ -378,7 +378,7 @@ fn a_group_keeps_no_part_of_a_request() {
     while !world.appends.is_empty() {
         world.append(true);
     }
-    let member = world.machine.groups["g"].members.values().next().unwrap();
+    let member = world.machine.groups.classic["g"].members.values().next().unwrap();
     assert_eq!((&*member.protocols[0].1, &*member.assignment), (&[7][..], &[7][..]));
     assert!(frame.is_unique(), "the whole frame stays in memory");
 }
@@ -405,13 +405,13 @@ proptest! {
         for group in GROUPS {
             prop_assert_eq!(world.machine.committed(group), reloaded.committed(group));
             let generation = |machine: &GroupMachine| {
-                let empty = machine.groups.get(group).filter(|g| g.state == GroupState::Empty);
+                let empty = machine.groups.classic.get(group).filter(|g| g.state == GroupState::Empty);
                 empty.map(|group| group.generation)
             };
             if let Some(generation) = generation(&world.machine)
                 && !world.has_failed
             {
-                let stored = reloaded.groups.get(group).map_or(0, |group| group.generation);
+                let stored = reloaded.groups.classic.get(group).map_or(0, |group| group.generation);
                 prop_assert_eq!(generation, stored, "an empty group is stored as it is");
             }
         }

@@ -13,7 +13,9 @@ use protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, Message, OffsetCommitKey, OffsetCommitValue,
 };
 
-use super::group::{CommittedOffset, Group, GroupState, Member, Waiting};
+use super::Groups;
+use super::group::{Group, GroupState, Member, Waiting};
+use super::offset_store::{CommittedOffset, OffsetStore};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
 use crate::record_form;
 
@@ -147,28 +149,26 @@ fn group_key(group_id: &str) -> Bytes {
 
 /// Applies one record to the groups.
 pub(super) fn replay(
-    groups: &mut BTreeMap<String, Group>,
+    groups: &mut Groups,
+    offsets: &mut OffsetStore,
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<(), UnreadableRecord> {
     match GroupRecord::parse(key, value)? {
-        GroupRecord::Offset { key, value, .. } => replay_offset(groups, key, value),
-        GroupRecord::Group { key, value } => replay_group(groups, &key.group, value),
+        GroupRecord::Offset { key, value, .. } => replay_offset(offsets, key, value),
+        GroupRecord::Group { key, value } => replay_group(&mut groups.classic, &key.group, value),
     }
     Ok(())
 }
 
 fn replay_offset(
-    groups: &mut BTreeMap<String, Group>,
+    offsets: &mut OffsetStore,
     key: OffsetCommitKey,
     value: Option<OffsetCommitValue>,
 ) {
     let place = (key.topic, key.partition);
     match value {
         Some(value) => {
-            let group = groups
-                .entry(key.group.clone())
-                .or_insert_with(|| Group::new(&key.group, TimestampMs(value.commit_timestamp)));
             let committed = CommittedOffset {
                 offset: value.offset,
                 leader_epoch: value.leader_epoch,
@@ -177,16 +177,9 @@ fn replay_offset(
                 topic_id: value.topic_id,
                 truncation: value.truncation,
             };
-            group.offsets.insert(place, committed);
+            offsets.insert(&key.group, place, committed);
         }
-        None => {
-            if let Some(group) = groups.get_mut(&key.group) {
-                group.offsets.remove(&place);
-                if group.is_pristine() {
-                    groups.remove(&key.group);
-                }
-            }
-        }
+        None => offsets.remove(&key.group, &place),
     }
 }
 
@@ -195,20 +188,11 @@ fn replay_group(
     group_id: &str,
     value: Option<GroupMetadataValue>,
 ) {
+    groups.remove(group_id);
     let Some(value) = value else {
-        // The group is gone; its offsets have tombstones of their own.
-        if let Some(group) = groups.remove(group_id)
-            && !group.offsets.is_empty()
-        {
-            let offsets = group.offsets;
-            let group = Group { offsets, ..Group::new(group_id, group.state_since) };
-            groups.insert(group_id.to_owned(), group);
-        }
         return;
     };
-    let since = TimestampMs(value.current_state_timestamp);
-    let offsets = groups.remove(group_id).map(|group| group.offsets).unwrap_or_default();
-    let mut group = Group { offsets, ..Group::new(group_id, since) };
+    let mut group = Group::new(group_id, TimestampMs(value.current_state_timestamp));
     for member in value.members {
         group.members.insert(member.member_id.clone(), loaded(member, value.protocol.as_ref()));
     }

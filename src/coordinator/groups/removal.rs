@@ -9,19 +9,15 @@ use protocol::ids::TimestampMs;
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use protocol::messages::{
-    ConsumerProtocolSubscription, Message, OffsetDeleteRequest, OffsetDeleteResponse,
-};
-use protocol::reader::Reader;
+use protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
-use super::group::{CommittedOffset, Group, GroupState, Member};
 use super::mirrored::partition_id;
-use super::{Context, GroupMachine, GroupResponse, GroupTimer, OffsetName, Pending, records};
+use super::offset_access::Retention;
+use super::offset_store::{CommittedOffset, Place};
+use super::{
+    Context, GroupMachine, GroupResponse, GroupTimer, Groups, OffsetName, Pending, records,
+};
 use crate::machine::{CoordinatorRecord, Effects, RequestId, client_code};
-use crate::record_form;
-
-/// The protocol type of consumers. Only their members say which topics they read.
-const CONSUMER: &str = "consumer";
 
 /// What tombstones remove once they are committed.
 #[derive(Debug, Default)]
@@ -59,14 +55,6 @@ impl RemovalAnswer {
 }
 
 impl Removal {
-    /// Adds a group with everything in it, and the offsets that will be committed before the
-    /// tombstones.
-    fn add_group(&mut self, group: &Group, pending: &BTreeSet<OffsetName>) {
-        self.groups.insert(group.id.clone(), group.generation);
-        self.offsets.extend(group.offsets.keys().map(|place| name_of(group, place)));
-        self.offsets.extend(pending.iter().filter(|(id, ..)| *id == group.id).cloned());
-    }
-
     fn records(&self) -> Vec<CoordinatorRecord> {
         let offsets = self.offsets.iter().map(|(group_id, topic, partition)| {
             records::offset_tombstone(group_id, topic, *partition)
@@ -75,35 +63,18 @@ impl Removal {
     }
 
     /// Removes what the log no longer has.
-    pub(super) fn apply(self, groups: &mut BTreeMap<String, Group>, now: TimestampMs) {
-        let mut touched: BTreeSet<String> = self.groups.keys().cloned().collect();
+    fn apply(self, groups: &mut Groups, cx: &mut Context<'_>) {
         for (group_id, topic, partition) in self.offsets {
-            if let Some(group) = groups.get_mut(&group_id) {
-                group.offsets.remove(&(topic, partition));
-            }
-            touched.insert(group_id);
+            cx.offsets.remove(&group_id, &(topic, partition));
         }
         for (group_id, generation) in self.groups {
-            if let Some(group) = groups.get_mut(&group_id)
-                && group.state == GroupState::Empty
-                && group.generation == generation
-            {
-                // What was committed or promised since remains.
-                let offsets = std::mem::take(&mut group.offsets);
-                let pending_members = std::mem::take(&mut group.pending_members);
-                *group = Group { offsets, pending_members, ..Group::new(&group_id, now) };
-            }
-        }
-        for group_id in touched {
-            if groups.get(&group_id).is_some_and(Group::is_pristine) {
-                groups.remove(&group_id);
-            }
+            groups.on_deleted(&group_id, generation, cx.now);
         }
     }
 }
 
-fn name_of(group: &Group, (topic, partition): &(String, i32)) -> OffsetName {
-    (group.id.clone(), topic.clone(), *partition)
+fn name_of(group_id: &str, (topic, partition): &Place) -> OffsetName {
+    (group_id.to_owned(), topic.clone(), *partition)
 }
 
 impl Context<'_> {
@@ -131,6 +102,35 @@ impl Context<'_> {
     fn pending_names(&self) -> BTreeSet<OffsetName> {
         self.pending_offsets().into_iter().map(|(name, _)| name).collect()
     }
+
+    /// Whether the group has members or offsets, or is about to get offsets.
+    fn knows(&self, groups: &Groups, group_id: &str, pending: &BTreeSet<OffsetName>) -> bool {
+        groups.contains(group_id)
+            || self.offsets.has_group(group_id)
+            || pending.iter().any(|(id, ..)| id == group_id)
+    }
+
+    /// The offsets that nobody has needed for the retention time. Those of a group that has lost
+    /// its members count from that moment, all others from their commit, but none from before the
+    /// stop of a mirror partition.
+    fn expired_offsets(
+        &self,
+        group_id: &str,
+        Retention { emptied, subscriptions }: &Retention,
+        pending: &BTreeSet<OffsetName>,
+    ) -> Vec<OffsetName> {
+        let is_expired = |place: &Place, committed: &CommittedOffset| {
+            let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
+            let id = partition_id(committed.topic_id, place.1);
+            let unused_since = unused_since.max(self.mirrored.last_mirrored(id, self.now).0);
+            self.now.0.saturating_sub(unused_since) >= self.config.offsets_retention_ms
+                && !subscriptions.contain(&place.0)
+                && !pending.contains(&name_of(group_id, place))
+        };
+        let offsets = self.offsets.of(group_id);
+        let expired = offsets.filter(|(place, offset)| is_expired(place, offset));
+        expired.map(|(place, _)| name_of(group_id, place)).collect()
+    }
 }
 
 impl GroupMachine {
@@ -142,16 +142,19 @@ impl GroupMachine {
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let answer = RemovalAnswer::DeleteGroup(to);
-        match groups.get(group_id) {
-            None => answer.send(&mut cx, ErrorCode::GroupIdNotFound),
-            Some(group) if group.state != GroupState::Empty => {
-                answer.send(&mut cx, ErrorCode::NonEmptyGroup);
-            }
-            Some(group) => {
-                let mut removal = Removal::default();
-                removal.add_group(group, &cx.pending_names());
-                cx.remove(removal, answer);
-            }
+        let pending = cx.pending_names();
+        if !cx.knows(groups, group_id, &pending) {
+            answer.send(&mut cx, ErrorCode::GroupIdNotFound);
+        } else if groups.has_members(group_id) {
+            answer.send(&mut cx, ErrorCode::NonEmptyGroup);
+        } else {
+            let mut removal = Removal::default();
+            removal.groups.insert(group_id.to_owned(), groups.generation(group_id));
+            let offsets = cx.offsets.of(group_id);
+            removal.offsets.extend(offsets.map(|(place, _)| name_of(group_id, place)));
+            // These are committed before the tombstones.
+            removal.offsets.extend(pending.into_iter().filter(|(id, ..)| id == group_id));
+            cx.remove(removal, answer);
         }
         cx.out
     }
@@ -163,20 +166,20 @@ impl GroupMachine {
         request: OffsetDeleteRequest,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
-        let refused = match groups.get(&request.group_id) {
-            None => Some(ErrorCode::GroupIdNotFound),
-            Some(group) if group.state != GroupState::Empty && !group.has_consumers() => {
-                Some(ErrorCode::NonEmptyGroup)
-            }
-            Some(_) => None,
+        let (group_id, pending) = (&request.group_id, cx.pending_names());
+        let subscriptions = if cx.knows(groups, group_id, &pending) {
+            groups.subscriptions(group_id)
+        } else {
+            Err(ErrorCode::GroupIdNotFound)
         };
-        if let Some(code) = refused {
-            let response = OffsetDeleteResponse::default();
-            RemovalAnswer::DeleteOffsets(to, response).send(&mut cx, code);
-            return cx.out;
-        }
-        let group = &groups[&request.group_id];
-        let (pending, subscriptions) = (cx.pending_names(), group.subscriptions());
+        let subscriptions = match subscriptions {
+            Ok(subscriptions) => subscriptions,
+            Err(code) => {
+                let response = OffsetDeleteResponse::default();
+                RemovalAnswer::DeleteOffsets(to, response).send(&mut cx, code);
+                return cx.out;
+            }
+        };
         let mut removal = Removal::default();
         let mut response = OffsetDeleteResponse::default();
         for topic in request.topics {
@@ -190,8 +193,9 @@ impl GroupMachine {
                     error_code: code.code(),
                 });
                 let place = (topic.name.clone(), partition_index);
-                let name = name_of(group, &place);
-                if !is_read && (group.offsets.contains_key(&place) || pending.contains(&name)) {
+                let name = name_of(group_id, &place);
+                let is_stored = cx.offsets.get(group_id, &place).is_some();
+                if !is_read && (is_stored || pending.contains(&name)) {
                     removal.offsets.insert(name);
                 }
             }
@@ -207,13 +211,16 @@ impl GroupMachine {
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
         let pending = cx.pending_names();
         let mut removal = Removal::default();
-        for group in groups.values() {
-            let expired = group.expired_offsets(&cx, &pending);
-            let keeps_none = expired.len() == group.offsets.len()
-                && !pending.iter().any(|(group_id, ..)| *group_id == group.id);
-            let is_stored = group.generation > 0 || !group.offsets.is_empty();
-            if group.state == GroupState::Empty && keeps_none && is_stored {
-                removal.groups.insert(group.id.clone(), group.generation);
+        let ids: BTreeSet<&String> = groups.ids().chain(cx.offsets.group_ids()).collect();
+        for group_id in ids {
+            let Some(retention) = groups.retention(group_id) else { continue };
+            let expired = cx.expired_offsets(group_id, &retention, &pending);
+            let keeps_none = expired.len() == cx.offsets.of(group_id).count()
+                && !pending.iter().any(|(id, ..)| id == group_id);
+            let generation = groups.generation(group_id);
+            let is_stored = generation > 0 || cx.offsets.has_group(group_id);
+            if !groups.has_members(group_id) && keeps_none && is_stored {
+                removal.groups.insert(group_id.clone(), generation);
             }
             removal.offsets.extend(expired);
         }
@@ -222,90 +229,16 @@ impl GroupMachine {
     }
 }
 
-/// The topics that a group's members read.
-enum Subscriptions {
-    Topics(BTreeSet<String>),
-    /// A member's metadata is not readable, so it may read any topic.
-    Unknown,
-}
-
-impl Subscriptions {
-    fn contain(&self, topic: &str) -> bool {
-        match self {
-            Subscriptions::Topics(topics) => topics.contains(topic),
-            Subscriptions::Unknown => true,
-        }
-    }
-}
-
-impl Group {
-    fn has_consumers(&self) -> bool {
-        self.protocol_type.as_deref() == Some(CONSUMER)
-    }
-
-    fn subscriptions(&self) -> Subscriptions {
-        let protocol = self.protocol.as_deref().unwrap_or_default();
-        let mut topics = BTreeSet::new();
-        for member in self.members.values() {
-            match member.subscribed_topics(protocol) {
-                Some(read) => topics.extend(read),
-                None => return Subscriptions::Unknown,
-            }
-        }
-        Subscriptions::Topics(topics)
-    }
-
-    /// The offsets that nobody has needed for the retention time. Those of a group that has lost
-    /// its members count from that moment, all others from their commit, but none from before the
-    /// stop of a mirror partition.
-    fn expired_offsets(
-        &self,
-        cx: &Context<'_>,
-        pending: &BTreeSet<OffsetName>,
-    ) -> Vec<OffsetName> {
-        let (emptied, subscriptions) = match (&self.protocol_type, &self.state) {
-            (None, _) => (None, Subscriptions::Topics(BTreeSet::new())),
-            (Some(_), GroupState::Empty) => (Some(self.state_since), self.subscriptions()),
-            (Some(_), GroupState::Stable { .. }) if self.has_consumers() => {
-                (None, self.subscriptions())
-            }
-            (Some(_), _) => return Vec::new(),
-        };
-        let is_expired = |place: &(String, i32), committed: &CommittedOffset| {
-            let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
-            let id = partition_id(committed.topic_id, place.1);
-            let unused_since = unused_since.max(cx.mirrored.last_mirrored(id, cx.now).0);
-            cx.now.0.saturating_sub(unused_since) >= cx.config.offsets_retention_ms
-                && !subscriptions.contain(&place.0)
-                && !pending.contains(&name_of(self, place))
-        };
-        let expired = self.offsets.iter().filter(|(place, offset)| is_expired(place, offset));
-        expired.map(|(place, _)| name_of(self, place)).collect()
-    }
-}
-
-impl Member {
-    /// The topics it reads; `None` if its metadata does not say.
-    fn subscribed_topics(&self, protocol: &str) -> Option<Vec<String>> {
-        let (version, fields) = record_form::split(&self.metadata(protocol));
-        let newest = *ConsumerProtocolSubscription::VERSIONS.end();
-        // Newer versions only add fields.
-        let version = Some(version.min(newest)).filter(|version| *version >= 0)?;
-        let subscription = ConsumerProtocolSubscription::decode(&mut Reader::new(fields), version);
-        subscription.ok().map(|subscription| subscription.topics)
-    }
-}
-
 /// The outcome of an append of tombstones.
 pub(super) fn on_appended(
-    groups: &mut BTreeMap<String, Group>,
+    groups: &mut Groups,
     cx: &mut Context<'_>,
     removal: Removal,
     answer: RemovalAnswer,
     result: Result<(), ErrorCode>,
 ) {
     if result.is_ok() {
-        removal.apply(groups, cx.now);
+        removal.apply(groups, cx);
     }
     answer.send(cx, result.err().map_or(ErrorCode::None, client_code));
 }

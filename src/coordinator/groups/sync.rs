@@ -33,7 +33,7 @@ impl GroupMachine {
             cx.reply(to, refusal(ErrorCode::InvalidGroupId));
             return cx.out;
         }
-        match groups.get_mut(&request.group_id) {
+        match groups.classic.get_mut(&request.group_id) {
             None => cx.reply(to, refusal(ErrorCode::UnknownMemberId)),
             Some(group) => match group.check_sync(&request) {
                 Err(code) => cx.reply(to, refusal(code)),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::TimestampMs;
 use uuid::Uuid;
 
-use super::group::CommittedOffset;
+use super::offset_store::CommittedOffset;
 use super::removal::{Removal, RemovalAnswer};
 use super::{GroupMachine, OffsetName};
 use crate::machine::{Effects, RequestId};
@@ -16,8 +16,8 @@ impl GroupMachine {
     /// The topics with committed offsets: each name with the id it had at the commit.
     #[must_use]
     pub fn topics_with_offsets(&self) -> BTreeSet<(String, Uuid)> {
-        let offsets = self.groups.values().flat_map(|group| &group.offsets);
-        offsets.map(|((topic, _), committed)| (topic.clone(), committed.topic_id)).collect()
+        let offsets = self.offsets.iter();
+        offsets.map(|(_, (topic, _), committed)| (topic.clone(), committed.topic_id)).collect()
     }
 
     pub(super) fn on_topics_deleted(
@@ -27,15 +27,12 @@ impl GroupMachine {
         topics: &BTreeSet<(String, Uuid)>,
         until: TimestampMs,
     ) -> Effects<Self> {
-        let (groups, mut cx) = self.split(now);
+        let (_, mut cx) = self.split(now);
         let deleted: BTreeSet<&str> = topics.iter().map(|(name, _)| name.as_str()).collect();
         let mut newest: BTreeMap<OffsetName, &CommittedOffset> = BTreeMap::new();
-        for group in groups.values() {
-            for ((topic, partition), committed) in &group.offsets {
-                if deleted.contains(topic.as_str()) {
-                    let name = (group.id.clone(), topic.clone(), *partition);
-                    newest.insert(name, committed);
-                }
+        for (group_id, (topic, partition), committed) in cx.offsets.iter() {
+            if deleted.contains(topic.as_str()) {
+                newest.insert((group_id.clone(), topic.clone(), *partition), committed);
             }
         }
         // Pending appends reach the log before the tombstones, so their offsets take precedence.

@@ -1,0 +1,173 @@
+//! What a group's members mean for its offsets: who may commit, and which offsets are in use. The
+//! code for offsets learns about members only from here.
+
+use std::collections::BTreeSet;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use protocol::messages::{ConsumerProtocolSubscription, Message};
+use protocol::reader::Reader;
+use uuid::Uuid;
+
+use super::group::{Group, GroupState, Member};
+use super::{Context, Groups};
+use crate::record_form::{self, KEY_STRING_BYTES_MAX};
+
+/// The protocol type of consumers. Only their members say which topics they read.
+const CONSUMER: &str = "consumer";
+
+/// The first version of OffsetCommit in which a missing group is GROUP_ID_NOT_FOUND (KIP-848).
+const GROUP_NOT_FOUND_VERSION: i16 = 9;
+
+/// The sender of an OffsetCommit or a TxnOffsetCommit.
+pub(super) struct Committer<'a> {
+    pub group_id: &'a str,
+    pub member_id: &'a str,
+    pub instance_id: Option<&'a str>,
+    /// The generation or the member epoch; negative from a client that is not a member.
+    pub generation: i32,
+    pub api_version: i16,
+    pub is_transactional: bool,
+}
+
+/// The topics that a group's members read.
+pub(super) enum Subscriptions {
+    Topics(BTreeSet<String>),
+    /// A member's metadata is not readable, so it may read any topic.
+    Unknown,
+}
+
+impl Subscriptions {
+    fn none() -> Subscriptions {
+        Subscriptions::Topics(BTreeSet::new())
+    }
+
+    pub(super) fn contain(&self, topic: &str) -> bool {
+        match self {
+            Subscriptions::Topics(topics) => topics.contains(topic),
+            Subscriptions::Unknown => true,
+        }
+    }
+}
+
+/// Which offsets of a group can expire.
+pub(super) struct Retention {
+    /// When the group lost its last member; without it, each offset counts from its commit.
+    pub emptied: Option<TimestampMs>,
+    /// The offsets of these topics stay.
+    pub subscriptions: Subscriptions,
+}
+
+impl Groups {
+    /// Whether the sender may commit offsets for these partitions, each with its topic's id. An
+    /// accepted commit of a classic member counts as a heartbeat.
+    pub(super) fn check_commit(
+        &self,
+        cx: &mut Context<'_>,
+        committer: &Committer<'_>,
+        _partitions: impl Iterator<Item = (Uuid, i32)>,
+    ) -> Result<(), ErrorCode> {
+        if committer.group_id.len() > KEY_STRING_BYTES_MAX {
+            return Err(ErrorCode::InvalidGroupId);
+        }
+        match self.classic.get(committer.group_id) {
+            Some(group) => {
+                group.check_commit(committer)?;
+                if committer.generation >= 0 && !committer.is_transactional {
+                    group.touch(cx, committer.member_id);
+                }
+                Ok(())
+            }
+            // A consumer that assigns its own partitions needs no group.
+            None if committer.generation < 0 => Ok(()),
+            None if cx.offsets.has_group(committer.group_id) => Err(ErrorCode::UnknownMemberId),
+            None if committer.api_version >= GROUP_NOT_FOUND_VERSION => {
+                Err(ErrorCode::GroupIdNotFound)
+            }
+            None => Err(ErrorCode::IllegalGeneration),
+        }
+    }
+
+    /// Whether the sender may fetch the group's offsets. Classic groups allow everybody.
+    pub(super) fn check_fetch(&self, _request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+        Ok(())
+    }
+
+    /// The topics whose offsets may not be deleted.
+    ///
+    /// # Errors
+    /// NON_EMPTY_GROUP if the group has members that are not consumers.
+    pub(super) fn subscriptions(&self, group_id: &str) -> Result<Subscriptions, ErrorCode> {
+        match self.classic.get(group_id) {
+            Some(group) if group.state != GroupState::Empty && !group.has_consumers() => {
+                Err(ErrorCode::NonEmptyGroup)
+            }
+            Some(group) => Ok(group.subscriptions()),
+            None => Ok(Subscriptions::none()),
+        }
+    }
+
+    /// `None` while no offset of the group can expire.
+    pub(super) fn retention(&self, group_id: &str) -> Option<Retention> {
+        let group = self.classic.get(group_id).filter(|group| group.protocol_type.is_some());
+        let Some(group) = group else {
+            return Some(Retention { emptied: None, subscriptions: Subscriptions::none() });
+        };
+        let emptied = match group.state {
+            GroupState::Empty => Some(group.state_since),
+            GroupState::Stable { .. } if group.has_consumers() => None,
+            GroupState::Stable { .. }
+            | GroupState::PreparingRebalance { .. }
+            | GroupState::CompletingRebalance { .. } => return None,
+        };
+        Some(Retention { emptied, subscriptions: group.subscriptions() })
+    }
+}
+
+impl Group {
+    fn check_commit(&self, committer: &Committer<'_>) -> Result<(), ErrorCode> {
+        let &Committer { member_id, instance_id, generation, is_transactional, .. } = committer;
+        if generation < 0 && self.state == GroupState::Empty {
+            return Ok(());
+        }
+        if generation < 0 && member_id.is_empty() && instance_id.is_none() {
+            // While a group has members, only they may commit. Older producers name no member.
+            return if is_transactional { Ok(()) } else { Err(ErrorCode::UnknownMemberId) };
+        }
+        self.check_generation(member_id, instance_id, generation)?;
+        // The new assignment is unknown, so the partition may belong to another member now.
+        if !is_transactional && matches!(self.state, GroupState::CompletingRebalance { .. }) {
+            return Err(ErrorCode::RebalanceInProgress);
+        }
+        Ok(())
+    }
+
+    fn has_consumers(&self) -> bool {
+        self.protocol_type.as_deref() == Some(CONSUMER)
+    }
+
+    fn subscriptions(&self) -> Subscriptions {
+        let protocol = self.protocol.as_deref().unwrap_or_default();
+        let mut topics = BTreeSet::new();
+        for member in self.members.values() {
+            match member.subscribed_topics(protocol) {
+                Some(read) => topics.extend(read),
+                None => return Subscriptions::Unknown,
+            }
+        }
+        Subscriptions::Topics(topics)
+    }
+}
+
+impl Member {
+    /// The topics it reads; `None` if its metadata does not say.
+    fn subscribed_topics(&self, protocol: &str) -> Option<Vec<String>> {
+        let (version, fields) = record_form::split(&self.metadata(protocol));
+        let newest = *ConsumerProtocolSubscription::VERSIONS.end();
+        // Newer versions only add fields.
+        let version = Some(version.min(newest)).filter(|version| *version >= 0)?;
+        let subscription = ConsumerProtocolSubscription::decode(&mut Reader::new(fields), version);
+        subscription.ok().map(|subscription| subscription.topics)
+    }
+}

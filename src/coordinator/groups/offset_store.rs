@@ -1,0 +1,72 @@
+//! The committed offsets of all groups of a shard, whatever their protocol. A group that has only
+//! offsets exists only here.
+
+use std::collections::BTreeMap;
+
+use uuid::Uuid;
+
+/// A topic's name and a partition of it.
+pub(super) type Place = (String, i32);
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct CommittedOffset {
+    pub offset: i64,
+    pub leader_epoch: i32,
+    pub metadata: String,
+    pub commit_timestamp: i64,
+    pub topic_id: Uuid,
+    /// The number of the partition's last truncation before the commit; 0 without one.
+    pub truncation: i32,
+}
+
+impl CommittedOffset {
+    /// Whether the offset was committed for the topic with this id. A recreated topic has another
+    /// one.
+    pub(super) fn belongs_to(&self, topic_id: Uuid) -> bool {
+        self.topic_id == topic_id
+    }
+}
+
+/// Holds no group without offsets.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct OffsetStore {
+    groups: BTreeMap<String, BTreeMap<Place, CommittedOffset>>,
+}
+
+impl OffsetStore {
+    pub(super) fn has_group(&self, group_id: &str) -> bool {
+        self.groups.contains_key(group_id)
+    }
+
+    pub(super) fn group_ids(&self) -> impl Iterator<Item = &String> {
+        self.groups.keys()
+    }
+
+    pub(super) fn get(&self, group_id: &str, place: &Place) -> Option<&CommittedOffset> {
+        self.groups.get(group_id)?.get(place)
+    }
+
+    pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (&Place, &CommittedOffset)> {
+        self.groups.get(group_id).into_iter().flatten()
+    }
+
+    /// Every offset, with its group.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&String, &Place, &CommittedOffset)> {
+        self.groups.iter().flat_map(|(group_id, offsets)| {
+            offsets.iter().map(move |(place, committed)| (group_id, place, committed))
+        })
+    }
+
+    pub(super) fn insert(&mut self, group_id: &str, place: Place, committed: CommittedOffset) {
+        self.groups.entry(group_id.to_owned()).or_default().insert(place, committed);
+    }
+
+    pub(super) fn remove(&mut self, group_id: &str, place: &Place) {
+        if let Some(offsets) = self.groups.get_mut(group_id) {
+            offsets.remove(place);
+            if offsets.is_empty() {
+                self.groups.remove(group_id);
+            }
+        }
+    }
+}
