@@ -45,6 +45,7 @@ pub mod sasl;
 mod scram_credentials;
 pub mod serving_replica;
 
+mod group_changes;
 mod holding;
 mod item_errors;
 pub mod items;

@@ -135,14 +135,15 @@ pub async fn forward(
     Response::decode(key, version, &mut reader).map_err(codec_error)
 }
 
-/// The explicit settings that size mirror topics and the topic of their states. They are forwarded
-/// because a dedicated controller's file may not have them, and replicas cannot be added later.
+/// The explicit settings that size mirror topics and internal topics. They are forwarded because a
+/// dedicated controller's file may not have them, and replicas cannot be added later.
 pub fn mirror_sizes(config: &config::BrokerConfig) -> Vec<SizeSetting> {
     let sizes = [
         ("default.replication.factor", config.default_replication_factor),
         ("offsets.topic.replication.factor", config.groups.offsets_topic_replication_factor),
         ("mirror.topic.replication.factor", config.mirror.topic_replication_factor),
         ("mirror.topic.num.partitions", config.mirror.topic_num_partitions),
+        ("transaction.state.log.min.isr", config.transactions.topic_min_isr),
     ];
     let explicit = sizes.into_iter().filter(|(name, _)| config.is_set(name));
     explicit.map(|(name, value)| SizeSetting { name: name.to_owned(), value }).collect()

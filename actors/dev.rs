@@ -111,6 +111,7 @@ fn replication_faults(config: &BrokerConfig, nodes: usize) -> Vec<Fault> {
         ("default.replication.factor", config.default_replication_factor),
         ("offsets.topic.replication.factor", config.groups.offsets_topic_replication_factor),
         ("mirror.topic.replication.factor", config.mirror.topic_replication_factor),
+        ("transaction.state.log.replication.factor", config.transactions.topic_replication_factor),
     ];
     let replicas = |factor: i32| usize::try_from(factor).unwrap_or(0);
     factors
@@ -369,6 +370,9 @@ fn node_config(
     set("log.dirs", log_path.display().to_string());
     set("default.replication.factor", replicas.clone());
     set("offsets.topic.replication.factor", replicas.clone());
+    set("transaction.state.log.replication.factor", replicas.clone());
+    // Transactions go on while any one node is down.
+    set("transaction.state.log.min.isr", if spec.nodes < 3 { "1" } else { "2" }.to_owned());
     set("mirror.topic.replication.factor", replicas);
     let DevSecurity { protocol, settings: secured, plain_users } = &spec.clients.security;
     let names =
@@ -512,6 +516,7 @@ mod tests {
             "default.replication.factor",
             "offsets.topic.replication.factor",
             "mirror.topic.replication.factor",
+            "transaction.state.log.replication.factor",
         ] {
             let faults = faults(3, &[(key, "5")]);
             let [fault] = faults.as_slice() else { panic!("{faults:?}") };

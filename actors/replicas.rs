@@ -282,7 +282,7 @@ impl ReplicasState {
                 ResourceKind::Broker => {
                     self.partitions.all().iter().for_each(PartitionHandle::image_changed);
                 }
-                ResourceKind::Mirror => {}
+                ResourceKind::Group | ResourceKind::Mirror => {}
             }
         }
     }

@@ -6,6 +6,7 @@
 pub(crate) mod authorizer;
 pub(crate) mod chaos;
 pub(crate) mod cleaner;
+pub(crate) mod consumer_groups;
 pub(crate) mod fetch;
 pub(crate) mod groups;
 mod ignored;
@@ -15,6 +16,7 @@ pub(crate) mod quorum;
 pub(crate) mod quotas;
 pub(crate) mod sasl;
 pub(crate) mod security;
+pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -31,6 +33,7 @@ use self::network::NetworkConfig;
 use self::quorum::{Roles, Voter};
 use self::sasl::SaslListenerConfig;
 use self::security::{HTTP_LISTENER, ListenerTls, SecurityConfig};
+use self::transactions::TransactionConfig;
 use crate::dynamic::DynamicConfig;
 use crate::error::{Error, Fault};
 use crate::host_port::HostPort;
@@ -110,6 +113,8 @@ pub struct BrokerConfig {
     pub mirror_fetch: FetchConfig,
     /// `offset*` and `group.*`.
     pub groups: GroupConfig,
+    /// `transaction*`.
+    pub transactions: TransactionConfig,
     /// Sockets and requests.
     pub network: NetworkConfig,
     /// `log.cleaner.*` and the interval of `log.retention.*`.
@@ -173,7 +178,8 @@ impl BrokerConfig {
                 &values,
             ),
             mirror_fetch: fetch::read("mirror", values.millis("request.timeout.ms"), &values),
-            groups: groups::read(&values),
+            groups: groups::read(&values, &mut faults),
+            transactions: transactions::read(&values),
             network: network::read(&values),
             cleaner: cleaner::read(&values),
             mirror: mirror::read(&values),

@@ -3,7 +3,7 @@
 //! Owns their names, types, defaults, ranges and texts. It never reads a value; settings that
 //! Kafka has and this version does not act on are in `broker_not_built`.
 
-use crate::broker::{authorizer, quotas, sasl};
+use crate::broker::{authorizer, consumer_groups, quotas, sasl, transactions};
 use crate::broker_not_built::BROKER_NOT_BUILT;
 use crate::listener_prefix::ListenerKey;
 use crate::log_keys::{CLEANER, LOG};
@@ -24,6 +24,8 @@ pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
     [NODE, TOPICS, REPLICATION, GROUPS, NETWORK, LOG, CLEANER, MIRROR, CHAOS, authorizer::KEYS]
         .into_iter()
         .flatten()
+        .chain(consumer_groups::KEYS)
+        .chain(transactions::KEYS)
         .chain(quotas::KEYS)
         .chain(sasl::KEYS)
         .chain(SECURITY)

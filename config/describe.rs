@@ -13,6 +13,8 @@ use crate::schema::{Key, Kind};
 pub enum Source {
     /// Set on the topic.
     DynamicTopic,
+    /// Set on the group.
+    DynamicGroup,
     /// Set at run time on one broker, or on a mirror.
     DynamicBroker,
     /// Set at run time for all brokers.
@@ -32,6 +34,7 @@ impl Source {
             Source::DynamicDefaultBroker => 3,
             Source::StaticBroker => 4,
             Source::Default => 5,
+            Source::DynamicGroup => 8,
         }
     }
 }

@@ -21,6 +21,8 @@ pub struct DynamicConfig {
     pub topic_defaults: TopicConfig,
     /// `producer.id.expiration.ms`.
     pub producer_id_expiration: Duration,
+    /// `transaction.partition.verification.enable`.
+    pub verifies_transactions: bool,
     /// `mirror.replication.throttled.rate`, in bytes per second.
     pub mirror_throttled_rate: u64,
     /// `max.connections.per.ip` and its overrides.
@@ -87,6 +89,7 @@ impl DynamicConfig {
         DynamicConfig {
             topic_defaults: TopicConfig::of(topic_values.clone()),
             producer_id_expiration: values.millis("producer.id.expiration.ms"),
+            verifies_transactions: values.boolean("transaction.partition.verification.enable"),
             mirror_throttled_rate: values
                 .number("mirror.replication.throttled.rate")
                 .unsigned_abs(),

@@ -1,6 +1,6 @@
 //! Settings: Kafka's names, types, defaults and ranges; raw text → validated → plain data, once.
 //!
-//! Owns the tables of broker, topic and mirror settings, their validation, and their
+//! Owns the tables of broker, topic, group and mirror settings, their validation, and their
 //! DescribeConfigs entries. It never reads a file, a clock or a global: text comes in, plain data
 //! goes out. Unknown keys and settings that are not built are refused, except in a node's startup
 //! settings and in client files, where the harmless ones are ignored with a warning. All faults in
@@ -15,6 +15,7 @@ mod client_files;
 mod describe;
 mod dynamic;
 mod error;
+mod group;
 mod host_port;
 mod jaas;
 mod layers;
@@ -38,6 +39,7 @@ mod topic_keys;
 pub use broker::authorizer::{AuthorizerConfig, STANDARD_AUTHORIZER};
 pub use broker::chaos::ChaosConfig;
 pub use broker::cleaner::CleanerConfig;
+pub use broker::consumer_groups::{ConsumerGroupConfig, MigrationPolicy};
 pub use broker::fetch::FetchConfig;
 pub use broker::groups::GroupConfig;
 pub use broker::mirror::MirrorBrokerConfig;
@@ -48,11 +50,13 @@ pub use broker::sasl::{
     EnabledMechanism, JwksLocation, JwtConfig, LoginCheck, SaslListenerConfig,
 };
 pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
+pub use broker::transactions::TransactionConfig;
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
 pub use client_files::{ignored_keys_note, is_ignored_client_key};
 pub use describe::{Described, Source, Synonym};
 pub use dynamic::{DynamicConfig, describe_broker};
 pub use error::{Error, Fault};
+pub use group::{GroupSettings, check_group_setting, describe_group};
 pub use host_port::HostPort;
 pub use listener::{ListenerConfig, ListenerKind};
 pub use listener_prefix::listener_of_store_key;

@@ -30,6 +30,12 @@ impl Profile {
                 ("replica.socket.timeout.ms", "5000"),
                 ("socket.connection.setup.timeout.ms", "3000"),
                 ("group.initial.rebalance.delay.ms", "0"),
+                ("group.consumer.assignment.interval.ms", "0"),
+                // A member learns of a new assignment only through its next heartbeat.
+                ("group.consumer.heartbeat.interval.ms", "500"),
+                ("group.consumer.min.heartbeat.interval.ms", "100"),
+                // The first transaction waits until all of them are created.
+                ("transaction.state.log.num.partitions", "6"),
                 // Test suites delete what they created, and expect the space back.
                 ("log.segment.delete.delay.ms", "0"),
             ],

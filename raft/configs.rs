@@ -1,4 +1,4 @@
-//! Configuration changes for topics, mirrors, single brokers and the default of all brokers.
+//! Configuration changes for topics, groups, mirrors, single brokers and the brokers' default.
 //!
 //! Owns the operations and which resources accept them. The config crate owns names, types and
 //! values; every value is checked before it is recorded.
@@ -85,16 +85,16 @@ impl MetadataImage {
         })
     }
 
-    /// The settings that a mirror would have after a client's changes.
+    /// The settings that a mirror or a group would have after a client's changes.
     ///
     /// # Errors
-    /// No such mirror, or a change is invalid by itself.
-    pub fn mirror_settings_after(
+    /// No such resource, or a change is invalid by itself.
+    pub fn settings_after(
         &self,
         resource: &AlterConfigsResource,
     ) -> Result<ExplicitSettings, Error> {
         let name = resource.resource_name.as_str();
-        let kind = self.existing_resource(ResourceKind::Mirror.code(), name, &[])?;
+        let kind = self.existing_resource(resource.resource_type, name, &[])?;
         let mut settings = self.configs.settings(kind, name).clone();
         // A repeated key is invalid, and each of its values could be costly to check.
         check_distinct_keys(resource)?;
@@ -198,7 +198,7 @@ impl MetadataImage {
                     self.check_kept(name, before, &after)?;
                 }
             }
-            ResourceKind::Broker => {}
+            ResourceKind::Broker | ResourceKind::Group => {}
         }
         Ok(config_changes(kind, name, before, &after))
     }
@@ -252,8 +252,9 @@ impl MetadataImage {
             return Err(Error::InvalidRequest { reason });
         };
         match kind {
-            ResourceKind::Topic if name.is_empty() => {
-                let reason = "Only brokers have a common default: name the topic.".to_owned();
+            ResourceKind::Topic | ResourceKind::Group if name.is_empty() => {
+                let noun = if kind == ResourceKind::Topic { "topic" } else { "group" };
+                let reason = format!("Only brokers have a common default: name the {noun}.");
                 Err(Error::InvalidRequest { reason })
             }
             ResourceKind::Topic if self.topics.by_name(name).is_none() => {
@@ -273,7 +274,10 @@ impl MetadataImage {
             ResourceKind::Mirror if !self.mirror_exists(name) => Err(Error::InvalidRequest {
                 reason: format!("Mirror '{name}' does not exist. Create it first."),
             }),
-            ResourceKind::Topic | ResourceKind::Broker | ResourceKind::Mirror => Ok(kind),
+            ResourceKind::Topic
+            | ResourceKind::Broker
+            | ResourceKind::Group
+            | ResourceKind::Mirror => Ok(kind),
         }
     }
 }
@@ -396,6 +400,7 @@ pub(crate) fn check_length(name: &str, known: Option<&String>, value: &str) -> R
 fn check_value(kind: ResourceKind, resource: &str, name: &str, value: &str) -> Result<(), Error> {
     let checked = match kind {
         ResourceKind::Topic => config::check_topic_setting(name, value),
+        ResourceKind::Group => config::check_group_setting(name, value),
         ResourceKind::Mirror => config::check_mirror_change(name, value),
         ResourceKind::Broker => {
             let scope =
@@ -406,13 +411,13 @@ fn check_value(kind: ResourceKind, resource: &str, name: &str, value: &str) -> R
     checked.map_err(|fault| match kind {
         // In Kafka, brokers check their own settings, and return another error code.
         ResourceKind::Broker => Error::InvalidRequest { reason: fault.to_string() },
-        ResourceKind::Topic | ResourceKind::Mirror => {
+        ResourceKind::Topic | ResourceKind::Group | ResourceKind::Mirror => {
             Error::InvalidConfig { reason: fault.to_string() }
         }
     })?;
     match kind {
         ResourceKind::Mirror => patterns::check_setting(name, value),
-        ResourceKind::Topic | ResourceKind::Broker => Ok(()),
+        ResourceKind::Topic | ResourceKind::Broker | ResourceKind::Group => Ok(()),
     }
 }
 
@@ -441,12 +446,12 @@ fn edited_list(
     Ok(entries.join(","))
 }
 
-/// The keys whose types are needed here. None for brokers: their lists cannot change at run time.
+/// The keys whose types are needed here. Brokers and groups have no lists that change at run time.
 fn table(kind: ResourceKind) -> &'static [Key] {
     match kind {
         ResourceKind::Topic => config::topic_keys(),
         ResourceKind::Mirror => config::mirror_keys(),
-        ResourceKind::Broker => &[],
+        ResourceKind::Broker | ResourceKind::Group => &[],
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finalized features and the first records of a cluster. Never upgrades a level by itself.
 //!
-//! Only [`MIRROR_VERSION`] and [`HELIOGRAPH_VERSION`] change what a cluster does, so only their
-//! levels can change. Clients check those of Kafka's own features, which stay where they are.
+//! Only a level that changes what a cluster does can change. Clients also check those of Kafka's
+//! metadata and quorum, which stay where they are.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +20,12 @@ use crate::records::{ClusterCreated, FeatureLevel, MetadataRecord};
 /// The feature that gates cluster mirroring.
 pub const MIRROR_VERSION: &str = "mirror.version";
 
+/// The feature that gates the consumer groups of KIP-848.
+const GROUP_VERSION: &str = "group.version";
+
+/// The feature that selects the transaction protocol; see [`MetadataImage::transaction_version`].
+const TRANSACTION_VERSION: &str = "transaction.version";
+
 /// The feature that says which formats a cluster may write: metadata records, Raft calls, files
 /// and the records of internal topics. A release that adds a format adds a level, and writes the
 /// format only once that level is finalized. The level never falls.
@@ -30,29 +36,28 @@ const FORMATS_MAX: i16 = 1;
 
 /// Supported features as name, lowest and highest level. The metadata and quorum levels are Kafka
 /// 4.4's.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 4] = [
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 6] = [
+    (GROUP_VERSION, 0, 1),
     (HELIOGRAPH_VERSION, 1, FORMATS_MAX),
     ("kraft.version", 0, 1),
     ("metadata.version", 7, 33),
     (MIRROR_VERSION, 0, 1),
+    (TRANSACTION_VERSION, 0, 2),
 ];
 
 /// Features of Kafka 4.4 whose function is not built, so that they stay at level 0. Its tools and
 /// clients may still ask for that level.
-const NOT_BUILT: [&str; 5] = [
-    "eligible.leader.replicas.version",
-    "group.version",
-    "share.version",
-    "streams.version",
-    "transaction.version",
-];
+const NOT_BUILT: [&str; 3] =
+    ["eligible.leader.replicas.version", "share.version", "streams.version"];
 
 /// Feature levels of a new cluster.
-const FIRST_LEVELS: [(&str, i16); 4] = [
+const FIRST_LEVELS: [(&str, i16); 6] = [
+    (GROUP_VERSION, 1),
     (HELIOGRAPH_VERSION, FORMATS_MAX),
     ("kraft.version", 1),
     ("metadata.version", 33),
     (MIRROR_VERSION, 1),
+    (TRANSACTION_VERSION, 2),
 ];
 
 /// Mirrors named in a refusal; the rest are counted.
@@ -125,6 +130,17 @@ impl MetadataImage {
         self.features.get(name).copied().unwrap_or(0)
     }
 
+    /// The level of `group.version`: from 1, groups may use the protocol of KIP-848.
+    pub fn group_version(&self) -> i16 {
+        self.feature_level(GROUP_VERSION)
+    }
+
+    /// The level of `transaction.version`: from 1, the transaction log has flexible records; from
+    /// 2, each transaction has its own producer epoch (KIP-890).
+    pub fn transaction_version(&self) -> i16 {
+        self.feature_level(TRANSACTION_VERSION)
+    }
+
     /// Checks that the commands of cluster mirroring are available.
     ///
     /// # Errors
@@ -188,13 +204,16 @@ impl MetadataImage {
             return Ok(false);
         }
         match name {
-            HELIOGRAPH_VERSION | MIRROR_VERSION if level > current => {
+            GROUP_VERSION | HELIOGRAPH_VERSION | MIRROR_VERSION | TRANSACTION_VERSION
+                if level > current =>
+            {
                 self.check_brokers_support(name, level)?
             }
             HELIOGRAPH_VERSION => {
                 return Err(format!("Data in the formats of level {current} may exist."));
             }
             MIRROR_VERSION => self.check_unused()?,
+            GROUP_VERSION | TRANSACTION_VERSION => {}
             _ => return Err(format!("Heliograph works at level {current} only.")),
         }
         Ok(true)

@@ -43,7 +43,7 @@ pub struct MetadataImage {
     pub cluster: ClusterImage,
     /// Topics and partitions.
     pub topics: TopicsImage,
-    /// Explicit configuration of topics, brokers and mirrors.
+    /// Explicit configuration of topics, brokers, groups and mirrors.
     pub configs: ConfigsImage,
     /// The ACLs. Images share this pointer for as long as they do not change.
     pub acls: Arc<AclsImage>,

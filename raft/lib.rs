@@ -51,7 +51,7 @@ pub use records::*;
 pub use scram::ScramImage;
 pub use topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, NEW_PARTITIONS_MAX,
-    TopicDefaults, is_internal,
+    TRANSACTION_STATE, TopicDefaults, is_internal,
 };
 pub use working_image::WorkingImage;
 

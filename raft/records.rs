@@ -281,6 +281,8 @@ pub enum ResourceKind {
     Topic,
     /// 4: a broker by id, or every broker under the empty name.
     Broker,
+    /// 32: a group, by id, whether or not it exists.
+    Group,
     /// 64: a mirror, by name.
     Mirror,
 }
@@ -291,6 +293,7 @@ impl ResourceKind {
         match self {
             Self::Topic => 2,
             Self::Broker => 4,
+            Self::Group => 32,
             Self::Mirror => 64,
         }
     }
@@ -300,6 +303,7 @@ impl ResourceKind {
         match code {
             2 => Some(Self::Topic),
             4 => Some(Self::Broker),
+            32 => Some(Self::Group),
             64 => Some(Self::Mirror),
             _ => None,
         }

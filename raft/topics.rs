@@ -29,8 +29,10 @@ use crate::records::{ConfigRecord, MetadataRecord, PartitionRecord, ResourceKind
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The topic that holds the state of mirror coordinators.
 pub const MIRROR_STATE: &str = "__mirror_state";
-/// Internal topics that only Apache Kafka uses so far.
-const KAFKA_INTERNAL: [&str; 2] = ["__transaction_state", "__share_group_state"];
+/// The topic that holds the state of transaction coordinators.
+pub const TRANSACTION_STATE: &str = "__transaction_state";
+/// An internal topic that only Apache Kafka uses.
+const SHARE_GROUP_STATE: &str = "__share_group_state";
 
 /// Maximum number of partitions one request may add, as in Kafka. Every node starts them all at
 /// once, and the controller decides nothing else meanwhile.
@@ -45,7 +47,7 @@ const SOURCE_DYNAMIC_TOPIC: i8 = 1;
 /// Whether this is an internal topic. Clients cannot write to it, and it is not mirrored: its
 /// records refer to offsets, epochs and producers of their own cluster.
 pub fn is_internal(topic: &str) -> bool {
-    topic == CONSUMER_OFFSETS || topic == MIRROR_STATE || KAFKA_INTERNAL.contains(&topic)
+    matches!(topic, CONSUMER_OFFSETS | MIRROR_STATE | TRANSACTION_STATE | SHARE_GROUP_STATE)
 }
 
 /// Partition count and replication factor for topics created without them.
@@ -86,16 +88,28 @@ pub struct InternalTopic {
     pub brokers_min: i16,
     /// Bytes after which its segments roll; `None` leaves it to the broker's default.
     pub segment_bytes: Option<u32>,
+    /// Its `min.insync.replicas`; `None` leaves it to the broker's default.
+    pub min_isr: Option<i32>,
 }
 
 impl InternalTopic {
     fn configs(&self) -> ExplicitSettings {
-        let kept = (self.name == MIRROR_STATE).then(|| ("retention.ms", "-1".to_owned()));
+        let own: &[(&str, &str)] = match self.name {
+            MIRROR_STATE => &[("compression.type", "producer"), ("retention.ms", "-1")],
+            // An unclean election could undo the decision to commit a transaction.
+            TRANSACTION_STATE => &[
+                ("compression.type", "uncompressed"),
+                ("unclean.leader.election.enable", "false"),
+            ],
+            _ => &[("compression.type", "producer")],
+        };
         let rolls = self.segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
-        [("cleanup.policy", "compact".to_owned()), ("compression.type", "producer".to_owned())]
-            .into_iter()
-            .chain(kept)
+        let min_isr = self.min_isr.map(|count| ("min.insync.replicas", count.to_string()));
+        own.iter()
+            .chain(&[("cleanup.policy", "compact")])
+            .map(|(key, value)| (*key, (*value).to_owned()))
             .chain(rolls)
+            .chain(min_isr)
             .map(|(key, value)| (key.to_owned(), value))
             .collect()
     }

@@ -29,7 +29,7 @@ use super::await_topics::{SERVED_WAIT, wait_until_served};
 use super::context::RequestContext;
 use super::mirrors;
 use super::refusals;
-use super::store_changes;
+use super::{group_changes, store_changes};
 use crate::controller_client;
 use crate::error::Error;
 use crate::host::Host;
@@ -296,7 +296,8 @@ pub async fn alter_configs(
     context: RequestContext,
     mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let refused = store_changes::refuse_replacements(&context, &mut request.resources).await;
+    let mut refused = store_changes::refuse_replacements(&context, &mut request.resources).await;
+    refused.extend(group_changes::refuse_replacements(&context, &mut request.resources));
     let mut response: AlterConfigsResponse = forward(&context, request.clone()).await;
     response.responses.extend(refused);
     if request.validate_only {
@@ -328,6 +329,7 @@ pub async fn incremental_alter_configs(
     let mut refused = mirrors::refuse_other_listeners(&context, &mut request.resources);
     refused.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
     refused.extend(store_changes::refuse_changes(&context, &mut request.resources).await);
+    refused.extend(group_changes::refuse_changes(&context, &mut request.resources));
     let resources = request.resources.clone();
     let validate_only = request.validate_only;
     let mut response: IncrementalAlterConfigsResponse = forward(&context, request).await;

@@ -126,7 +126,14 @@ mod tests {
         assert_eq!(names(3), ["heliograph.version", "metadata.version"]);
         assert_eq!(
             names(4),
-            ["heliograph.version", "kraft.version", "metadata.version", "mirror.version"]
+            [
+                "group.version",
+                "heliograph.version",
+                "kraft.version",
+                "metadata.version",
+                "mirror.version",
+                "transaction.version"
+            ]
         );
     }
 

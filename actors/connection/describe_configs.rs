@@ -1,4 +1,4 @@
-//! DescribeConfigs for topics, this broker, the cluster-wide broker defaults and mirrors. The
+//! DescribeConfigs for topics, groups, mirrors, this broker and the brokers' defaults. The
 //! config crate owns the tables and has already removed secret values.
 
 use std::collections::BTreeSet;
@@ -95,6 +95,14 @@ fn describe(
                 return Err(Error::answer_with(ErrorCode::InvalidRequest, why));
             }
             Ok(config::describe_broker(context.broker.host.settings().broker()))
+        }
+        Some(ResourceKind::Group) if name.is_empty() => {
+            let why = "The group id must not be empty.".to_owned();
+            Err(Error::answer_with(ErrorCode::InvalidRequest, why))
+        }
+        Some(ResourceKind::Group) => {
+            let own = image.configs.settings(ResourceKind::Group, name);
+            Ok(config::describe_group(own, context.broker.host.settings().broker()))
         }
         Some(ResourceKind::Mirror) => match image.configs.mirror(name) {
             Some(settings) => Ok(config::describe_mirror(settings)),

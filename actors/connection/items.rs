@@ -16,9 +16,6 @@ use crate::connection::context::RequestContext;
 use crate::connection::fetch;
 use crate::connection::find_coordinator::{GROUP_TYPE, MANY_KEYS_VERSION, TRANSACTION_TYPE};
 
-/// The resource type of groups in requests about settings.
-const GROUP_RESOURCE: i8 = 32;
-
 /// The filters that can match the items of an API.
 pub fn filters(api: ApiKey) -> &'static [&'static str] {
     use ApiKey::*;
@@ -78,7 +75,7 @@ fn resource(kind: i8, name: &str) -> Item<'_> {
     let resource = match ResourceKind::from_code(kind) {
         Some(ResourceKind::Topic) => return topic(name),
         Some(ResourceKind::Mirror) => (ResourceType::ClusterMirror, name),
-        _ if kind == GROUP_RESOURCE => (ResourceType::Group, name),
+        Some(ResourceKind::Group) => (ResourceType::Group, name),
         _ => (ResourceType::Cluster, CLUSTER_NAME),
     };
     Item { resource: Some(resource), ..Item::default() }

@@ -8,8 +8,8 @@ use raft::{MetadataImage, ResourceKind};
 
 use super::context::RequestContext;
 
-/// Kafka's types whose configuration is not served: broker loggers, client metrics and groups.
-const WITHOUT_CONFIGS: [i8; 3] = [8, 16, 32];
+/// Kafka's types whose configuration is not served: broker loggers and client metrics.
+const WITHOUT_CONFIGS: [i8; 2] = [8, 16];
 
 /// First version that lists more than client metrics.
 const ALL_TYPES_FROM: i16 = 1;
@@ -36,7 +36,9 @@ fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
         };
     }
     let mut config_resources = Vec::new();
-    for kind in [ResourceKind::Broker, ResourceKind::Topic, ResourceKind::Mirror] {
+    for kind in
+        [ResourceKind::Group, ResourceKind::Broker, ResourceKind::Topic, ResourceKind::Mirror]
+    {
         if !types.is_empty() && !types.contains(&kind.code()) {
             continue;
         }
@@ -46,6 +48,11 @@ fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
             }
             ResourceKind::Topic => {
                 image.topics.iter_by_name().map(|topic| topic.name.to_string()).collect()
+            }
+            // As in Kafka, those with settings, whether or not they have members.
+            ResourceKind::Group => {
+                let groups = image.configs.iter().filter(|(resource, _)| resource.kind == kind);
+                groups.map(|(resource, _)| resource.name.to_string()).collect()
             }
             ResourceKind::Mirror => image.mirror_names().map(|name| name.to_string()).collect(),
         };

@@ -146,7 +146,7 @@ pub async fn refuse_unreadable_stores(
     for resource in resources.iter() {
         // The controller reports invalid settings.
         if resource.resource_type == ResourceKind::Mirror.code()
-            && let Ok(settings) = image.mirror_settings_after(resource)
+            && let Ok(settings) = image.settings_after(resource)
             && let Ok(config) = config::MirrorConfig::from_settings(&settings)
             && let Err(message) = check_stores(&config).await
         {

@@ -279,20 +279,29 @@ fn factor(configured: i32) -> i16 {
 }
 
 /// The internal topics in which coordinators keep their state.
-fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [InternalTopic; 2] {
+fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [InternalTopic; 3] {
+    // Any client may cause the creation of the first two, as soon as the first broker is up. The
+    // number of dedicated controllers says too little about how many will follow.
+    let brokers_min =
+        if config.roles.broker { brokers_expected(config, forward) } else { i16::MAX };
+    let (groups, transactions) = (&config.groups, &config.transactions);
+    let min_isr = explicit_size(config, forward, "transaction.state.log.min.isr");
     [
         InternalTopic {
             name: raft::CONSUMER_OFFSETS,
-            partitions: config.groups.offsets_topic_num_partitions,
-            replication_factor: factor(config.groups.offsets_topic_replication_factor),
-            // Any client may cause this topic's creation, as soon as the first broker is up. The
-            // number of dedicated controllers says too little about how many will follow.
-            brokers_min: if config.roles.broker {
-                brokers_expected(config, forward)
-            } else {
-                i16::MAX
-            },
-            segment_bytes: Some(config.groups.offsets_topic_segment_bytes),
+            partitions: groups.offsets_topic_num_partitions,
+            replication_factor: factor(groups.offsets_topic_replication_factor),
+            brokers_min,
+            segment_bytes: Some(groups.offsets_topic_segment_bytes),
+            min_isr: None,
+        },
+        InternalTopic {
+            name: raft::TRANSACTION_STATE,
+            partitions: transactions.topic_num_partitions,
+            replication_factor: factor(transactions.topic_replication_factor),
+            brokers_min,
+            segment_bytes: Some(transactions.topic_segment_bytes),
+            min_isr: Some(min_isr.unwrap_or(transactions.topic_min_isr)),
         },
         mirror_state_topic(config, forward),
     ]
@@ -314,6 +323,7 @@ fn mirror_state_topic(config: &BrokerConfig, forward: &ForwardRequest) -> Intern
         replication_factor: factor(replicas),
         brokers_min: brokers_expected(config, forward),
         segment_bytes: None,
+        min_isr: None,
     }
 }
 

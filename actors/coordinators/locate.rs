@@ -165,11 +165,18 @@ pub async fn ensure_topic(
 /// take precedence over the controller's, whose file may not have them.
 pub fn automatic_topic(config: &config::BrokerConfig, name: &str) -> CreatableTopic {
     let if_set = |setting, value| if config.is_set(setting) { value } else { -1 };
-    let groups = &config.groups;
+    let (groups, transactions) = (&config.groups, &config.transactions);
     let (num_partitions, replicas) = match name {
         raft::CONSUMER_OFFSETS => (
             if_set("offsets.topic.num.partitions", groups.offsets_topic_num_partitions),
             if_set("offsets.topic.replication.factor", groups.offsets_topic_replication_factor),
+        ),
+        raft::TRANSACTION_STATE => (
+            if_set("transaction.state.log.num.partitions", transactions.topic_num_partitions),
+            if_set(
+                "transaction.state.log.replication.factor",
+                transactions.topic_replication_factor,
+            ),
         ),
         // It must be the same as when the controller creates it along with the first mirror.
         raft::MIRROR_STATE => (-1, -1),
@@ -204,8 +211,12 @@ async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
         let why = why.unwrap_or_else(|| code.message().to_owned());
         host.log_limits.internal_topics.admit(host.clock.now(), |suppressed| {
             let topic = kind.topic();
+            let setting = match topic {
+                raft::TRANSACTION_STATE => "transaction.state.log.replication.factor",
+                _ => "offsets.topic.replication.factor",
+            };
             let advice = (code == ErrorCode::InvalidReplicationFactor)
-                .then_some("start more brokers, or lower 'offsets.topic.replication.factor'");
+                .then(|| format!("start more brokers, or lower '{setting}'"));
             tracing::warn!(topic, why, advice, suppressed, "the internal topic was not created");
         });
     }

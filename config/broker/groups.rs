@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::consumer_groups::{self, ConsumerGroupConfig};
+use crate::error::Fault;
 use crate::layers::Resolved;
 
 /// Group coordinators and their offsets topic.
@@ -15,6 +17,8 @@ pub struct GroupConfig {
     pub initial_rebalance_delay: Duration,
     /// `group.max.size`.
     pub max_size: usize,
+    /// `group.consumer.*`.
+    pub consumer: ConsumerGroupConfig,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.commit.timeout.ms`.
@@ -31,12 +35,13 @@ pub struct GroupConfig {
     pub offsets_topic_segment_bytes: u32,
 }
 
-pub(super) fn read(values: &Resolved) -> GroupConfig {
+pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> GroupConfig {
     GroupConfig {
         min_session_timeout: values.millis("group.min.session.timeout.ms"),
         max_session_timeout: values.millis("group.max.session.timeout.ms"),
         initial_rebalance_delay: values.millis("group.initial.rebalance.delay.ms"),
         max_size: values.size("group.max.size"),
+        consumer: consumer_groups::read(values, faults),
         offset_metadata_max_bytes: values.size("offset.metadata.max.bytes"),
         offsets_commit_timeout: values.millis("offsets.commit.timeout.ms"),
         offsets_retention: Duration::from_secs(

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use config::GroupSettings;
 use imbl::OrdMap;
 
 use super::{MetadataImage, edit};
@@ -36,6 +37,7 @@ impl fmt::Display for ConfigResource {
         let kind = match self.kind {
             ResourceKind::Topic => "topic",
             ResourceKind::Broker => "broker",
+            ResourceKind::Group => "group",
             ResourceKind::Mirror => "mirror",
         };
         write!(out, "{kind} '{}'", self.name)
@@ -102,6 +104,11 @@ impl ConfigsImage {
 }
 
 impl MetadataImage {
+    /// What a group has set for itself.
+    pub fn group_settings(&self, group_id: &str) -> GroupSettings {
+        GroupSettings::of(self.configs.settings(ResourceKind::Group, group_id))
+    }
+
     pub(super) fn replay_config(&mut self, record: &ConfigRecord) {
         let resource = ConfigResource::new(record.resource, &record.name);
         match &record.value {

@@ -36,6 +36,7 @@ numbered!(MetadataRecord {
 numbered!(ResourceKind {
     2 => Topic,
     4 => Broker,
+    32 => Group,
     64 => Mirror,
 });
 

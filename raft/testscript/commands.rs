@@ -59,6 +59,7 @@ const OFFSETS_TOPIC: InternalTopic = InternalTopic {
     replication_factor: 3,
     brokers_min: i16::MAX,
     segment_bytes: Some(104_857_600),
+    min_isr: None,
 };
 
 pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
@@ -526,6 +527,7 @@ fn mirror(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         replication_factor: args.get("state_rf").unwrap_or(3),
         brokers_min: 1,
         segment_bytes: None,
+        min_isr: None,
     };
     let topic_id = TopicId(Uuid::from_u128(900));
     let decision = script.image.decide_create_mirror(&request, state_topic, topic_id, 0);

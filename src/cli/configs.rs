@@ -32,6 +32,8 @@ Examples:
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --entity-type brokers --entity-default --describe
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
+      --group billing --alter --add-config consumer.session.timeout.ms=60000
+  heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --user alice --client shop --alter --add-config consumer_byte_rate=1048576
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --user alice --alter --add-config 'SCRAM-SHA-512=[password=secret]'
@@ -46,7 +48,7 @@ Quotas of ips:
 A change takes effect at once. A mirror with a new address connects to it.
 
 Exit codes:
-  0  done; also --describe of a topic or broker that does not exist
+  0  done; also --describe of a topic, group or broker that does not exist
   1  invalid usage, a refused change, or no response";
 
 /// Show and change settings, quotas and SCRAM credentials.
@@ -72,7 +74,7 @@ pub struct Arguments {
     /// With --describe: also those that were not set at run time
     #[arg(long)]
     all: bool,
-    /// topics, brokers, mirrors, users, clients or ips; users and clients can be combined
+    /// topics, brokers, groups, mirrors, users, clients or ips; users and clients can be combined
     #[arg(long, value_name = "TYPE")]
     entity_type: Vec<String>,
     #[command(flatten)]
@@ -86,6 +88,9 @@ pub struct Arguments {
     /// Short for --entity-type brokers --entity-default
     #[arg(long)]
     broker_defaults: bool,
+    /// Short for --entity-type groups --entity-name ID
+    #[arg(long, value_name = "ID")]
+    group: Option<String>,
     /// Short for --entity-type users --entity-name NAME
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
@@ -237,6 +242,7 @@ fn source(id: i8) -> &'static str {
         3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
         4 => "STATIC_BROKER_CONFIG",
         5 => "DEFAULT_CONFIG",
+        8 => "DYNAMIC_GROUP_CONFIG",
         _ => "UNKNOWN",
     }
 }

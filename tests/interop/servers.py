@@ -149,6 +149,8 @@ class Cluster:
                 f"{at}@{self.nodes[at].controller_address}" for at in self.having(CONTROLLER)),
             "offsets.topic.replication.factor": self.replication,
             "offsets.topic.num.partitions": 5,
+            "transaction.state.log.replication.factor": self.replication,
+            "transaction.state.log.num.partitions": 5,
             "mirror.topic.replication.factor": self.replication,
             **timeouts, **(overrides or {})}
         for node in self.nodes.values():

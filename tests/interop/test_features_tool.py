@@ -51,7 +51,7 @@ def test_both_tools_agree(single):
     assert re.search(r"heliograph.version\s.*FinalizedVersionLevel: 1\s", described)
     assert both(single, "downgrade", "--feature", "mirror.version=0", "--dry-run") == (
         "mirror.version can be downgraded to 0.\n")
-    refused = both(single, "upgrade", "--feature", "group.version=1", "--feature",
+    refused = both(single, "upgrade", "--feature", "share.version=1", "--feature",
                    "mirror.version=1")
     assert refused.count("Could not upgrade ") == 2 and refused.count("is not built yet.") == 2
     disabled = run(single, "disable", "--feature", "mirror.version", "--dry-run")

@@ -55,7 +55,7 @@ def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
             assert ready["cluster_id"] == entry["cluster_id"]
         cluster = SimpleNamespace(bootstrap=ready["bootstrap"], replication=1)
         write_read_and_commit(cluster, harness.create_topic(cluster, "orders", 1))
-        for name in {"max.request.size", "transaction.state.log.min.isr"} & set(entry["settings"]):
+        for name in {"max.request.size", "num.io.threads"} & set(entry["settings"]):
             assert server.logged().count(name) == 1, server.logged()
     finally:
         server.kill()

@@ -104,7 +104,7 @@ fn check_resource(
     let before = image.configs.settings(ResourceKind::Mirror, mirror);
     // Not left to the controller, where the mirror may exist by then.
     let after = &image
-        .mirror_settings_after(resource)
+        .settings_after(resource)
         .map_err(|error| Refusal { code: error.code(), message: error.to_string() })?;
     let named = resource.configs.iter().map(|entry| entry.name.as_str()).collect();
     let change = Change { access, mirror, before, after, named };

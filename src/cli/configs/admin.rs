@@ -15,6 +15,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, ListConfigResourcesRequest, ListConfigResourcesResponse,
+    ListGroupsRequest, ListGroupsResponse,
 };
 
 use super::plan::{Entity, EntityType};
@@ -39,7 +40,11 @@ impl ConfigAdmin {
     /// All entities of a type, sorted by name; for brokers, their default comes last.
     pub async fn list(&self, kind: EntityType) -> Result<Vec<Entity>> {
         let mut names = self.names(kind).await?;
+        if kind == EntityType::Groups {
+            names.extend(self.existing_groups().await?);
+        }
         names.sort_by_key(|name| (name.parse::<i32>().ok(), name.clone()));
+        names.dedup();
         if kind == EntityType::Brokers {
             names.push(String::new());
         }
@@ -62,7 +67,20 @@ impl ConfigAdmin {
         Ok(listed.map(|resource| resource.resource_name).collect())
     }
 
-    /// All settings of an entity; `None` if there is no such topic or broker.
+    /// The groups that the brokers coordinate, with or without settings.
+    async fn existing_groups(&self) -> Result<Vec<String>> {
+        let mut names = Vec::new();
+        for id in self.client.refresh(DEADLINE).await?.brokers.keys() {
+            let request = Request::from(ListGroupsRequest::default());
+            let response = self.client.call(*id, request, DEADLINE).await?;
+            let response = ListGroupsResponse::try_from(response)?;
+            check(response.error_code, None)?;
+            names.extend(response.groups.into_iter().map(|group| group.group_id));
+        }
+        Ok(names)
+    }
+
+    /// All settings of an entity; `None` if there is no such topic, group or broker.
     pub async fn describe(
         &self,
         entity: &Entity,
@@ -90,7 +108,12 @@ impl ConfigAdmin {
             return Ok(None);
         }
         check(result.error_code, result.error_message.as_deref())?;
-        Ok(Some(result.configs))
+        // Brokers describe any group id. As in Kafka's tool, one that is not in use has nothing.
+        let is_set = result.configs.iter().any(|it| it.config_source == entity.dynamic_source());
+        let is_unused = entity.kind == EntityType::Groups
+            && !is_set
+            && !self.existing_groups().await?.contains(&entity.name);
+        Ok((!is_unused).then_some(result.configs))
     }
 
     async fn is_heliograph_mirror(&self, entity: &Entity) -> Result<bool> {

@@ -16,7 +16,7 @@ impl clap::Args for EntityNames {
         let name = option(NAME)
             .value_name("NAME")
             .value_parser(clap::builder::NonEmptyStringValueParser::new())
-            .help("Name of the topic, mirror or user; id of the broker or client; IP address");
+            .help("Name of the topic, mirror or user; id of the broker, group or client; address");
         let default = option(DEFAULT)
             .num_args(0)
             .default_missing_value("")

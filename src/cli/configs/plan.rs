@@ -51,6 +51,7 @@ impl Entity {
             EntityType::Topics => 1,
             EntityType::Brokers if self.name.is_empty() => 3,
             EntityType::Brokers | EntityType::Mirrors => 2,
+            EntityType::Groups => 8,
         }
     }
 }
@@ -60,13 +61,14 @@ impl Entity {
 pub enum EntityType {
     Topics,
     Brokers,
+    Groups,
     Mirrors,
 }
 
 /// Types of Kafka's tool whose settings are not served.
-const NOT_BUILT: [&str; 3] = ["broker-loggers", "client-metrics", "groups"];
+const NOT_BUILT: [&str; 2] = ["broker-loggers", "client-metrics"];
 
-const TYPES: &str = "topics, brokers, mirrors, users, clients or ips";
+const TYPES: &str = "topics, brokers, groups, mirrors, users, clients or ips";
 
 impl EntityType {
     /// The name that `--entity-type` has for it.
@@ -74,6 +76,7 @@ impl EntityType {
         match self {
             EntityType::Topics => "topics",
             EntityType::Brokers => "brokers",
+            EntityType::Groups => "groups",
             EntityType::Mirrors => "mirrors",
         }
     }
@@ -88,12 +91,14 @@ impl EntityType {
         match self {
             EntityType::Topics => 2,
             EntityType::Brokers => 4,
+            EntityType::Groups => 32,
             EntityType::Mirrors => 64,
         }
     }
 
     fn parse(name: &str) -> Result<EntityType> {
-        let all = [EntityType::Topics, EntityType::Brokers, EntityType::Mirrors];
+        let all =
+            [EntityType::Topics, EntityType::Brokers, EntityType::Groups, EntityType::Mirrors];
         match all.into_iter().find(|kind| kind.plural() == name) {
             Some(kind) => Ok(kind),
             None if NOT_BUILT.contains(&name) => {
@@ -148,6 +153,7 @@ fn named_entities(arguments: &Arguments) -> Result<Vec<(&str, Option<String>)>> 
     for (kind, name, is_default) in [
         ("topics", &arguments.topic, false),
         ("brokers", &arguments.broker, arguments.broker_defaults),
+        ("groups", &arguments.group, false),
         ("clients", &arguments.client, arguments.client_defaults),
         ("users", &arguments.user, arguments.user_defaults),
         ("ips", &arguments.ip, arguments.ip_defaults),
@@ -354,6 +360,7 @@ mod tests {
         assert_eq!(describe("--entity-type topics --entity-name t"), ("topics", named("t")));
         assert_eq!(describe("--entity-type brokers --entity-default"), ("brokers", named("")));
         assert_eq!(describe("--topic t"), ("topics", named("t")));
+        assert_eq!(describe("--group g"), ("groups", named("g")));
         assert_eq!(describe("--broker-defaults"), ("brokers", named("")));
         for (line, expected) in [
             ("--describe", "--entity-type must be specified"),
@@ -362,7 +369,7 @@ mod tests {
             ("--describe --topic t --broker 1", "Name one entity"),
             ("--describe --topic t --entity-name u", "Name one entity"),
             ("--describe --entity-type topic", "Invalid entity type topic"),
-            ("--describe --entity-type groups", "are not built yet"),
+            ("--describe --entity-type client-metrics", "are not built yet"),
             ("--describe --user a --ip ::1", "only a user and a client"),
             ("--describe --user=", "not empty"),
             ("--alter --user-defaults --delete-config SCRAM-SHA-256", "belong to one user"),

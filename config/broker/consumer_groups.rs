@@ -1,0 +1,249 @@
+//! Settings of the consumer groups of KIP-848, whose assignments the coordinator computes.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::error::Fault;
+use crate::layers::Resolved;
+use crate::schema::Kind::{Int, List, String as Text};
+use crate::schema::{Key, Valid};
+
+const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+const ASSIGNORS: &str = "group.consumer.assignors";
+const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
+
+/// Kafka's assignors by short name and by class.
+const BUILT_IN: [(&str, &str); 2] = [
+    ("uniform", "org.apache.kafka.coordinator.group.assignor.UniformAssignor"),
+    ("range", "org.apache.kafka.coordinator.group.assignor.RangeAssignor"),
+];
+
+pub(crate) const KEYS: &[Key] = &[
+    Key::new(
+        "group.consumer.assignment.interval.ms",
+        Int,
+        Some("1000"),
+        "Minimum time between two assignments of a group, unless it has its own setting.",
+    )
+    .at_least(0),
+    Key::new(
+        ASSIGNORS,
+        List,
+        Some("uniform,range"),
+        "The assignors that members may choose from; the first is the default.",
+    )
+    .valid(Valid::NotEmpty),
+    Key::new(
+        "group.consumer.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        "Time between two heartbeats of a member, unless its group has its own setting.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.consumer.max.assignment.interval.ms",
+        Int,
+        Some("15000"),
+        "The longest assignment interval a group may have.",
+    )
+    .at_least(0),
+    Key::new(
+        "group.consumer.max.heartbeat.interval.ms",
+        Int,
+        Some("15000"),
+        "The longest heartbeat interval a group may have.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.consumer.max.session.timeout.ms",
+        Int,
+        Some("60000"),
+        "The longest session timeout a group may have.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.consumer.max.size",
+        Int,
+        Some("2147483647"),
+        "Maximum number of members in a group with group.protocol=consumer.",
+    )
+    .at_least(1),
+    Key::new(
+        MIGRATION_POLICY,
+        Text,
+        Some("bidirectional"),
+        "Whether a group with members may change from the classic protocol (upgrade), back to it \
+         (downgrade), both ways (bidirectional) or not at all (disabled).",
+    ),
+    Key::new(
+        "group.consumer.min.assignment.interval.ms",
+        Int,
+        Some("0"),
+        "The shortest assignment interval a group may have.",
+    )
+    .at_least(0),
+    Key::new(
+        "group.consumer.min.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        "The shortest heartbeat interval a group may have.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.consumer.min.session.timeout.ms",
+        Int,
+        Some("45000"),
+        "The shortest session timeout a group may have.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.consumer.regex.refresh.interval.ms",
+        Int,
+        Some("600000"),
+        "How often subscriptions by regular expression are resolved again, even if no topic \
+         changed.",
+    )
+    .at_least(10_000),
+    Key::new(
+        "group.consumer.session.timeout.ms",
+        Int,
+        Some("45000"),
+        "A member that sends no heartbeat for this long is removed, unless its group has its own \
+         setting.",
+    )
+    .at_least(1),
+    Key::new(
+        PROTOCOLS,
+        List,
+        Some("classic,consumer,streams"),
+        "The group protocols that are enabled; it must name classic. Share groups and streams \
+         groups are not built, and stay disabled.",
+    )
+    .valid(Valid::OneOf(&["classic", "consumer", "share", "streams"])),
+];
+
+/// `group.consumer.*`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ConsumerGroupConfig {
+    /// Whether `group.coordinator.rebalance.protocols` names `consumer`.
+    pub is_enabled: bool,
+    /// `group.consumer.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `group.consumer.heartbeat.interval.ms`.
+    pub heartbeat_interval: Duration,
+    /// `group.consumer.assignment.interval.ms`.
+    pub assignment_interval: Duration,
+    /// `group.consumer.regex.refresh.interval.ms`.
+    pub regex_refresh_interval: Duration,
+    /// `group.consumer.max.size`.
+    pub max_size: usize,
+    /// `group.consumer.assignors`, by their short names. The first is the default.
+    pub assignors: Vec<String>,
+    /// `group.consumer.migration.policy`.
+    pub migration_policy: MigrationPolicy,
+    pub(crate) session_timeouts: RangeInclusive<Duration>,
+    pub(crate) heartbeat_intervals: RangeInclusive<Duration>,
+    pub(crate) assignment_intervals: RangeInclusive<Duration>,
+}
+
+/// In which direction a group with members may change its protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MigrationPolicy {
+    /// Either way.
+    Bidirectional,
+    /// Only from the classic protocol.
+    Upgrade,
+    /// Only back to the classic protocol.
+    Downgrade,
+    /// Only an empty group may change.
+    Disabled,
+}
+
+impl MigrationPolicy {
+    /// Whether a classic group may become a consumer group.
+    pub fn allows_upgrade(self) -> bool {
+        matches!(self, MigrationPolicy::Bidirectional | MigrationPolicy::Upgrade)
+    }
+
+    /// Whether a consumer group may become a classic group.
+    pub fn allows_downgrade(self) -> bool {
+        matches!(self, MigrationPolicy::Bidirectional | MigrationPolicy::Downgrade)
+    }
+}
+
+pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ConsumerGroupConfig {
+    let protocols = values.entries(PROTOCOLS);
+    if !protocols.iter().any(|name| name == "classic") {
+        faults.push(Fault::invalid(PROTOCOLS, &protocols.join(","), "it must name classic"));
+    }
+    let (session_timeout, session_timeouts) = bounded(values, "session.timeout.ms", faults);
+    let (heartbeat_interval, heartbeat_intervals) =
+        bounded(values, "heartbeat.interval.ms", faults);
+    let (assignment_interval, assignment_intervals) =
+        bounded(values, "assignment.interval.ms", faults);
+    if heartbeat_interval >= session_timeout {
+        faults.push(Fault::conflict(
+            "'group.consumer.heartbeat.interval.ms' must be below \
+             'group.consumer.session.timeout.ms'",
+        ));
+    }
+    ConsumerGroupConfig {
+        is_enabled: protocols.iter().any(|name| name == "consumer"),
+        session_timeout,
+        heartbeat_interval,
+        assignment_interval,
+        regex_refresh_interval: values.millis("group.consumer.regex.refresh.interval.ms"),
+        max_size: values.size("group.consumer.max.size"),
+        assignors: assignors(values, faults),
+        migration_policy: migration_policy(values, faults),
+        session_timeouts,
+        heartbeat_intervals,
+        assignment_intervals,
+    }
+}
+
+/// A default, and the range that it and the values of single groups must lie in.
+fn bounded(
+    values: &Resolved,
+    suffix: &str,
+    faults: &mut Vec<Fault>,
+) -> (Duration, RangeInclusive<Duration>) {
+    let [name, min, max] = ["", "min.", "max."].map(|end| format!("group.consumer.{end}{suffix}"));
+    let (value, range) = (values.millis(&name), values.millis(&min)..=values.millis(&max));
+    if !range.contains(&value) {
+        faults.push(Fault::conflict(format!(
+            "'{name}' ({}) must be between '{min}' ({}) and '{max}' ({})",
+            value.as_millis(),
+            range.start().as_millis(),
+            range.end().as_millis(),
+        )));
+    }
+    (value, range)
+}
+
+fn assignors(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<String> {
+    let short_name = |given: &String| {
+        let found = BUILT_IN.iter().find(|(name, class)| given == name || given == class);
+        if found.is_none() {
+            let reason = "only uniform and range exist here, and no Java class can be loaded";
+            faults.push(Fault::invalid(ASSIGNORS, given, reason));
+        }
+        found.map(|(name, _)| (*name).to_owned())
+    };
+    values.entries(ASSIGNORS).iter().filter_map(short_name).collect()
+}
+
+fn migration_policy(values: &Resolved, faults: &mut Vec<Fault>) -> MigrationPolicy {
+    let given = values.text(MIGRATION_POLICY).unwrap_or_default();
+    match given.to_ascii_lowercase().as_str() {
+        "bidirectional" => MigrationPolicy::Bidirectional,
+        "upgrade" => MigrationPolicy::Upgrade,
+        "downgrade" => MigrationPolicy::Downgrade,
+        "disabled" => MigrationPolicy::Disabled,
+        _ => {
+            let reason = "it must be one of bidirectional, upgrade, downgrade, disabled";
+            faults.push(Fault::invalid(MIGRATION_POLICY, &given, reason));
+            MigrationPolicy::Disabled
+        }
+    }
+}

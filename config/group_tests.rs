@@ -1,0 +1,93 @@
+//! Tests of the settings of consumer groups: the brokers' own, and those of single groups.
+
+use std::time::Duration;
+
+use crate::*;
+
+fn settings(text: &str) -> Properties {
+    let pairs = text.split_whitespace().map(|pair| pair.split_once('=').unwrap());
+    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+fn broker(more: &str) -> Result<BrokerConfig, Error> {
+    let all = format!(
+        "node.id=1 process.roles=broker,controller controller.listener.names=CONTROLLER \
+         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0 \
+         controller.quorum.voters=1@127.0.0.1:0 {more}"
+    );
+    BrokerConfig::from_settings(settings(&all), Profile::Server)
+}
+
+fn consumer(more: &str) -> ConsumerGroupConfig {
+    broker(more).unwrap().groups.consumer
+}
+
+#[test]
+fn broker_settings_take_kafkas_spellings() {
+    let config = consumer(
+        "group.consumer.migration.policy=UPGRADE group.coordinator.rebalance.protocols=classic \
+         group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+    );
+    assert_eq!(config.migration_policy, MigrationPolicy::Upgrade);
+    assert_eq!(config.assignors, ["range"]);
+    assert!(!config.is_enabled && consumer("").is_enabled);
+}
+
+#[test]
+fn contradictory_broker_settings_are_refused() {
+    for (setting, expected) in [
+        ("group.consumer.session.timeout.ms=1000", "must be between"),
+        ("group.consumer.heartbeat.interval.ms=20000", "must be between"),
+        (
+            "group.consumer.min.session.timeout.ms=1 group.consumer.session.timeout.ms=5000",
+            "must be below",
+        ),
+        ("group.consumer.assignors=com.example.Mine", "only uniform and range"),
+        ("group.consumer.migration.policy=sideways", "one of bidirectional"),
+        ("group.coordinator.rebalance.protocols=consumer", "must name classic"),
+    ] {
+        let error = broker(setting).unwrap_err().to_string();
+        assert!(error.contains(expected), "{setting}: {error}");
+    }
+}
+
+#[test]
+fn group_value_outside_the_bounds_is_refused_and_capped() {
+    let config = consumer("");
+    let group = |text| GroupSettings::of(&settings(text));
+    let valid = group("consumer.session.timeout.ms=50000");
+    assert_eq!(config.check_group(&valid), Ok(()));
+    assert_eq!(config.session_timeout_of(&valid), Duration::from_secs(50));
+    assert_eq!(config.heartbeat_interval_of(&valid), Duration::from_secs(5));
+    let long = group("consumer.session.timeout.ms=70000");
+    assert!(config.check_group(&long).unwrap_err().to_string().contains("45000 to 60000"));
+    assert_eq!(config.session_timeout_of(&long), Duration::from_secs(60));
+    let short = group("consumer.session.timeout.ms=5000");
+    let error = consumer("group.consumer.min.session.timeout.ms=1").check_group(&short);
+    assert!(error.unwrap_err().to_string().contains("must be below"));
+}
+
+#[test]
+fn settings_of_other_kinds_of_groups_are_not_built() {
+    assert_eq!(check_group_setting("consumer.heartbeat.interval.ms", "6000"), Ok(()));
+    let fault = |name, raw| check_group_setting(name, raw).unwrap_err();
+    assert!(matches!(fault("consumer.session.timeout.ms", "x"), Fault::InvalidValue { .. }));
+    assert!(matches!(fault("share.session.timeout.ms", "1"), Fault::NotBuilt { .. }));
+    assert!(matches!(fault("session.timeout.ms", "1"), Fault::UnknownKey { .. }));
+}
+
+#[test]
+fn group_is_described_with_the_brokers_defaults() {
+    let broker = broker("group.consumer.heartbeat.interval.ms=6000").unwrap();
+    let own = settings("consumer.session.timeout.ms=50000");
+    let described = describe_group(&own, &DynamicConfig::at_start(&broker));
+    let values: Vec<_> = described.iter().map(|it| (it.value.as_deref(), it.source)).collect();
+    assert_eq!(
+        values,
+        [
+            (Some("1000"), Source::Default),
+            (Some("6000"), Source::StaticBroker),
+            (Some("50000"), Source::DynamicGroup)
+        ]
+    );
+}
