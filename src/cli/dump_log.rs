@@ -2,10 +2,12 @@
 //! Owns the arguments, the order of files and the exit code. Reads files only, also those of a
 //! running cluster, and never changes one.
 
+mod consumer_groups;
 mod decoder;
 mod indexes;
 mod json;
 mod segment;
+mod transactions;
 
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -44,11 +46,14 @@ pub struct Arguments {
     #[arg(long)]
     print_data_log: bool,
     /// Print records as those of __mirror_state
-    #[arg(long, conflicts_with = "offsets_decoder")]
+    #[arg(long, group = "decoder")]
     mirror_state_decoder: bool,
     /// Print records as those of __consumer_offsets
-    #[arg(long)]
+    #[arg(long, group = "decoder")]
     offsets_decoder: bool,
+    /// Print records as those of __transaction_state
+    #[arg(long, group = "decoder")]
+    transaction_log_decoder: bool,
     /// Print only keys and values of records
     #[arg(long)]
     skip_record_metadata: bool,
@@ -104,11 +109,13 @@ impl<'a> Output<'a> {
 
 /// Prints all files. Fails only if the output cannot be written.
 fn dump(arguments: &Arguments, output: &mut Output<'_>) -> io::Result<()> {
-    let decoder = match (arguments.mirror_state_decoder, arguments.offsets_decoder) {
-        (true, _) => Some(Decoder::MirrorStates),
-        (_, true) => Some(Decoder::Offsets),
-        (false, false) => arguments.print_data_log.then_some(Decoder::Text),
-    };
+    let decoders = [
+        (arguments.mirror_state_decoder, Decoder::MirrorStates),
+        (arguments.offsets_decoder, Decoder::Offsets),
+        (arguments.transaction_log_decoder, Decoder::Transactions),
+        (arguments.print_data_log, Decoder::Text),
+    ];
+    let decoder = decoders.into_iter().find_map(|(is_chosen, one)| is_chosen.then_some(one));
     let options = SegmentOptions {
         records: arguments.deep_iteration || decoder.is_some(),
         decoder,

@@ -32,7 +32,7 @@ pub mod groups;
 pub mod machine;
 pub mod mirror_state;
 pub mod partition_for;
-mod record_form;
+pub mod record_form;
 
 pub use groups::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, MirroredPartitions,

@@ -31,7 +31,7 @@ fn prefixed<M: Message>(prefix: i16, version: i16, fields: &M) -> Bytes {
 }
 
 /// Splits off the leading `int16` of a key or value; returns −1 and no fields if it is too short.
-pub(crate) fn split(bytes: &Bytes) -> (i16, Bytes) {
+pub fn split(bytes: &Bytes) -> (i16, Bytes) {
     let mut rest = bytes.clone();
     if rest.len() < 2 {
         return (-1, Bytes::new());
@@ -41,7 +41,7 @@ pub(crate) fn split(bytes: &Bytes) -> (i16, Bytes) {
 }
 
 /// Decodes the fields after the leading `int16`.
-pub(crate) fn read<M: Message>(
+pub fn read<M: Message>(
     record_type: i16,
     version: i16,
     fields: Bytes,
@@ -51,10 +51,7 @@ pub(crate) fn read<M: Message>(
 }
 
 /// Decodes a value: its version, then its fields.
-pub(crate) fn read_value<M: Message>(
-    record_type: i16,
-    bytes: &Bytes,
-) -> Result<M, UnreadableRecord> {
+pub fn read_value<M: Message>(record_type: i16, bytes: &Bytes) -> Result<M, UnreadableRecord> {
     let (version, fields) = split(bytes);
     read(record_type, version, fields)
 }

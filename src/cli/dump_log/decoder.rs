@@ -17,7 +17,8 @@ use protocol::messages::{
 };
 use protocol::record::Record;
 
-use super::json::{Object, array};
+use super::json::{Decoded, Object, array};
+use super::{consumer_groups, transactions};
 
 /// How keys and values are printed.
 #[derive(Clone, Copy)]
@@ -26,6 +27,8 @@ pub(super) enum Decoder {
     Text,
     /// As records of `__consumer_offsets`.
     Offsets,
+    /// As records of `__transaction_state`.
+    Transactions,
     /// As records of `__mirror_state`.
     MirrorStates,
 }
@@ -50,9 +53,12 @@ impl Decoder {
             (_, None) => Err("the record has no key".to_owned()),
             (Decoder::Offsets, Some(key)) => {
                 let version = record.value.as_ref().map_or(0, version_of);
-                GroupRecord::parse(key, record.value.as_ref())
-                    .map(|record| group(record, version))
-                    .map_err(reason)
+                let value = record.value.as_ref();
+                let other = || GroupRecord::parse(key, value).map(|record| group(record, version));
+                consumer_groups::decode(key, value).unwrap_or_else(other).map_err(reason)
+            }
+            (Decoder::Transactions, Some(key)) => {
+                transactions::decode(key, record.value.as_ref()).map_err(reason)
             }
             (Decoder::MirrorStates, Some(key)) => {
                 MirrorStateRecord::parse(key, record.value.as_ref())
@@ -89,9 +95,6 @@ fn reason(error: UnreadableRecord) -> String {
 fn version_of(value: &Bytes) -> i16 {
     value.first_chunk().map_or(0, |version| i16::from_be_bytes(*version))
 }
-
-/// A record's type, key and value.
-type Decoded = (i16, Object, Option<Object>);
 
 fn mirror_state(record: MirrorStateRecord) -> Decoded {
     let key = |version, mirror: &str, topic_id: TopicId, partition: i32| {

@@ -1,8 +1,11 @@
-//! JSON objects whose fields keep the order they are added in, as Kafka's tools print them. Owns
-//! nothing else.
+//! JSON objects whose fields keep the order they are added in, as Kafka's tools print them, and
+//! records of internal topics as such objects.
 
 use std::fmt;
 
+use bytes::Bytes;
+use coordinator::{UnreadableRecord, record_form};
+use protocol::messages::Message;
 use serde::Serialize;
 
 /// A JSON object.
@@ -49,4 +52,20 @@ impl fmt::Display for Object {
 pub(super) fn array(items: impl Iterator<Item = impl fmt::Display>) -> String {
     let items: Vec<String> = items.map(|item| item.to_string()).collect();
     format!("[{}]", items.join(","))
+}
+
+/// A record's type, key and value.
+pub(super) type Decoded = (i16, Object, Option<Object>);
+
+/// Decodes a record as the messages that the two functions print.
+pub(super) fn decode_with<K: Message, V: Message>(
+    key: &Bytes,
+    print_key: fn(K) -> Object,
+    value: Option<&Bytes>,
+    print_value: fn(V) -> Object,
+) -> Result<Decoded, UnreadableRecord> {
+    let (record_type, fields) = record_form::split(key);
+    let key = record_form::read(record_type, 0, fields)?;
+    let value = value.map(|value| record_form::read_value(record_type, value)).transpose()?;
+    Ok((record_type, print_key(key), value.map(print_value)))
 }

@@ -1,0 +1,42 @@
+//! The records of `__transaction_state` as Kafka's JSON, which leaves out a tagged field that has
+//! its default.
+
+use bytes::Bytes;
+use coordinator::{UnreadableRecord, record_form};
+use protocol::messages::{TransactionLogKey, TransactionLogValue};
+
+use super::json::{Decoded, Object, array, decode_with};
+
+/// Decodes a record.
+pub(super) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
+    match record_form::split(key).0 {
+        0 => decode_with(key, transactional_id, value, transaction),
+        record_type => Err(UnreadableRecord::UnknownType { record_type }),
+    }
+}
+
+fn transactional_id(key: TransactionLogKey) -> Object {
+    Object::new().field("transactionalId", key.transactional_id)
+}
+
+fn transaction(value: TransactionLogValue) -> Object {
+    let topics = value.transaction_partitions.map_or("null".to_owned(), |topics| {
+        array(topics.into_iter().map(|one| {
+            Object::new().field("topic", one.topic).field("partitionIds", one.partition_ids)
+        }))
+    });
+    let (previous_id, next_id) = (value.previous_producer_id, value.next_producer_id);
+    let (next_epoch, version) = (value.next_producer_epoch, value.client_transaction_version);
+    Object::new()
+        .field("producerId", value.producer_id)
+        .field_if(previous_id != -1, "previousProducerId", previous_id)
+        .field_if(next_id != -1, "nextProducerId", next_id)
+        .field("producerEpoch", value.producer_epoch)
+        .field_if(next_epoch != -1, "nextProducerEpoch", next_epoch)
+        .field("transactionTimeoutMs", value.transaction_timeout_ms)
+        .field("transactionStatus", value.transaction_status)
+        .json("transactionPartitions", topics)
+        .field("transactionLastUpdateTimestampMs", value.transaction_last_update_timestamp_ms)
+        .field("transactionStartTimestampMs", value.transaction_start_timestamp_ms)
+        .field_if(version != 0, "clientTransactionVersion", version)
+}
