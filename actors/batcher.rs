@@ -13,54 +13,61 @@ use parking_lot::Mutex;
 use protocol::ids::TopicIdPartition;
 use tokio::sync::oneshot;
 
-/// Maximum partitions in one batch.
-const PARTITIONS_MAX: usize = 1_000;
+/// Maximum items in one batch.
+const ITEMS_MAX: usize = 1_000;
 
 /// How long a batch waits for the previous one, which may be stuck on a silent node.
 const LINGER_MAX: Duration = Duration::from_millis(20);
 
-/// Collects items `T` that have the same destination `K`; each gets a result `R`.
+/// Collects items `T` that have the same destination `K`; each gets a result `R`. Within a batch,
+/// an `I` identifies an item: its partition, unless one request can name a partition twice.
 #[derive(Debug)]
-pub struct Batcher<K, T, R> {
+pub struct Batcher<K, T, R, I = TopicIdPartition> {
     /// A destination has a queue for as long as a task drains it.
-    queues: Arc<Mutex<BTreeMap<K, Queue<T, R>>>>,
+    queues: Arc<Mutex<BTreeMap<K, Queue<T, R, I>>>>,
 }
 
-type Queue<T, R> = VecDeque<(TopicIdPartition, T, oneshot::Sender<R>)>;
+type Queue<T, R, I> = VecDeque<(I, T, oneshot::Sender<R>)>;
 
-/// The items for one request, at most one for each partition.
+/// The items for one request, each under an id of its own.
 #[derive(Debug)]
-pub struct Batch<T, R> {
-    items: BTreeMap<TopicIdPartition, (T, oneshot::Sender<R>)>,
+pub struct Batch<T, R, I = TopicIdPartition> {
+    items: BTreeMap<I, (T, oneshot::Sender<R>)>,
 }
 
-impl<K, T, R> Default for Batcher<K, T, R> {
+impl<K, T, R, I> Default for Batcher<K, T, R, I> {
     fn default() -> Self {
         Batcher { queues: Arc::default() }
     }
 }
 
-impl<K, T, R> Clone for Batcher<K, T, R> {
+impl<K, T, R, I> Clone for Batcher<K, T, R, I> {
     fn clone(&self) -> Self {
         Batcher { queues: Arc::clone(&self.queues) }
     }
 }
 
-impl<K: Ord + Clone + Send + 'static, T: Send + 'static, R: Send + 'static> Batcher<K, T, R> {
+impl<K, T, R, I> Batcher<K, T, R, I>
+where
+    K: Ord + Clone + Send + 'static,
+    T: Send + 'static,
+    R: Send + 'static,
+    I: Ord + Clone + Send + 'static,
+{
     /// Adds an item to a batch and waits for its result; `None` if the batch ended without one.
     /// The `send` of any caller with this destination may be used, so all must do the same.
     pub async fn submit<F: Future<Output = ()> + Send + 'static>(
         &self,
         destination: K,
-        partition: TopicIdPartition,
+        id: I,
         item: T,
-        send: impl Fn(K, Batch<T, R>) -> F + Send + 'static,
+        send: impl Fn(K, Batch<T, R, I>) -> F + Send + 'static,
     ) -> Option<R> {
         let (reply, result) = oneshot::channel();
         let is_first = {
             let mut queues = self.queues.lock();
             let is_first = !queues.contains_key(&destination);
-            queues.entry(destination.clone()).or_default().push_back((partition, item, reply));
+            queues.entry(destination.clone()).or_default().push_back((id, item, reply));
             is_first
         };
         if is_first {
@@ -78,16 +85,16 @@ impl<K: Ord + Clone + Send + 'static, T: Send + 'static, R: Send + 'static> Batc
     }
 
     /// Takes the next batch, or removes the queue if it is empty.
-    fn next_batch(&self, destination: &K) -> Option<Batch<T, R>> {
+    fn next_batch(&self, destination: &K) -> Option<Batch<T, R, I>> {
         let mut queues = self.queues.lock();
         let queue = queues.get_mut(destination)?;
         let (mut items, mut repeated) = (BTreeMap::new(), Vec::new());
-        while items.len() < PARTITIONS_MAX
-            && let Some((partition, item, reply)) = queue.pop_front()
+        while items.len() < ITEMS_MAX
+            && let Some((id, item, reply)) = queue.pop_front()
         {
-            match items.entry(partition) {
+            match items.entry(id.clone()) {
                 _ if reply.is_closed() => {}
-                Entry::Occupied(_) => repeated.push((partition, item, reply)),
+                Entry::Occupied(_) => repeated.push((id, item, reply)),
                 Entry::Vacant(place) => {
                     place.insert((item, reply));
                 }
@@ -102,16 +109,16 @@ impl<K: Ord + Clone + Send + 'static, T: Send + 'static, R: Send + 'static> Batc
     }
 }
 
-impl<T: Clone, R> Batch<T, R> {
-    /// The items whose callers still wait, sorted by partition.
-    pub fn items(&self) -> Vec<(TopicIdPartition, T)> {
+impl<T: Clone, R, I: Ord + Clone> Batch<T, R, I> {
+    /// The items whose callers still wait, sorted by id.
+    pub fn items(&self) -> Vec<(I, T)> {
         let awaited = self.items.iter().filter(|(_, (_, reply))| !reply.is_closed());
-        awaited.map(|(partition, (item, _))| (*partition, item.clone())).collect()
+        awaited.map(|(id, (item, _))| (id.clone(), item.clone())).collect()
     }
 
-    /// Passes a partition's result to its caller.
-    pub fn reply(&mut self, partition: TopicIdPartition, result: R) {
-        if let Some((_, reply)) = self.items.remove(&partition) {
+    /// Passes an item's result to its caller.
+    pub fn reply(&mut self, id: I, result: R) {
+        if let Some((_, reply)) = self.items.remove(&id) {
             drop(reply.send(result));
         }
     }

@@ -10,6 +10,7 @@ pub mod mirror_states;
 pub mod served_states;
 
 pub mod coordinator_shard;
+pub mod shard_machine;
 
 mod appends;
 mod load;
@@ -48,6 +49,8 @@ pub enum ShardKind {
 }
 
 impl ShardKind {
+    const ALL: [ShardKind; 2] = [ShardKind::Group, ShardKind::MirrorState];
+
     /// The topic it keeps its records in.
     pub const fn topic(self) -> &'static str {
         match self {
@@ -58,7 +61,7 @@ impl ShardKind {
 
     /// The kind that keeps its records in `topic`.
     pub fn of_topic(topic: &str) -> Option<ShardKind> {
-        [ShardKind::Group, ShardKind::MirrorState].into_iter().find(|kind| kind.topic() == topic)
+        ShardKind::ALL.into_iter().find(|kind| kind.topic() == topic)
     }
 }
 
@@ -204,7 +207,7 @@ impl CoordinatorsState {
             self.shards.remove(&id);
         }
         let image = self.host.image();
-        for kind in [ShardKind::Group, ShardKind::MirrorState] {
+        for kind in ShardKind::ALL {
             let Some(topic) = image.topics.by_name(kind.topic()) else {
                 continue;
             };
@@ -318,7 +321,11 @@ impl CoordinatorsState {
         match change {
             Change::Running(id, cell) => {
                 let in_flight = self.in_flight.entry(id).or_default().clone();
-                self.shards.insert(id, ShardHandle::new(id.kind, cell, in_flight));
+                let handle = match id.kind {
+                    ShardKind::Group => ShardHandle::new::<GroupMachine>,
+                    ShardKind::MirrorState => ShardHandle::new::<MirrorStateMachine>,
+                };
+                self.shards.insert(id, handle(cell, in_flight));
                 Ok(())
             }
             Change::Ended(ended) => {

@@ -11,7 +11,7 @@ pub mod offsets;
 use std::time::Duration;
 
 use coordinator::groups::ClientIdentity;
-use coordinator::{GroupCommand, GroupResponse};
+use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::{
@@ -155,7 +155,7 @@ pub async fn leave(context: &RequestContext, request: LeaveGroupRequest) -> Leav
 /// incomplete while a shard is loading, so it returns that error instead.
 pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
     let mut groups = Vec::new();
-    let (shards, mut code) = match locate::group_shards(&context.broker.shards) {
+    let (shards, mut code) = match locate::all_shards::<GroupMachine>(&context.broker.shards) {
         Ok(shards) => (shards, ErrorCode::None),
         Err(refusal) => (Vec::new(), refusal.code()),
     };

@@ -11,23 +11,18 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{
-    CoordinatorRecord, Effect, GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine,
-    MirrorStateCommand, MirrorStateMachine, MirrorStateResponse, RequestId, Token,
-};
+use coordinator::{CoordinatorRecord, Effect, Machine, RequestId, Token};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
-use ractor::{Actor, ActorProcessingErr, ActorRef, Message, RpcReplyPort};
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use storage::Origin;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::ShardKind;
 use super::appends::{self, InFlight, Outcome, Reports};
 use super::load::{self, LoadSource};
-use super::mirrored::CurrentImage;
-use super::stale::{self, Stale};
+use super::shard_machine::ShardMachine;
+use super::stale::Stale;
 use super::timers::Timers;
 use crate::admission::AppendPermit;
-use crate::clock::millis;
 use crate::error::{Error, Refusal};
 use crate::host::Host;
 use crate::mailbox::respond;
@@ -37,74 +32,6 @@ use crate::runtimes::AbortOnDrop;
 /// Pause before another attempt to remove stale data. It doubles with each failure.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 const REMOVAL_PAUSE_MAX: Duration = Duration::from_secs(60);
-
-/// A state machine that a shard can run.
-pub trait ShardMachine:
-    Machine<Command: Message, Response: Message, Timer: Message> + Send + 'static
-{
-    /// Which kind of shard runs it.
-    const KIND: ShardKind;
-
-    /// An empty state machine with this node's settings.
-    fn start(host: &Arc<Host>) -> Self;
-
-    /// The command that removes stale data, if this machine may have any.
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<Self::Command>;
-
-    /// Whether this is the response to such a command, and stale data is left.
-    fn is_stale_left(response: &Self::Response) -> bool;
-}
-
-impl ShardMachine for GroupMachine {
-    const KIND: ShardKind = ShardKind::Group;
-
-    fn start(host: &Arc<Host>) -> GroupMachine {
-        let groups = &host.config.groups;
-        let limits = GroupLimits {
-            session_timeout_min_ms: as_millis(groups.min_session_timeout),
-            session_timeout_max_ms: as_millis(groups.max_session_timeout),
-            initial_rebalance_delay_ms: as_millis(groups.initial_rebalance_delay),
-            group_size_max: groups.max_size,
-            offset_metadata_bytes_max: groups.offset_metadata_max_bytes,
-            offsets_retention_ms: i64::try_from(groups.offsets_retention.as_millis())
-                .unwrap_or(i64::MAX),
-            offsets_retention_check_interval_ms: as_millis(
-                groups.offsets_retention_check_interval,
-            ),
-            ..GroupLimits::default()
-        };
-        GroupMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
-    }
-
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
-        stale::remove_offsets(self, &host.image(), host.clock.wall_time(), stale)
-    }
-
-    fn is_stale_left(response: &GroupResponse) -> bool {
-        stale::are_offsets_left(response)
-    }
-}
-
-impl ShardMachine for MirrorStateMachine {
-    const KIND: ShardKind = ShardKind::MirrorState;
-
-    fn start(_host: &Arc<Host>) -> MirrorStateMachine {
-        MirrorStateMachine::new()
-    }
-
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<MirrorStateCommand> {
-        stale::remove_rows(self, &host.image(), stale)
-    }
-
-    fn is_stale_left(response: &MirrorStateResponse) -> bool {
-        stale::are_rows_left(response)
-    }
-}
-
-/// A duration in milliseconds, capped at what the protocol can carry.
-fn as_millis(duration: Duration) -> i32 {
-    i32::try_from(millis(duration)).unwrap_or(i32::MAX)
-}
 
 /// Receives the response to a request.
 pub type ShardReply<M> = RpcReplyPort<Result<<M as Machine>::Response, Error>>;
@@ -119,6 +46,11 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         permit: OwnedSemaphorePermit,
         /// Receives the response, at once or much later.
         reply: ShardReply<M>,
+    },
+    /// Reply whether the log has been loaded.
+    IsLoaded {
+        /// Receives the answer.
+        reply: RpcReplyPort<bool>,
     },
     /// The log has been loaded.
     Loaded {
@@ -160,6 +92,7 @@ impl<M: ShardMachine> fmt::Debug for CoordinatorShardMsg<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CoordinatorShardMsg::Request { .. } => "Request",
+            CoordinatorShardMsg::IsLoaded { .. } => "IsLoaded",
             CoordinatorShardMsg::Loaded { .. } => "Loaded",
             CoordinatorShardMsg::AppendEnded { .. } => "AppendEnded",
             CoordinatorShardMsg::TimerTimeout { .. } => "TimerTimeout",
@@ -270,6 +203,9 @@ impl<M: ShardMachine> Actor for CoordinatorShard<M> {
         match message {
             CoordinatorShardMsg::Request { command, permit, reply } => {
                 state.on_request(command, permit, reply);
+            }
+            CoordinatorShardMsg::IsLoaded { reply } => {
+                respond(reply, matches!(state.phase, Phase::Serving(_)));
             }
             CoordinatorShardMsg::Loaded { generation, machine } => {
                 state.on_loaded(generation, *machine);

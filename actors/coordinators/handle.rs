@@ -1,18 +1,20 @@
 //! How the rest of the node uses a coordinator: a handle to its actor, with admission and
 //! deadlines. Callers never see the mailbox.
 
+use std::any::Any;
 use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{GroupCommand, GroupMachine, MirrorStateCommand, MirrorStateMachine};
+use net::BoxFuture;
 use protocol::ids::LeaderEpoch;
 use ractor::{ActorCell, ActorRef};
 use tokio::sync::Semaphore;
 
-use super::ShardKind;
 use super::appends::InFlight;
-use super::coordinator_shard::{CoordinatorShardMsg, ShardMachine};
+use super::coordinator_shard::CoordinatorShardMsg;
+use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use crate::error::{Error, Refusal};
 use crate::mailbox;
@@ -26,12 +28,6 @@ pub struct CoordinatorShardHandle<M: ShardMachine> {
     requests: Arc<Semaphore>,
     in_flight: InFlight,
 }
-
-/// A handle to a group coordinator.
-pub type GroupShardHandle = CoordinatorShardHandle<GroupMachine>;
-
-/// A handle to a coordinator of mirror states.
-pub type MirrorStateShardHandle = CoordinatorShardHandle<MirrorStateMachine>;
 
 impl<M: ShardMachine> Clone for CoordinatorShardHandle<M> {
     fn clone(&self) -> Self {
@@ -82,18 +78,6 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         }
     }
 
-    pub(super) fn leader_epoch_changed(&self, leader_epoch: LeaderEpoch, continued: bool) {
-        self.tell(CoordinatorShardMsg::LeaderEpochChanged { leader_epoch, continued });
-    }
-
-    pub(super) fn remove_stale(&self, stale: &Arc<Stale>) {
-        self.tell(CoordinatorShardMsg::RemoveStale(Arc::clone(stale)));
-    }
-
-    pub(super) fn resign(&self) {
-        self.tell(CoordinatorShardMsg::Resign);
-    }
-
     fn tell(&self, message: CoordinatorShardMsg<M>) {
         if self.actor.cast(message).is_err() {
             tracing::trace!(kind = ?M::KIND, "the coordinator is gone already");
@@ -101,97 +85,77 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
     }
 }
 
-/// A handle to a shard of any kind.
-#[derive(Debug, Clone)]
-pub enum ShardHandle {
-    /// A group coordinator.
-    Group(GroupShardHandle),
-    /// A coordinator of mirror states.
-    MirrorState(MirrorStateShardHandle),
-}
-
-impl ShardHandle {
-    /// A handle to the actor `cell`, whose appends `in_flight` counts.
-    pub fn new(kind: ShardKind, cell: ActorCell, in_flight: InFlight) -> ShardHandle {
-        match kind {
-            ShardKind::Group => {
-                ShardHandle::Group(CoordinatorShardHandle::new(cell.into(), in_flight))
-            }
-            ShardKind::MirrorState => {
-                ShardHandle::MirrorState(CoordinatorShardHandle::new(cell.into(), in_flight))
-            }
-        }
-    }
-
-    /// Whether it has loaded its log: it answers an empty query within `deadline`.
-    pub async fn is_loaded(&self, deadline: Duration) -> bool {
-        match self {
-            ShardHandle::Group(handle) => {
-                let query =
-                    GroupCommand::DescribeGroup { group_id: String::new(), api_version: 0 };
-                handle.call(query, deadline).await.is_ok()
-            }
-            ShardHandle::MirrorState(handle) => {
-                let (request, topic_ids) = Default::default();
-                handle
-                    .call(MirrorStateCommand::Read { request, topic_ids }, deadline)
-                    .await
-                    .is_ok()
-            }
-        }
-    }
-
-    /// The group coordinator, if it is one.
-    pub fn group(self) -> Option<GroupShardHandle> {
-        match self {
-            ShardHandle::Group(handle) => Some(handle),
-            ShardHandle::MirrorState(_) => None,
-        }
-    }
-
-    /// The coordinator of mirror states, if it is one.
-    pub fn mirror_state(self) -> Option<MirrorStateShardHandle> {
-        match self {
-            ShardHandle::MirrorState(handle) => Some(handle),
-            ShardHandle::Group(_) => None,
-        }
-    }
+/// What can be done with a shard whatever its kind.
+pub trait AnyShard: Any + fmt::Debug + Send + Sync {
+    /// Whether it has loaded its log, and says so within `deadline`.
+    fn is_loaded(&self, deadline: Duration) -> BoxFuture<'_, bool>;
 
     /// The actor, for its supervisor and for fault injection.
-    pub fn cell(&self) -> ActorCell {
-        match self {
-            ShardHandle::Group(handle) => handle.actor.get_cell(),
-            ShardHandle::MirrorState(handle) => handle.actor.get_cell(),
-        }
+    fn cell(&self) -> ActorCell;
+
+    /// Counts its appends in progress.
+    fn in_flight(&self) -> InFlight;
+
+    /// Notifies it that this node leads in a new epoch; `continued` if no other led in between.
+    fn leader_epoch_changed(&self, leader_epoch: LeaderEpoch, continued: bool);
+
+    /// Has it remove data that is no longer used.
+    fn remove_stale(&self, stale: &Arc<Stale>);
+
+    /// Has it answer its pending requests, and stop.
+    fn resign(&self);
+}
+
+impl<M: ShardMachine> AnyShard for CoordinatorShardHandle<M> {
+    fn is_loaded(&self, deadline: Duration) -> BoxFuture<'_, bool> {
+        let message = |reply| CoordinatorShardMsg::IsLoaded { reply };
+        Box::pin(async move {
+            mailbox::ask(&self.actor, Some(deadline), message).await.unwrap_or(false)
+        })
     }
 
-    pub(super) fn in_flight(&self) -> InFlight {
-        match self {
-            ShardHandle::Group(handle) => handle.in_flight.clone(),
-            ShardHandle::MirrorState(handle) => handle.in_flight.clone(),
-        }
+    fn cell(&self) -> ActorCell {
+        self.actor.get_cell()
     }
 
-    pub(super) fn leader_epoch_changed(&self, leader_epoch: LeaderEpoch, continued: bool) {
-        match self {
-            ShardHandle::Group(handle) => handle.leader_epoch_changed(leader_epoch, continued),
-            ShardHandle::MirrorState(handle) => {
-                handle.leader_epoch_changed(leader_epoch, continued);
-            }
-        }
+    fn in_flight(&self) -> InFlight {
+        self.in_flight.clone()
     }
 
-    pub(super) fn remove_stale(&self, stale: &Arc<Stale>) {
-        match self {
-            ShardHandle::Group(handle) => handle.remove_stale(stale),
-            ShardHandle::MirrorState(handle) => handle.remove_stale(stale),
-        }
+    fn leader_epoch_changed(&self, leader_epoch: LeaderEpoch, continued: bool) {
+        self.tell(CoordinatorShardMsg::LeaderEpochChanged { leader_epoch, continued });
     }
 
-    pub(super) fn resign(&self) {
-        match self {
-            ShardHandle::Group(handle) => handle.resign(),
-            ShardHandle::MirrorState(handle) => handle.resign(),
-        }
+    fn remove_stale(&self, stale: &Arc<Stale>) {
+        self.tell(CoordinatorShardMsg::RemoveStale(Arc::clone(stale)));
+    }
+
+    fn resign(&self) {
+        self.tell(CoordinatorShardMsg::Resign);
+    }
+}
+
+/// A handle to a shard of any kind.
+#[derive(Debug, Clone)]
+pub struct ShardHandle(Arc<dyn AnyShard>);
+
+impl ShardHandle {
+    /// A handle to the actor `cell`, which runs an `M` and whose appends `in_flight` counts.
+    pub fn new<M: ShardMachine>(cell: ActorCell, in_flight: InFlight) -> ShardHandle {
+        ShardHandle(Arc::new(CoordinatorShardHandle::<M>::new(cell.into(), in_flight)))
+    }
+
+    /// The handle that takes commands, if the shard runs an `M`.
+    pub fn of<M: ShardMachine>(self) -> Option<CoordinatorShardHandle<M>> {
+        let shard: &dyn Any = &*self.0;
+        shard.downcast_ref().cloned()
+    }
+}
+
+impl Deref for ShardHandle {
+    type Target = dyn AnyShard;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
     }
 }

@@ -18,7 +18,7 @@ use storage::{ReadBatches, ReadMode, ReadUpTo, ReadView, Serving, ServingRole};
 use tokio::time::Instant;
 
 use super::appends::InFlight;
-use super::coordinator_shard::ShardMachine;
+use super::shard_machine::ShardMachine;
 use crate::host::Host;
 use crate::partition::min_isr::is_under_min_isr;
 use crate::partition::{PartitionShared, Partitions};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::partition_for;
+use coordinator::{GroupMachine, partition_for};
 use mirror::keys::{coordinator_of_mirror, coordinator_of_partition};
 use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
@@ -14,7 +14,8 @@ use protocol::messages::CreateTopicsRequest;
 use protocol::messages::create_topics_request::CreatableTopic;
 use raft::{MetadataImage, PartitionImage};
 
-use super::handle::{GroupShardHandle, MirrorStateShardHandle, ShardHandle};
+use super::handle::{CoordinatorShardHandle, ShardHandle};
+use super::shard_machine::ShardMachine;
 use super::{ShardId, ShardKind};
 use crate::batcher::Batcher;
 use crate::controller_client::{self, Forwarding};
@@ -87,43 +88,40 @@ fn partition(image: &MetadataImage, id: ShardId) -> Option<&Arc<PartitionImage>>
 /// This node's coordinator of a group.
 ///
 /// # Errors
-/// [`Refusal::NotCoordinator`] if the group's partition has another leader, or none;
-/// [`Refusal::CoordinatorLoading`] while the shard is starting.
-pub fn group_shard(shards: &Shards, group_id: &str) -> Result<GroupShardHandle, Refusal> {
-    let partition =
-        group_partition(&shards.host.image(), group_id).ok_or(Refusal::NotCoordinator)?;
-    let id = ShardId { kind: ShardKind::Group, partition };
-    shard(shards, id)?.group().ok_or(Refusal::NotCoordinator)
+/// As [`shard`].
+pub fn group_shard(
+    shards: &Shards,
+    group_id: &str,
+) -> Result<CoordinatorShardHandle<GroupMachine>, Refusal> {
+    let partition = group_partition(&shards.host.image(), group_id);
+    shard(shards, partition.ok_or(Refusal::NotCoordinator)?)
 }
 
-/// This node's group coordinators: one for each partition of `__consumer_offsets` it leads.
+/// This node's coordinators of one kind: one for each partition of their topic that it leads.
 ///
 /// # Errors
 /// [`Refusal::CoordinatorLoading`] while one of them is starting.
-pub fn group_shards(shards: &Shards) -> Result<Vec<GroupShardHandle>, Refusal> {
+pub fn all_shards<M: ShardMachine>(
+    shards: &Shards,
+) -> Result<Vec<CoordinatorShardHandle<M>>, Refusal> {
     let image = shards.host.image();
-    let topic = image.topics.by_name(ShardKind::Group.topic());
+    let topic = image.topics.by_name(M::KIND.topic());
     let partitions = topic.into_iter().flat_map(|topic| topic.partitions.keys());
-    let found = partitions
-        .map(|partition| shard(shards, ShardId { kind: ShardKind::Group, partition: *partition }));
-    let here = found.filter(|found| !matches!(found, Err(Refusal::NotCoordinator)));
-    here.filter_map(|found| found.map(|shard| shard.group()).transpose()).collect()
+    let found = partitions.map(|partition| shard(shards, *partition));
+    found.filter(|found| !matches!(found, Err(Refusal::NotCoordinator))).collect()
 }
 
-/// This node's coordinator for one partition of `__mirror_state`.
+/// This node's coordinator for one partition of an internal topic.
 ///
 /// # Errors
-/// As [`group_shard`].
-pub fn mirror_state_shard(
+/// [`Refusal::NotCoordinator`] if the partition has another leader, or none;
+/// [`Refusal::CoordinatorLoading`] while the shard is starting.
+pub fn shard<M: ShardMachine>(
     shards: &Shards,
     partition: PartitionIndex,
-) -> Result<MirrorStateShardHandle, Refusal> {
-    let id = ShardId { kind: ShardKind::MirrorState, partition };
-    shard(shards, id)?.mirror_state().ok_or(Refusal::NotCoordinator)
-}
-
-fn shard(shards: &Shards, id: ShardId) -> Result<ShardHandle, Refusal> {
-    if let Some(shard) = shards.running.get(&id) {
+) -> Result<CoordinatorShardHandle<M>, Refusal> {
+    let id = ShardId { kind: M::KIND, partition };
+    if let Some(shard) = shards.running.get(&id).and_then(ShardHandle::of) {
         return Ok(shard);
     }
     if leader(&shards.host.image(), id) == Some(shards.host.node_id()) {

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coordinator::{MirrorStateCommand, MirrorStateResponse};
+use coordinator::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 use futures_util::future::join_all;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
@@ -82,7 +82,8 @@ async fn call(
     partition: PartitionIndex,
     command: MirrorStateCommand,
 ) -> Result<MirrorStateResponse, ErrorCode> {
-    let shard = locate::mirror_state_shard(shards, partition).map_err(|refusal| refusal.code())?;
+    let shard = locate::shard::<MirrorStateMachine>(shards, partition);
+    let shard = shard.map_err(|refusal| refusal.code())?;
     shard.call(command, SHARD_DEADLINE).await.map_err(|error| error.code())
 }
 

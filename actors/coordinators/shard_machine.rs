@@ -1,0 +1,85 @@
+//! What a shard needs of each kind of state machine: how to start it from the node's settings, and
+//! which command removes its stale data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::{
+    GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
+    MirrorStateMachine, MirrorStateResponse,
+};
+use ractor::Message;
+
+use super::ShardKind;
+use super::mirrored::CurrentImage;
+use super::stale::{self, Stale};
+use crate::clock::millis;
+use crate::host::Host;
+
+/// A state machine that a shard can run.
+pub trait ShardMachine:
+    Machine<Command: Message, Response: Message, Timer: Message> + Send + 'static
+{
+    /// Which kind of shard runs it.
+    const KIND: ShardKind;
+
+    /// An empty state machine with this node's settings.
+    fn start(host: &Arc<Host>) -> Self;
+
+    /// The command that removes stale data, if this machine may have any.
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<Self::Command>;
+
+    /// Whether this is the response to such a command, and stale data is left.
+    fn is_stale_left(response: &Self::Response) -> bool;
+}
+
+impl ShardMachine for GroupMachine {
+    const KIND: ShardKind = ShardKind::Group;
+
+    fn start(host: &Arc<Host>) -> GroupMachine {
+        let groups = &host.config.groups;
+        let limits = GroupLimits {
+            session_timeout_min_ms: as_millis(groups.min_session_timeout),
+            session_timeout_max_ms: as_millis(groups.max_session_timeout),
+            initial_rebalance_delay_ms: as_millis(groups.initial_rebalance_delay),
+            group_size_max: groups.max_size,
+            offset_metadata_bytes_max: groups.offset_metadata_max_bytes,
+            offsets_retention_ms: i64::try_from(groups.offsets_retention.as_millis())
+                .unwrap_or(i64::MAX),
+            offsets_retention_check_interval_ms: as_millis(
+                groups.offsets_retention_check_interval,
+            ),
+            ..GroupLimits::default()
+        };
+        GroupMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
+    }
+
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
+        stale::remove_offsets(self, &host.image(), host.clock.wall_time(), stale)
+    }
+
+    fn is_stale_left(response: &GroupResponse) -> bool {
+        stale::are_offsets_left(response)
+    }
+}
+
+impl ShardMachine for MirrorStateMachine {
+    const KIND: ShardKind = ShardKind::MirrorState;
+
+    fn start(_host: &Arc<Host>) -> MirrorStateMachine {
+        MirrorStateMachine::new()
+    }
+
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<MirrorStateCommand> {
+        stale::remove_rows(self, &host.image(), stale)
+    }
+
+    fn is_stale_left(response: &MirrorStateResponse) -> bool {
+        stale::are_rows_left(response)
+    }
+}
+
+/// A duration in milliseconds, capped at what the protocol can carry.
+fn as_millis(duration: Duration) -> i32 {
+    i32::try_from(millis(duration)).unwrap_or(i32::MAX)
+}
