@@ -57,6 +57,7 @@ mod response_writer;
 mod store_changes;
 mod throttle;
 mod traffic;
+mod transactions;
 mod validation;
 
 use std::net::SocketAddr;

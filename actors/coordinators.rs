@@ -14,6 +14,7 @@ pub mod shard_machine;
 
 mod appends;
 mod load;
+mod markers;
 mod mirrored;
 mod stale;
 mod timers;
@@ -21,7 +22,7 @@ mod timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator::{GroupMachine, MirrorStateMachine};
+use coordinator::{GroupMachine, MirrorStateMachine, TransactionMachine};
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use raft::{MetadataDelta, MetadataImage};
@@ -37,6 +38,7 @@ use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
 pub use handle::{CoordinatorShardHandle, ShardHandle};
 use load::LoadSource;
 pub use locate::Shards;
+use markers::MarkerSender;
 use stale::{Stale, StaleTopics};
 
 /// Which machine a shard runs.
@@ -46,16 +48,19 @@ pub enum ShardKind {
     Group,
     /// States of mirror partitions, on `__mirror_state`.
     MirrorState,
+    /// Transactions, on `__transaction_state`.
+    Transaction,
 }
 
 impl ShardKind {
-    const ALL: [ShardKind; 2] = [ShardKind::Group, ShardKind::MirrorState];
+    const ALL: [ShardKind; 3] = [ShardKind::Group, ShardKind::MirrorState, ShardKind::Transaction];
 
     /// The topic it keeps its records in.
     pub const fn topic(self) -> &'static str {
         match self {
             ShardKind::Group => raft::CONSUMER_OFFSETS,
             ShardKind::MirrorState => raft::MIRROR_STATE,
+            ShardKind::Transaction => raft::TRANSACTION_STATE,
         }
     }
 
@@ -135,6 +140,7 @@ pub struct CoordinatorsState {
     led: BTreeMap<ShardId, LedPartition>,
     /// Outlives the shards: a restarted shard waits for its predecessor's appends.
     in_flight: BTreeMap<ShardId, InFlight>,
+    markers: MarkerSender,
 }
 
 impl Actor for Coordinators {
@@ -159,6 +165,7 @@ impl Actor for Coordinators {
             CoordinatorsMsg::Child,
         );
         let mut state = CoordinatorsState {
+            markers: MarkerSender::new(Arc::clone(&host)),
             host,
             partitions,
             shards,
@@ -300,7 +307,7 @@ impl CoordinatorsState {
             leader_epoch: led.leader_epoch,
             in_flight,
         };
-        let args = CoordinatorShardArgs { source };
+        let args = CoordinatorShardArgs { source, markers: self.markers.clone() };
         // Returns at once: the shard loads after its start.
         let change = match id.kind {
             ShardKind::Group => {
@@ -311,6 +318,11 @@ impl CoordinatorsState {
             ShardKind::MirrorState => {
                 let shard = CoordinatorShard::<MirrorStateMachine>::default();
                 let name = format!("mirror-coordinator/{}", id.partition);
+                self.children.spawn_and_wait(id, &name, shard, args).await
+            }
+            ShardKind::Transaction => {
+                let shard = CoordinatorShard::<TransactionMachine>::default();
+                let name = format!("transaction-coordinator/{}", id.partition);
                 self.children.spawn_and_wait(id, &name, shard, args).await
             }
         };
@@ -324,6 +336,7 @@ impl CoordinatorsState {
                 let handle = match id.kind {
                     ShardKind::Group => ShardHandle::new::<GroupMachine>,
                     ShardKind::MirrorState => ShardHandle::new::<MirrorStateMachine>,
+                    ShardKind::Transaction => ShardHandle::new::<TransactionMachine>,
                 };
                 self.shards.insert(id, handle(cell, in_flight));
                 Ok(())

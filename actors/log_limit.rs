@@ -24,8 +24,8 @@ const CAUSES_MAX: usize = 1_000;
 /// The limits of one node, by kind of line.
 #[derive(Debug, Default)]
 pub struct LogLimits {
-    /// A producer asked for transactions.
-    pub transactions: LogLimit,
+    /// A transaction marker could not be written.
+    pub markers: LogLimit,
     /// A client failed to authenticate.
     pub logins: LogLimit,
     /// A TLS handshake failed.

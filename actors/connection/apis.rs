@@ -12,6 +12,7 @@ use super::link;
 use super::listener_purpose::ListenerPurpose;
 use super::mirrors::summary::Summary;
 use super::started_request::{Answer, StartedRequest};
+use super::transactions::{self, add_partitions, listing};
 use super::{
     acls, admin, api_versions, delegation_tokens, delete_records, describe_cluster,
     describe_configs, describe_log_dirs, describe_quorum, describe_topic_partitions, epochs,
@@ -191,6 +192,18 @@ apis! {
         DeleteGroups, Clients, Groups(Delete): deletion::delete_groups(&context, request).await;
         OffsetDelete, Clients, GroupAndTopics(Delete, Read):
             deletion::delete_offsets(&context, request).await;
+
+        // A client also needs WRITE on each topic.
+        AddPartitionsToTxn, Clients, TransactionOrCluster(Write, ClusterAction):
+            add_partitions::add_partitions(&context, request).await;
+        AddOffsetsToTxn, Clients, TransactionAndGroup(Write, Read):
+            transactions::add_offsets(&context, request).await;
+        EndTxn, Clients, Transaction(Write): transactions::end(&context, request).await;
+        // Topics that the caller may not describe are left out.
+        DescribeTransactions, Clients, InHandler(TransactionalId, Describe):
+            listing::describe(&context, request).await;
+        ListTransactions, Clients, InHandler(TransactionalId, Describe):
+            listing::list(&context, request).await;
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.

@@ -22,6 +22,7 @@ use super::item_errors::{self, RefusedPart};
 use super::items::{self, Item};
 use super::listener_purpose::ListenerPurpose;
 use super::session::Session;
+use super::transactions::add_partitions::BROKERS_FROM;
 use crate::log_limit::Shortened;
 
 /// The client APIs that brokers call on each other for their mirrors. For those calls,
@@ -54,6 +55,13 @@ pub enum Rule {
     /// WRITE on the transactional id. Without one, IDEMPOTENT_WRITE on the cluster or WRITE on any
     /// topic.
     Producers,
+    /// An operation on the transactional id.
+    Transaction(Operation),
+    /// The first operation on the transactional id, and the second on the group.
+    TransactionAndGroup(Operation, Operation),
+    /// The first operation on the transactional id. In the versions for brokers, the second on the
+    /// cluster instead.
+    TransactionOrCluster(Operation, Operation),
     /// An operation on the mirror.
     Mirror(Operation),
     /// The first operation on the mirror, and the second on all topics that the request names.
@@ -101,7 +109,7 @@ pub(super) async fn authorize(
         controller::load_acls(&context.broker).await;
     }
     let access = context.access();
-    if let Err(denial) = check_whole(&access, context.listener, rule, &request) {
+    if let Err(denial) = check_whole(&access, context, rule, &request) {
         let refusal = refuse_whole(&access, request, context.version, denial);
         return (None, Refusals(Vec::from_iter(refusal)));
     }
@@ -117,7 +125,7 @@ pub(super) async fn authorize(
 /// Checks the rights without which no part of a request is served.
 fn check_whole(
     access: &Access<'_>,
-    listener: ListenerPurpose,
+    context: &RequestContext,
     rule: Rule,
     request: &Request,
 ) -> Result<(), Denial> {
@@ -127,7 +135,7 @@ fn check_whole(
     };
     match rule {
         Rule::ClusterIfController(_)
-            if listener != ListenerPurpose::Controller || access.is_node() =>
+            if context.listener != ListenerPurpose::Controller || access.is_node() =>
         {
             Ok(())
         }
@@ -135,6 +143,16 @@ fn check_whole(
             access.check_cluster(operation)
         }
         Rule::GroupAndTopics(operation, _) => check(operation, Group, group_of(request)),
+        Rule::TransactionOrCluster(_, operation) if context.version >= BROKERS_FROM => {
+            access.check_cluster(operation)
+        }
+        Rule::Transaction(operation) | Rule::TransactionOrCluster(operation, _) => {
+            check(operation, TransactionalId, transaction_of(request))
+        }
+        Rule::TransactionAndGroup(on_transaction, on_group) => {
+            check(on_transaction, TransactionalId, transaction_of(request))?;
+            check(on_group, Group, group_of(request))
+        }
         Rule::Mirror(operation) => check(operation, ClusterMirror, mirror_of(request).0),
         Rule::MirrorAndTopics(on_mirror, on_topics) => {
             let (mirror, topics) = mirror_of(request);
@@ -162,6 +180,16 @@ fn group_of(request: &Request) -> Option<&str> {
     match request {
         Request::OffsetCommit(it) => Some(&it.group_id),
         Request::OffsetDelete(it) => Some(&it.group_id),
+        Request::AddOffsetsToTxn(it) => Some(&it.group_id),
+        _ => None,
+    }
+}
+
+fn transaction_of(request: &Request) -> Option<&str> {
+    match request {
+        Request::AddOffsetsToTxn(it) => Some(&it.transactional_id),
+        Request::AddPartitionsToTxn(it) => Some(&it.v3_and_below_transactional_id),
+        Request::EndTxn(it) => Some(&it.transactional_id),
         _ => None,
     }
 }
@@ -224,6 +252,9 @@ fn item_operation(access: &Access<'_>, rule: Rule) -> Option<Operation> {
         | Rule::Cluster(_)
         | Rule::ClusterIfController(_)
         | Rule::Producers
+        | Rule::Transaction(_)
+        | Rule::TransactionOrCluster(..)
+        | Rule::TransactionAndGroup(..)
         | Rule::Mirror(_)
         | Rule::MirrorAndTopics(..)
         | Rule::InHandler(..) => None,

@@ -19,7 +19,7 @@ use crate::admission::{
     NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, ResponseBudget,
 };
 use crate::controller::ControllerHandle;
-use crate::coordinators::Shards;
+use crate::coordinators::{ShardKind, Shards};
 use crate::host::Host;
 use crate::mirrors::RunningMirrors;
 use crate::partition::Partitions;
@@ -56,8 +56,8 @@ pub struct Broker {
     pub pending_logins: PendingLogins,
     /// Counts requests by API.
     pub request_totals: RequestTotals,
-    /// Set once a lookup on this node has waited for the first group coordinators to load.
-    pub(super) coordinators_awaited: OnceCell<()>,
+    /// Set once a lookup on this node has waited for the first coordinators of a kind to load.
+    pub(super) coordinators_awaited: BTreeMap<ShardKind, OnceCell<()>>,
     /// Set once this voter has caught up with the quorum, for its controller listener.
     pub(super) has_loaded_acls: AtomicBool,
     /// The listeners that require a login, by name.
@@ -92,7 +92,7 @@ impl Broker {
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
             pending_logins: PendingLogins::default(),
             request_totals: RequestTotals::default(),
-            coordinators_awaited: OnceCell::new(),
+            coordinators_awaited: [ShardKind::Group, ShardKind::Transaction].map(|kind| (kind, OnceCell::new())).into(),
             has_loaded_acls: AtomicBool::new(false),
             sasl_listeners: sasl
                 .map(|(name, it)| (name, Arc::new(SaslListener::new(it))))

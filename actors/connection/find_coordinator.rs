@@ -1,8 +1,8 @@
-//! FindCoordinator, versions 0 to 7: key types 0 (group) and 3 (mirror, from version 7). Owns the
-//! response; `coordinators::locate` maps keys to coordinators.
+//! FindCoordinator, versions 0 to 7: key types 0 (group), 1 (transaction) and 3 (mirror, from
+//! version 7). Owns the response; `coordinators::locate` maps keys to coordinators.
 //!
-//! The first lookup creates the internal topic. Unsupported key types (1 transactions, 2 share
-//! groups) get INVALID_REQUEST with a message, which no client retries. They would retry
+//! The first lookup creates the internal topic. Unsupported key types (2, share groups) get
+//! INVALID_REQUEST with a message, which no client retries. They would retry
 //! COORDINATOR_NOT_AVAILABLE forever.
 
 use std::time::Duration;
@@ -54,9 +54,10 @@ pub async fn find_coordinator(
         Ok(kind) => locate::ensure_topic(&context.broker.host, *kind, TOPIC_DEADLINE).await,
         Err(_) => Ok(()),
     };
-    if matches!((&kind, &available), (Ok(ShardKind::Group), Ok(()))) {
-        let broker = &context.broker;
-        broker.coordinators_awaited.get_or_init(|| await_new_coordinators(broker)).await;
+    if let (Ok(kind), Ok(())) = (&kind, &available)
+        && let Some(awaited) = context.broker.coordinators_awaited.get(kind)
+    {
+        awaited.get_or_init(|| await_new_coordinators(&context.broker, *kind)).await;
     }
     let image = context.broker.host.image();
     let answer = |key: &String| {
@@ -82,10 +83,10 @@ pub async fn find_coordinator(
     }
 }
 
-/// Waits until the coordinators of a new offsets topic have loaded, so that a cluster's first
-/// group request succeeds. Every node does so once: another may have created the topic just now.
-async fn await_new_coordinators(broker: &Broker) {
-    let name = ShardKind::Group.topic();
+/// Waits until the coordinators of a new internal topic have loaded, so that the first request
+/// to one succeeds. Every node does so once: another may have created the topic just now.
+async fn await_new_coordinators(broker: &Broker, kind: ShardKind) {
+    let name = kind.topic();
     let is_new = broker.host.image().topics.by_name(name).is_some_and(|topic| {
         topic.partitions.values().all(|partition| partition.leader_epoch == LeaderEpoch(0))
     });
@@ -101,9 +102,7 @@ fn kind_of(key_type: i8, version: i16) -> Result<ShardKind, Error> {
         MIRROR_TYPE => Err(invalid(format!(
             "mirror coordinators need version {MIRROR_VERSION} or later, not {version}"
         ))),
-        TRANSACTION_TYPE => {
-            Err(invalid("transactions are not served: do not set transactional.id"))
-        }
+        TRANSACTION_TYPE => Ok(ShardKind::Transaction),
         SHARE_TYPE => Err(invalid("share groups are not served")),
         other => Err(invalid(format!("coordinator type {other} is unknown"))),
     }
@@ -118,6 +117,7 @@ fn find(
     let unavailable = || Error::answer(ErrorCode::CoordinatorNotAvailable);
     let partition = match kind {
         ShardKind::Group => locate::group_partition(image, key),
+        ShardKind::Transaction => locate::transaction_partition(image, key),
         ShardKind::MirrorState => mirror_partition(image, key)?,
     };
     let partition = partition.ok_or_else(unavailable)?;

@@ -1,46 +1,57 @@
-//! InitProducerId: a new id for every idempotent producer. Transactions are refused for good.
+//! InitProducerId, versions 0 to 6: a new id for every idempotent producer, and the next epoch for
+//! a transactional one. Two-phase commit (version 6, KIP-939) is refused as in a Kafka where it is
+//! disabled.
 
+use coordinator::transactions::{Producer, ProducerRequest};
 use protocol::error_code::ErrorCode;
+use protocol::ids::{ProducerEpoch, ProducerId};
 use protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::context::RequestContext;
-use crate::log_limit::Shortened;
+use super::transactions;
+
+/// First version with PRODUCER_FENCED.
+const FENCED_FROM: i16 = 4;
 
 /// Handles an InitProducerId request.
 pub async fn init_producer_id(
     context: RequestContext,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let refused = |code: ErrorCode| InitProducerIdResponse {
-        error_code: code.code(),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..InitProducerIdResponse::default()
+    let (code, Producer { id, epoch }) = match init(&context, &request).await {
+        Ok(producer) => (ErrorCode::None, producer),
+        Err(code) => (code, Producer { id: ProducerId::NONE, epoch: ProducerEpoch::NONE }),
     };
-    if let Some(transactional_id) = &request.transactional_id {
-        // No other code stops every client at once: all retry coordinator errors forever, and
-        // librdkafka retries almost everything.
-        let broker = &context.broker;
-        broker.host.log_limits.transactions.admit(broker.host.clock.now(), |suppressed| {
-            let transactional_id = Shortened(transactional_id);
-            tracing::warn!(
-                ?transactional_id,
-                suppressed,
-                "transactions are not served: there is no transaction coordinator"
-            );
-        });
-        return refused(ErrorCode::TransactionalIdAuthorizationFailed);
+    InitProducerIdResponse {
+        error_code: transactions::versioned(code, context.version >= FENCED_FROM).code(),
+        producer_id: id.0,
+        producer_epoch: epoch.0,
+        ..InitProducerIdResponse::default()
     }
-    // As in Kafka, an idempotent producer gets a new id even if it sends its old one.
-    match context.broker.producer_ids.next().await {
-        Ok(id) => InitProducerIdResponse {
-            producer_id: id.0,
-            producer_epoch: 0,
-            ..InitProducerIdResponse::default()
-        },
-        Err(error) => {
-            tracing::debug!(%error, "no producer id was assigned");
-            refused(error.code())
-        }
+}
+
+async fn init(
+    context: &RequestContext,
+    request: &InitProducerIdRequest,
+) -> Result<Producer, ErrorCode> {
+    let given = Producer::new(request.producer_id, request.producer_epoch);
+    let current = match (given.id, given.epoch) {
+        (ProducerId::NONE, ProducerEpoch::NONE) => None,
+        (ProducerId::NONE, _) | (_, ProducerEpoch::NONE) => return Err(ErrorCode::InvalidRequest),
+        _ => Some(given),
+    };
+    let Some(transactional_id) = &request.transactional_id else {
+        // As in Kafka, an idempotent producer gets a new id even if it sends its old one.
+        let id = context.broker.producer_ids.next().await.map_err(|error| error.code())?;
+        return Ok(Producer { id, epoch: ProducerEpoch(0) });
+    };
+    if request.enable2_pc {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
+    if request.keep_prepared_txn {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let timeout_ms = request.transaction_timeout_ms;
+    let init = |fresh_id| ProducerRequest::Init { timeout_ms, current, fresh_id };
+    transactions::change(context, transactional_id, init).await
 }

@@ -12,6 +12,7 @@ use protocol::messages::*;
 
 use crate::connection::find_coordinator::MANY_KEYS_VERSION;
 use crate::connection::refusals;
+use crate::connection::transactions::add_partitions;
 use crate::error::Error;
 
 /// First version of Fetch with sessions.
@@ -193,6 +194,12 @@ impl RefusedPart {
             Request::DeleteGroups(it) => build(|out: &mut DeleteGroupsResponse| {
                 each(it.groups_names, &mut out.results, |id, out| {
                     (out.group_id, out.error_code) = (id, code);
+                });
+            }),
+            Request::AddPartitionsToTxn(it) => add_partitions::refused(it, version, code).into(),
+            Request::DescribeTransactions(it) => build(|out: &mut DescribeTransactionsResponse| {
+                each(it.transactional_ids, &mut out.transaction_states, |id, out| {
+                    (out.transactional_id, out.error_code) = (id, code);
                 });
             }),
             // Mirroring has codes of its own.

@@ -11,7 +11,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{CoordinatorRecord, Effect, Machine, RequestId, Token};
+use coordinator::{CoordinatorRecord, Effect, Machine, Markers, RequestId, Token};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use storage::Origin;
@@ -19,6 +19,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::appends::{self, InFlight, Outcome, Reports};
 use super::load::{self, LoadSource};
+use super::markers::MarkerSender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use super::timers::Timers;
@@ -68,6 +69,13 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         /// Its outcome.
         outcome: Outcome,
     },
+    /// The markers of a transaction are written.
+    MarkersWritten {
+        /// The generation in which they were sent.
+        generation: u64,
+        /// Which markers.
+        token: Token,
+    },
     /// The earliest timer is due.
     TimerTimeout {
         /// The generation in which it was set.
@@ -95,6 +103,7 @@ impl<M: ShardMachine> fmt::Debug for CoordinatorShardMsg<M> {
             CoordinatorShardMsg::IsLoaded { .. } => "IsLoaded",
             CoordinatorShardMsg::Loaded { .. } => "Loaded",
             CoordinatorShardMsg::AppendEnded { .. } => "AppendEnded",
+            CoordinatorShardMsg::MarkersWritten { .. } => "MarkersWritten",
             CoordinatorShardMsg::TimerTimeout { .. } => "TimerTimeout",
             CoordinatorShardMsg::LeaderEpochChanged { .. } => "LeaderEpochChanged",
             CoordinatorShardMsg::RemoveStale(_) => "RemoveStale",
@@ -109,6 +118,8 @@ impl<M: ShardMachine> fmt::Debug for CoordinatorShardMsg<M> {
 pub struct CoordinatorShardArgs {
     /// Its partition, the epoch it leads in, and an earlier incarnation's appends in progress.
     pub source: LoadSource,
+    /// Sends transaction markers.
+    pub markers: MarkerSender,
 }
 
 /// The actor; everything mutable is in [`CoordinatorShardState`].
@@ -129,6 +140,7 @@ pub struct CoordinatorShardState<M: ShardMachine> {
     partition: TopicIdPartition,
     leader_epoch: LeaderEpoch,
     in_flight: InFlight,
+    markers: MarkerSender,
     myself: ActorRef<CoordinatorShardMsg<M>>,
     phase: Phase<M>,
     /// Load generation; events from earlier loads are ignored.
@@ -153,6 +165,8 @@ struct Serving<M: ShardMachine> {
     machine: M,
     timers: Timers<M::Timer>,
     reports: Reports,
+    /// The tasks that write markers. They end with the state machine that waits for them.
+    marker_tasks: BTreeMap<Token, AbortOnDrop>,
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
 }
@@ -182,6 +196,7 @@ impl<M: ShardMachine> Actor for CoordinatorShard<M> {
             partition,
             leader_epoch,
             in_flight,
+            markers: args.markers,
             phase: start_load(args.source, myself.clone(), generation),
             myself,
             generation,
@@ -212,6 +227,9 @@ impl<M: ShardMachine> Actor for CoordinatorShard<M> {
             }
             CoordinatorShardMsg::AppendEnded { generation, token, outcome } => {
                 state.on_append_ended(generation, token, outcome);
+            }
+            CoordinatorShardMsg::MarkersWritten { generation, token } => {
+                state.on_markers_written(generation, token);
             }
             CoordinatorShardMsg::TimerTimeout { generation } => state.on_timer_timeout(generation),
             CoordinatorShardMsg::LeaderEpochChanged { leader_epoch, continued } => {
@@ -268,6 +286,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             machine,
             timers: Timers::new(),
             reports: Reports::default(),
+            marker_tasks: BTreeMap::new(),
             wake: None,
         });
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
@@ -340,6 +359,16 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
     }
 
+    fn on_markers_written(&mut self, generation: u64, token: Token) {
+        if generation == self.generation
+            && let Phase::Serving(serving) = &mut self.phase
+        {
+            serving.marker_tasks.remove(&token);
+            let effects = serving.machine.on_markers_written(self.host.clock.wall_time(), token);
+            self.execute(effects);
+        }
+    }
+
     fn on_timer_timeout(&mut self, generation: u64) {
         if generation != self.generation {
             return;
@@ -402,6 +431,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             match effect {
                 Effect::Append { records, token } => self.append(&records, token),
                 Effect::Reply { to, response } => self.reply(to, response),
+                Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
                 Effect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
@@ -447,6 +477,21 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 tracing::trace!("the coordinator ended before its append");
             }
         });
+    }
+
+    fn write_markers(&mut self, markers: Markers, token: Token) {
+        let Phase::Serving(serving) = &mut self.phase else {
+            return;
+        };
+        let (sender, coordinator_epoch) = (self.markers.clone(), self.leader_epoch);
+        let (myself, generation) = (self.myself.clone(), self.generation);
+        let task = self.host.runtimes.spawn_data(async move {
+            sender.write(markers, coordinator_epoch).await;
+            if myself.cast(CoordinatorShardMsg::MarkersWritten { generation, token }).is_err() {
+                tracing::trace!("the coordinator ended before its markers were written");
+            }
+        });
+        serving.marker_tasks.insert(token, AbortOnDrop::new(task));
     }
 
     fn reply(&mut self, to: RequestId, response: M::Response) {

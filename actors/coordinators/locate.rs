@@ -52,6 +52,16 @@ pub fn group_partition(image: &MetadataImage, group_id: &str) -> Option<Partitio
     Some(partition_for(group_id, count))
 }
 
+/// The partition of `__transaction_state` that coordinates a transactional id; `None` before the
+/// topic exists.
+pub fn transaction_partition(
+    image: &MetadataImage,
+    transactional_id: &str,
+) -> Option<PartitionIndex> {
+    let count = partition_count(image, ShardKind::Transaction)?;
+    Some(partition_for(transactional_id, count))
+}
+
 /// The partition of `__mirror_state` that keeps the state of a mirror partition; `None` before the
 /// topic exists.
 pub fn mirror_partition(

@@ -1,9 +1,11 @@
-//! Gives group coordinators the history of mirror partitions from the node's current image.
+//! Gives coordinators what they need to know of mirror partitions and features, from the node's
+//! current image.
 
 use std::sync::Arc;
 
 use coordinator::MirroredPartitions;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
+use coordinator::transactions::TransactionMetadata;
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicPartition};
 
 use crate::host::Host;
 
@@ -31,5 +33,17 @@ impl MirroredPartitions for CurrentImage {
             return now;
         }
         image.topics.partition(id).map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+    }
+}
+
+impl TransactionMetadata for CurrentImage {
+    fn transaction_version(&self) -> i16 {
+        self.0.image().transaction_version()
+    }
+
+    fn is_read_only(&self, at: &TopicPartition) -> bool {
+        let image = self.0.image();
+        let role = image.topics.id_of(&at.topic).and_then(|id| image.mirror_of(id, at.partition));
+        role.is_some_and(|role| role.is_read_only())
     }
 }

@@ -4,9 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::transactions::TransactionLimits;
 use coordinator::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
-    MirrorStateMachine, MirrorStateResponse,
+    MirrorStateMachine, MirrorStateResponse, TransactionCommand, TransactionMachine,
+    TransactionResponse,
 };
 use ractor::Message;
 
@@ -76,6 +78,28 @@ impl ShardMachine for MirrorStateMachine {
 
     fn is_stale_left(response: &MirrorStateResponse) -> bool {
         stale::are_rows_left(response)
+    }
+}
+
+impl ShardMachine for TransactionMachine {
+    const KIND: ShardKind = ShardKind::Transaction;
+
+    fn start(host: &Arc<Host>) -> TransactionMachine {
+        let config = &host.config.transactions;
+        let limits = TransactionLimits {
+            timeout_max_ms: as_millis(config.max_timeout),
+            id_expiration_ms: as_millis(config.id_expiration),
+            expiry_check_interval_ms: as_millis(config.expiry_check_interval),
+        };
+        TransactionMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
+    }
+
+    fn remove_stale(&self, _host: &Host, _stale: &Stale) -> Option<TransactionCommand> {
+        Some(TransactionCommand::AbortMirrored)
+    }
+
+    fn is_stale_left(_response: &TransactionResponse) -> bool {
+        false
     }
 }
 

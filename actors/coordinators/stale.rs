@@ -52,7 +52,12 @@ impl StaleTopics {
 
     /// Whether shards of this kind may hold any of it.
     pub fn affects(&self, kind: ShardKind) -> bool {
-        !self.deleted.is_empty() || (kind == ShardKind::MirrorState && !self.mirrored.is_empty())
+        match kind {
+            ShardKind::Group => !self.deleted.is_empty(),
+            ShardKind::MirrorState => !self.deleted.is_empty() || !self.mirrored.is_empty(),
+            // Open transactions on topics that have failed back.
+            ShardKind::Transaction => !self.mirrored.is_empty(),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Event-sourced state machines kept in internal topics, as pure code: consumer groups in
-//! `__consumer_offsets`, mirror states in `__mirror_state`. Owns what a command means and which
-//! records it produces; never reads a clock, appends, waits or communicates.
+//! `__consumer_offsets`, transactions in `__transaction_state`, mirror states in `__mirror_state`.
+//! Owns what a command means and which records it produces; never reads a clock, appends, waits or
+//! communicates.
 //!
 //! # The contract with the actor that runs a machine
 //!
@@ -20,7 +21,9 @@
 //! 4. runs the timers: [`Effect::SetTimer`] replaces one with the same name, and
 //!    [`Machine::on_timer`] reports that it fired. A timer that fires late, after `CancelTimer`,
 //!    does no harm.
-//! 5. calls [`Machine::on_resigned`] when its broker stops leading, sends the replies that it
+//! 5. sends the markers of an [`Effect::WriteMarkers`] to the leaders of their partitions until
+//!    each is written or no longer needed, and then calls [`Machine::on_markers_written`].
+//! 6. calls [`Machine::on_resigned`] when its broker stops leading, sends the replies that it
 //!    returns, and drops the machine. Appends still pending are not reported.
 //!
 //! A reply is sent only after the records it depends on are committed. While leading, a machine
@@ -33,10 +36,12 @@ pub mod machine;
 pub mod mirror_state;
 pub mod partition_for;
 pub mod record_form;
+pub mod transactions;
 
 pub use groups::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, MirroredPartitions,
 };
-pub use machine::{CoordinatorRecord, Effect, Machine, RequestId, Token, UnreadableRecord};
+pub use machine::{CoordinatorRecord, Effect, Machine, Markers, RequestId, Token, UnreadableRecord};
 pub use mirror_state::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 pub use partition_for::partition_for;
+pub use transactions::{TransactionCommand, TransactionMachine, TransactionResponse};

@@ -4,14 +4,15 @@
 use std::fmt;
 
 use bytes::Bytes;
+use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 
 /// Identifies a request until it is answered. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Identifies an append. Assigned by the machine, counting from 1.
+/// Identifies an append or a write of markers. Assigned by the machine, counting from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -53,6 +54,29 @@ pub enum Effect<Response, Timer> {
         /// Its name.
         timer: Timer,
     },
+    /// Have the leaders of other partitions write markers, however long that takes, and report
+    /// under this token when none is missing.
+    WriteMarkers {
+        /// What to write, and where.
+        markers: Markers,
+        /// Identifies them in the report.
+        token: Token,
+    },
+}
+
+/// The markers that end one transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Markers {
+    /// The transaction's producer.
+    pub producer_id: ProducerId,
+    /// The epoch of the markers. If it is above that of the records, it fences their producer.
+    pub producer_epoch: ProducerEpoch,
+    /// The outcome.
+    pub end: TransactionEnd,
+    /// The level of `transaction.version` whose rules apply to them (KIP-1228).
+    pub transaction_version: i8,
+    /// Each gets one marker.
+    pub partitions: Vec<TopicPartition>,
 }
 
 /// The effects of a machine.
@@ -118,6 +142,14 @@ pub trait Machine {
     ) -> Effects<Self>
     where
         Self: Sized;
+
+    /// Called when the markers of an [`Effect::WriteMarkers`] are written.
+    fn on_markers_written(&mut self, _now: TimestampMs, _token: Token) -> Effects<Self>
+    where
+        Self: Sized,
+    {
+        Vec::new()
+    }
 
     /// Called when a timer fires.
     fn on_timer(&mut self, now: TimestampMs, timer: Self::Timer) -> Effects<Self>

@@ -5,6 +5,7 @@ mod cases;
 mod kafka;
 mod matrix;
 mod sync;
+mod transactions;
 
 use std::sync::Arc;
 

@@ -48,6 +48,10 @@ fn samples(api: ApiKey) -> Vec<(i16, Request)> {
                 .for_each(|(topic, number)| topic.name = Some(format!("t{number}"))),
             Request::AlterClientQuotas(it) => it.entries.push(Default::default()),
             Request::AlterUserScramCredentials(it) if it.upsertions.is_empty() => return None,
+            Request::AddPartitionsToTxn(it) if version < 4 => {
+                it.v3_and_below_topics.first_mut()?.partitions.push(0);
+            }
+            Request::DescribeTransactions(it) => it.transactional_ids.push("t".to_owned()),
             Request::CreateAcls(it) if it.creations.is_empty() => return None,
             Request::DeleteAcls(it) if it.filters.is_empty() => return None,
             _ => {}
@@ -80,7 +84,8 @@ fn add(nodes: &TestNodes, api: ApiKey, action: Action, filter: impl FnOnce(&mut 
 /// How often a client finds the injected code in a response.
 fn errors_in(response: &Response, version: i16) -> usize {
     let received = as_received(response, version).unwrap();
-    format!("{received:?}").matches(&format!(" error_code: {CODE}")).count()
+    let text = format!("{received:?}").replace("partition_error_code", "error_code");
+    text.matches(&format!(" error_code: {CODE}")).count()
 }
 
 #[tokio::test]

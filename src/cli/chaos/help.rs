@@ -53,6 +53,8 @@ go on, and so does all work that needs no message. `freeze` holds a whole node.
   lifecycle             heartbeats: it gets fenced   the other brokers
   coordinators          moves of coordinators        running coordinators
   group-coordinator/*   joins, heartbeats, commits   fetches
+  transaction-coordinator/*
+                        transactions: starts, ends   other writes, fetches
   mirror-coordinator/*  changes of mirror states     copying
   mirrors               new and restarting mirrors   running mirrors
   mirror/*              syncs, starts and stops      copying

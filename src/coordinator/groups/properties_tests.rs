@@ -168,6 +168,7 @@ impl World {
                     self.timers.retain(|set| *set != timer);
                     self.timers.push(timer);
                 }
+                Effect::WriteMarkers { .. } => unreachable!("groups send no markers"),
                 Effect::CancelTimer { timer } => self.timers.retain(|set| *set != timer),
             }
         }

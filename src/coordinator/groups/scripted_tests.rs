@@ -188,6 +188,7 @@ impl Script {
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }
+                Effect::WriteMarkers { .. } => unreachable!("groups send no markers"),
                 Effect::CancelTimer { timer } => {
                     writeln!(out, "cancel {timer:?}").expect("writing to a String cannot fail");
                 }

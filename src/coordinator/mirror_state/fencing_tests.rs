@@ -51,6 +51,7 @@ impl World {
                 Effect::Append { records, token } => self.appends.push((token, records)),
                 Effect::Reply { to, response } => self.replies.push((to, response)),
                 Effect::SetTimer { timer, .. } | Effect::CancelTimer { timer } => match timer {},
+                Effect::WriteMarkers { .. } => unreachable!("only transactions have markers"),
             }
         }
     }

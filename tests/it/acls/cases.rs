@@ -29,11 +29,11 @@ pub struct Case {
     pub request: Request,
 }
 
-fn case(needs: &[Right], request: impl Into<Request>) -> Case {
+pub fn case(needs: &[Right], request: impl Into<Request>) -> Case {
     Case { needs: needs.to_vec(), hides: None, to_controller: false, request: request.into() }
 }
 
-fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> Case {
+pub fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> Case {
     Case { hides: Some(name), ..case(needs, request) }
 }
 
@@ -41,12 +41,12 @@ fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> 
 pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
     let areas =
         [records, offsets, topics, metadata, groups, commits, configs, cluster, mirrors, nodes];
-    let all = areas.into_iter().flat_map(|area| area(of));
+    let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
     all.filter(|case| case.request.api_key() == api).collect()
 }
 
 /// A resource that the matrix's ACLs match, but that does not exist.
-fn missing(prefix: &str) -> String {
+pub fn missing(prefix: &str) -> String {
     format!("{prefix}-missing")
 }
 
@@ -235,8 +235,10 @@ fn groups(of: &Inputs) -> Vec<Case> {
         listing(GROUP, &[(Group, Describe)], ListGroupsRequest::default()),
         listing(GROUP, &[(Cluster, Describe)], ListGroupsRequest::default()),
     ];
-    if of.version >= 7 {
+    if of.version >= 1 {
         cases.push(case(&[(TransactionalId, Describe)], find(1, &of.groups)));
+    }
+    if of.version >= 7 {
         cases.push(case(&[(Cluster, ClusterAction)], find(3, &[MIRROR.to_owned()])));
     }
     cases

@@ -15,6 +15,7 @@ use regex::Regex;
 
 use super::cases::{Case, Inputs, Right, cases};
 use super::kafka::Kafka;
+use super::transactions;
 use super::{ADMIN, GROUP, MIRROR, TOPIC, allow, build, call, caller, each, secured};
 use crate::fixture::{Fixture, eventually};
 
@@ -94,7 +95,8 @@ impl Outcome {
     }
 
     fn codes(&self) -> impl Iterator<Item = i32> {
-        self.numbers.iter().filter(|(field, _)| field == "error_code").map(|(_, code)| *code)
+        let is_code = |field: &str| field == "error_code" || field == "partition_error_code";
+        self.numbers.iter().filter(move |(field, _)| is_code(field)).map(|(_, code)| *code)
     }
 
     fn denials(&self) -> BTreeSet<i32> {
@@ -184,10 +186,11 @@ async fn prepare(target: &Target) -> BTreeMap<String, TopicId> {
     let created = target.call(ADMIN, false, 7, topics.into()).await.unwrap();
     let created = CreateTopicsResponse::try_from(created).unwrap().topics.into_iter();
     let ids = created.map(|topic| (topic.name, TopicId(topic.topic_id))).collect();
-    for api in
-        [ApiKey::InitProducerId, ApiKey::Produce, ApiKey::FindCoordinator, ApiKey::OffsetCommit]
-    {
-        let case = &cases_with(&ids, api, 4, 2)[0];
+    let first = |api| cases_with(&ids, api, 4, 2).remove(0);
+    let apis =
+        [ApiKey::InitProducerId, ApiKey::Produce, ApiKey::FindCoordinator, ApiKey::OffsetCommit];
+    for case in &Vec::from_iter(apis.map(first).into_iter().chain(transactions::preparations())) {
+        let api = case.request.api_key();
         eventually(api.name(), async || {
             target.outcome(ADMIN, case, 4).await.codes().all(|code| code == 0)
         })

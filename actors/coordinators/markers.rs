@@ -1,0 +1,155 @@
+//! Has the leaders of a transaction's partitions write its markers. Markers for one broker share
+//! requests, but each is retried on its own, for as long as the coordinator waits for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::Markers;
+use futures_util::future::join_all;
+use protocol::control::TransactionEnd;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{LeaderEpoch, NodeId, ProducerId, TopicPartition};
+use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use raft::MetadataImage;
+use tokio::time::Instant;
+
+use crate::backoff::Backoff;
+use crate::batcher::{Batch, Batcher};
+use crate::host::Host;
+use crate::leader_client;
+
+/// Deadline for one request. A leader may have to wait until a follower has left the ISR.
+const CALL_DEADLINE: Duration = Duration::from_secs(60);
+
+/// A marker that keeps failing is logged this often.
+const WARN_EVERY: Duration = Duration::from_secs(30);
+
+/// A producer has one transaction at a time, so this identifies a marker.
+type MarkerId = (ProducerId, TopicPartition);
+
+/// Sends the markers of all transaction coordinators of a node.
+#[derive(Debug, Clone)]
+pub struct MarkerSender {
+    host: Arc<Host>,
+    /// The items name no partitions yet.
+    batcher: Batcher<NodeId, WritableTxnMarker, ErrorCode, MarkerId>,
+}
+
+/// Where a partition's marker goes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Destination {
+    Leader(NodeId),
+    NoLeader,
+    /// The partition was deleted, or a mirror writes it now.
+    Nowhere,
+}
+
+impl Destination {
+    fn of(image: &MetadataImage, at: &TopicPartition) -> Destination {
+        let topic = image.topics.by_name(&at.topic);
+        match topic.and_then(|topic| Some((topic, topic.partitions.get(&at.partition)?))) {
+            Some((topic, partition)) if !topic.mirror_role(partition).is_read_only() => {
+                partition.leader.map_or(Destination::NoLeader, Destination::Leader)
+            }
+            Some(_) | None => Destination::Nowhere,
+        }
+    }
+}
+
+impl MarkerSender {
+    /// The sender of the node `host`.
+    pub fn new(host: Arc<Host>) -> MarkerSender {
+        MarkerSender { host, batcher: Batcher::default() }
+    }
+
+    /// Returns once no partition needs its marker any more.
+    pub async fn write(&self, markers: Markers, coordinator_epoch: LeaderEpoch) {
+        let marker = WritableTxnMarker {
+            producer_id: markers.producer_id.0,
+            producer_epoch: markers.producer_epoch.0,
+            transaction_result: markers.end == TransactionEnd::Commit,
+            topics: Vec::new(),
+            coordinator_epoch: coordinator_epoch.0,
+            transaction_version: markers.transaction_version,
+        };
+        join_all(markers.partitions.iter().map(|at| self.write_one(&marker, at))).await;
+    }
+
+    async fn write_one(&self, marker: &WritableTxnMarker, at: &TopicPartition) {
+        let producer_id = ProducerId(marker.producer_id);
+        let mut backoff = Backoff::until(Instant::now() + WARN_EVERY);
+        loop {
+            let destination = Destination::of(&self.host.image(), at);
+            let code = match destination {
+                Destination::Nowhere => return,
+                Destination::NoLeader => ErrorCode::LeaderNotAvailable,
+                Destination::Leader(leader) => {
+                    let host = Arc::clone(&self.host);
+                    let send = move |leader, batch| send(Arc::clone(&host), leader, batch);
+                    let id = (producer_id, at.clone());
+                    let sent = self.batcher.submit(leader, id, marker.clone(), send);
+                    sent.await.unwrap_or(ErrorCode::NetworkException)
+                }
+            };
+            // A later epoch there means that the marker was written before.
+            if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
+                return;
+            }
+            if !backoff.wait().await {
+                backoff = Backoff::until(Instant::now() + WARN_EVERY);
+                let log_limit = &self.host.log_limits.markers;
+                log_limit.admit(self.host.clock.now(), |suppressed| {
+                    tracing::warn!(
+                        %producer_id, partition = %at, ?code, suppressed,
+                        "a transaction marker is still not written: retrying"
+                    );
+                });
+            }
+        }
+    }
+}
+
+async fn send(
+    host: Arc<Host>,
+    leader: NodeId,
+    mut batch: Batch<WritableTxnMarker, ErrorCode, MarkerId>,
+) {
+    let items = batch.items();
+    let leads = |image: &MetadataImage| {
+        items.iter().any(|((_, at), _)| Destination::of(image, at) == Destination::Leader(leader))
+    };
+    let call = leader_client::call(&host, leader, request(&items).into(), CALL_DEADLINE, leads);
+    let response = tokio::select! {
+        biased;
+        () = batch.abandoned() => return,
+        response = call => response,
+    };
+    let response = match response {
+        Ok(response) => WriteTxnMarkersResponse::try_from(response).unwrap_or_default(),
+        Err(error) => return tracing::debug!(%error, "transaction markers got no response"),
+    };
+    for marker in response.markers {
+        for topic in marker.topics {
+            for partition in topic.partitions {
+                let at = TopicPartition::new(&topic.name, partition.partition_index);
+                let code = ErrorCode::from_code(partition.error_code);
+                batch.reply((ProducerId(marker.producer_id), at), code);
+            }
+        }
+    }
+}
+
+/// The request for items that are sorted by producer and partition.
+fn request(items: &[(MarkerId, WritableTxnMarker)]) -> WriteTxnMarkersRequest {
+    let markers = items.chunk_by(|(_, left), (_, right)| left == right).map(|same| {
+        let by_topic = same.chunk_by(|((_, left), _), ((_, right), _)| left.topic == right.topic);
+        let topics = by_topic.map(|items| {
+            let ((_, first), _) = &items[0];
+            let partition_indexes = items.iter().map(|((_, at), _)| at.partition.0).collect();
+            WritableTxnMarkerTopic { name: first.topic.to_string(), partition_indexes }
+        });
+        WritableTxnMarker { topics: topics.collect(), ..same[0].1.clone() }
+    });
+    WriteTxnMarkersRequest { markers: markers.collect() }
+}

@@ -1,0 +1,418 @@
+//! The transaction coordinator of one partition of `__transaction_state`. Owns the order of events
+//! for each transactional id; [`transaction`] has the rules.
+//!
+//! An id has at most one awaited append at a time, and its state changes only when that append is
+//! committed, so a failed one uses up no epoch. Requests that arrive meanwhile, or while markers
+//! are written, are held and then run in their order. Kafka answers them with
+//! CONCURRENT_TRANSACTIONS at once, which makes the client back off in every small transaction.
+//!
+//! The record that completes a transaction is not awaited. The outcome is durable before the
+//! markers are sent, and the next transaction begins with a record that replaces it. If it is
+//! lost, the next coordinator repeats the markers, which then end nothing.
+
+mod command;
+mod listing;
+mod records;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{TimestampMs, TopicPartition};
+
+use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
+use crate::record_form::KEY_STRING_BYTES_MAX;
+
+pub use command::{
+    Producer, ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse,
+};
+pub use listing::unknown_states;
+use transaction::{Phase, Step, Transaction};
+
+/// How long requests are held before they get CONCURRENT_TRANSACTIONS.
+const HOLD_MS: i32 = 500;
+
+/// Pause before another attempt to abort a transaction.
+const ABORT_RETRY_MS: i32 = 100;
+
+/// What the cluster's metadata says about transactions.
+pub trait TransactionMetadata: Debug + Send {
+    /// The level of the feature `transaction.version`.
+    fn transaction_version(&self) -> i16;
+
+    /// Whether a mirror writes the partition, so that local transactions cannot.
+    fn is_read_only(&self, partition: &TopicPartition) -> bool;
+}
+
+/// The broker's settings for transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionLimits {
+    /// `transaction.max.timeout.ms`.
+    pub timeout_max_ms: i32,
+    /// `transactional.id.expiration.ms`.
+    pub id_expiration_ms: i32,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
+    pub expiry_check_interval_ms: i32,
+}
+
+/// The timers of the transaction coordinator.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TransactionTimer {
+    /// The open transaction of this id is to be aborted.
+    Abort(String),
+    /// The requests of this id have been held long enough.
+    Hold(String),
+    /// Unused ids are to be removed.
+    ExpiryCheck,
+}
+
+/// An awaited append for one transactional id.
+#[derive(Debug)]
+struct Transition {
+    /// The state once it is committed; `None` removes the id.
+    next: Option<Transaction>,
+    /// The request that it answers.
+    to: Option<RequestId>,
+}
+
+/// The machine behind one partition of `__transaction_state`.
+#[derive(Debug)]
+pub struct TransactionMachine {
+    limits: TransactionLimits,
+    metadata: Box<dyn TransactionMetadata>,
+    /// The committed state of each transactional id.
+    transactions: BTreeMap<String, Transaction>,
+    transitions: BTreeMap<String, Transition>,
+    /// The ids in each awaited append.
+    appends: BTreeMap<Token, Vec<String>>,
+    /// The ids whose markers are being written.
+    markers: BTreeMap<Token, String>,
+    held: BTreeMap<String, VecDeque<(RequestId, ProducerRequest)>>,
+    last_token: u64,
+    /// The effects of the current event.
+    effects: Effects<TransactionMachine>,
+}
+
+impl TransactionMachine {
+    /// An empty machine.
+    #[must_use]
+    pub fn new(limits: TransactionLimits, metadata: Box<dyn TransactionMetadata>) -> Self {
+        TransactionMachine {
+            limits,
+            metadata,
+            transactions: BTreeMap::new(),
+            transitions: BTreeMap::new(),
+            appends: BTreeMap::new(),
+            markers: BTreeMap::new(),
+            held: BTreeMap::new(),
+            last_token: 0,
+            effects: Vec::new(),
+        }
+    }
+
+    fn on_request(&mut self, now: TimestampMs, id: &str, to: RequestId, request: ProducerRequest) {
+        if let Err(code) = self.validate(id, &request) {
+            return self.reply(to, TransactionResponse::Refused(code));
+        }
+        if self.run(now, id, to, &request) {
+            return;
+        }
+        if !self.held.contains_key(id) {
+            self.set_timer(TransactionTimer::Hold(id.to_owned()), HOLD_MS);
+        }
+        self.held.entry(id.to_owned()).or_default().push_back((to, request));
+    }
+
+    fn validate(&self, id: &str, request: &ProducerRequest) -> Result<(), ErrorCode> {
+        if id.is_empty() || id.len() > KEY_STRING_BYTES_MAX {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        if let ProducerRequest::Init { timeout_ms, .. } = request
+            && !(1..=self.limits.timeout_max_ms).contains(timeout_ms)
+        {
+            return Err(ErrorCode::InvalidTransactionTimeout);
+        }
+        Ok(())
+    }
+
+    /// Carries out a request. Returns false if it has to wait.
+    fn run(
+        &mut self,
+        now: TimestampMs,
+        id: &str,
+        to: RequestId,
+        request: &ProducerRequest,
+    ) -> bool {
+        if self.transitions.contains_key(id) {
+            return false;
+        }
+        let step = match self.transactions.get(id) {
+            Some(open) if self.is_overtaken_by_mirror(open) => Step::Abort,
+            Some(known) => known.decide(now, request),
+            None => Transaction::decide_unknown(now, request),
+        };
+        match step {
+            Step::Reply(response) => self.reply(to, response),
+            Step::Write(next) => self.write(id, next, Some(to)),
+            Step::Wait => return false,
+            Step::Abort => {
+                self.abort(now, id);
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Runs the held requests of an id, up to the first that has to wait again.
+    fn run_held(&mut self, now: TimestampMs, id: &str) {
+        let Some(mut held) = self.held.remove(id) else { return };
+        while let Some((to, request)) = held.front() {
+            if !self.run(now, id, *to, request) {
+                self.held.insert(id.to_owned(), held);
+                return;
+            }
+            held.pop_front();
+        }
+        self.cancel_timer(TransactionTimer::Hold(id.to_owned()));
+    }
+
+    fn refuse_held(&mut self, id: &str, code: ErrorCode) {
+        let Some(held) = self.held.remove(id) else { return };
+        self.cancel_timer(TransactionTimer::Hold(id.to_owned()));
+        for (to, _) in held {
+            self.reply(to, TransactionResponse::Refused(code));
+        }
+    }
+
+    /// Whether the transaction is open, and a mirror has taken over one of its partitions.
+    fn is_overtaken_by_mirror(&self, transaction: &Transaction) -> bool {
+        transaction.phase == Phase::Ongoing
+            && transaction.partitions.iter().any(|at| self.metadata.is_read_only(at))
+    }
+
+    /// Aborts an open transaction without its producer's consent, in a new epoch.
+    fn abort(&mut self, now: TimestampMs, id: &str) {
+        let Some(open) = self.transactions.get(id).filter(|it| it.phase == Phase::Ongoing) else {
+            return;
+        };
+        if self.transitions.contains_key(id) {
+            return self.set_timer(TransactionTimer::Abort(id.to_owned()), ABORT_RETRY_MS);
+        }
+        // Under version 2 a producer may recover from such an abort. After a failback it must
+        // not: the application now runs in the other cluster.
+        let protocol = match self.is_overtaken_by_mirror(open) {
+            true => TransactionProtocol::Classic,
+            false => TransactionProtocol::of_level(self.metadata.transaction_version()),
+        };
+        let next = open.fenced(now, protocol);
+        self.write(id, next, None);
+    }
+
+    fn abort_mirrored(&mut self, now: TimestampMs) {
+        let overtaken = self.transactions.iter().filter(|(_, it)| self.is_overtaken_by_mirror(it));
+        for id in overtaken.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.abort(now, &id);
+        }
+    }
+
+    fn write(&mut self, id: &str, next: Transaction, to: Option<RequestId>) {
+        let token = self.append(id, &next);
+        self.appends.insert(token, vec![id.to_owned()]);
+        self.transitions.insert(id.to_owned(), Transition { next: Some(next), to });
+    }
+
+    fn append(&mut self, id: &str, state: &Transaction) -> Token {
+        let token = self.next_token();
+        let records = vec![records::record(id, state, self.metadata.transaction_version())];
+        self.effects.push(Effect::Append { records, token });
+        token
+    }
+
+    fn on_committed(&mut self, now: TimestampMs, id: &str, transition: Transition) {
+        let Some(next) = transition.next else {
+            self.transactions.remove(id);
+            return self.run_held(now, id);
+        };
+        if let Some(to) = transition.to {
+            self.reply(to, TransactionResponse::Done(next.successor()));
+        }
+        let (phase, timeout_ms) = (next.phase, next.timeout_ms);
+        let is_overtaken = self.is_overtaken_by_mirror(&next);
+        let before = self.transactions.insert(id.to_owned(), next);
+        let was_open = before.is_some_and(|before| before.phase == Phase::Ongoing);
+        match phase {
+            Phase::Ongoing if is_overtaken => self.abort(now, id),
+            Phase::Ongoing if !was_open => {
+                self.set_timer(TransactionTimer::Abort(id.to_owned()), timeout_ms);
+            }
+            Phase::Prepare(_) => {
+                self.cancel_timer(TransactionTimer::Abort(id.to_owned()));
+                self.write_markers(id);
+            }
+            Phase::Empty | Phase::Ongoing | Phase::Complete(_) => {}
+        }
+        self.run_held(now, id);
+    }
+
+    fn on_failed(&mut self, id: &str, transition: &Transition, code: ErrorCode) {
+        match transition.to {
+            Some(to) => self.reply(to, TransactionResponse::Refused(code)),
+            None if transition.next.is_some() => {
+                self.set_timer(TransactionTimer::Abort(id.to_owned()), ABORT_RETRY_MS);
+            }
+            // The next check removes the expired id.
+            None => {}
+        }
+        self.refuse_held(id, code);
+    }
+
+    fn write_markers(&mut self, id: &str) {
+        if let Some(markers) = self.transactions.get(id).and_then(Transaction::markers) {
+            let token = self.next_token();
+            self.markers.insert(token, id.to_owned());
+            self.effects.push(Effect::WriteMarkers { markers, token });
+        }
+    }
+
+    fn remove_expired(&mut self, now: TimestampMs) {
+        self.set_timer(TransactionTimer::ExpiryCheck, self.limits.expiry_check_interval_ms);
+        let unused_since = TimestampMs(now.0 - i64::from(self.limits.id_expiration_ms));
+        let expired = self.transactions.iter().filter(|(id, it)| {
+            it.phase.is_idle() && it.updated <= unused_since && !self.transitions.contains_key(*id)
+        });
+        let ids: Vec<String> = expired.map(|(id, _)| id.clone()).collect();
+        if ids.is_empty() {
+            return;
+        }
+        let token = self.next_token();
+        let records = ids.iter().map(|id| records::tombstone(id)).collect();
+        self.effects.push(Effect::Append { records, token });
+        let removal = |id: &String| (id.clone(), Transition { next: None, to: None });
+        self.transitions.extend(ids.iter().map(removal));
+        self.appends.insert(token, ids);
+    }
+
+    fn next_token(&mut self) -> Token {
+        self.last_token += 1;
+        Token(self.last_token)
+    }
+
+    fn reply(&mut self, to: RequestId, response: TransactionResponse) {
+        self.effects.push(Effect::Reply { to, response });
+    }
+
+    fn set_timer(&mut self, timer: TransactionTimer, after_ms: i32) {
+        self.effects.push(Effect::SetTimer { timer, after_ms });
+    }
+
+    fn cancel_timer(&mut self, timer: TransactionTimer) {
+        self.effects.push(Effect::CancelTimer { timer });
+    }
+}
+
+impl Machine for TransactionMachine {
+    type Command = TransactionCommand;
+    type Response = TransactionResponse;
+    type Timer = TransactionTimer;
+
+    fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
+        match records::read(key, value)? {
+            (id, Some(state)) => self.transactions.insert(id, state),
+            (id, None) => self.transactions.remove(&id),
+        };
+        Ok(())
+    }
+
+    fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
+        self.set_timer(TransactionTimer::ExpiryCheck, self.limits.expiry_check_interval_ms);
+        let unfinished = self.transactions.iter().filter(|(_, it)| !it.phase.is_idle());
+        let unfinished = unfinished.map(|(id, it)| (id.clone(), it.phase, it.time_left_ms(now)));
+        for (id, phase, time_left_ms) in unfinished.collect::<Vec<_>>() {
+            match phase {
+                Phase::Ongoing => self.set_timer(TransactionTimer::Abort(id), time_left_ms),
+                Phase::Prepare(_) => self.write_markers(&id),
+                Phase::Empty | Phase::Complete(_) => {}
+            }
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn handle(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        command: TransactionCommand,
+    ) -> Effects<Self> {
+        match command {
+            TransactionCommand::Change { transactional_id, request } => {
+                self.on_request(now, &transactional_id, to, request);
+            }
+            TransactionCommand::Verify { transactional_id, producer, partitions } => {
+                let response = match self.transactions.get(&transactional_id) {
+                    Some(known) => known.verify(producer, partitions),
+                    None => TransactionResponse::Refused(ErrorCode::InvalidProducerIdMapping),
+                };
+                self.reply(to, response);
+            }
+            TransactionCommand::Describe { transactional_id } => {
+                let known = self.transactions.get(&transactional_id);
+                self.reply(to, listing::describe(transactional_id, known));
+            }
+            TransactionCommand::List(request) => {
+                self.reply(to, listing::list(&self.transactions, now, &request));
+            }
+            TransactionCommand::AbortMirrored => {
+                self.abort_mirrored(now);
+                self.reply(to, TransactionResponse::Aborting);
+            }
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn on_appended(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: Result<(), ErrorCode>,
+    ) -> Effects<Self> {
+        for id in self.appends.remove(&token).unwrap_or_default() {
+            let transition = self.transitions.remove(&id).expect("an append has its transitions");
+            match result {
+                Ok(()) => self.on_committed(now, &id, transition),
+                Err(code) => self.on_failed(&id, &transition, client_code(code)),
+            }
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn on_markers_written(&mut self, now: TimestampMs, token: Token) -> Effects<Self> {
+        if let Some(id) = self.markers.remove(&token)
+            && let Some(next) = self.transactions.get(&id).and_then(|it| it.completed(now))
+        {
+            self.append(&id, &next);
+            self.transactions.insert(id.clone(), next);
+            self.run_held(now, &id);
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn on_timer(&mut self, now: TimestampMs, timer: TransactionTimer) -> Effects<Self> {
+        match timer {
+            TransactionTimer::Abort(id) => self.abort(now, &id),
+            TransactionTimer::Hold(id) => self.refuse_held(&id, ErrorCode::ConcurrentTransactions),
+            TransactionTimer::ExpiryCheck => self.remove_expired(now),
+        }
+        std::mem::take(&mut self.effects)
+    }
+
+    fn on_resigned(&mut self) -> Effects<Self> {
+        let writing = std::mem::take(&mut self.transitions).into_values().filter_map(|it| it.to);
+        let held = std::mem::take(&mut self.held).into_values().flatten().map(|(to, _)| to);
+        let response = || TransactionResponse::Refused(ErrorCode::NotCoordinator);
+        writing.chain(held).map(|to| Effect::Reply { to, response: response() }).collect()
+    }
+}

@@ -1,0 +1,139 @@
+//! The requests to the transaction coordinator, and its responses. They are the same for all
+//! versions of the APIs that lead to them.
+
+use std::collections::BTreeSet;
+
+use protocol::control::TransactionEnd;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{ProducerEpoch, ProducerId, TopicPartition};
+use protocol::messages::{
+    ListTransactionsRequest, describe_transactions_response, list_transactions_response,
+};
+
+/// One incarnation of a producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Producer {
+    /// Its id.
+    pub id: ProducerId,
+    /// Its epoch.
+    pub epoch: ProducerEpoch,
+}
+
+impl Producer {
+    /// From the fields of a message.
+    #[must_use]
+    pub const fn new(id: i64, epoch: i16) -> Producer {
+        Producer { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
+    }
+}
+
+/// How a producer's transactions are told apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TransactionProtocol {
+    /// Versions 0 and 1: they share the producer's epoch.
+    Classic,
+    /// Version 2 (KIP-890): the end of each raises the epoch.
+    EpochPerTransaction,
+}
+
+impl TransactionProtocol {
+    /// The protocol of a level of `transaction.version`.
+    pub(super) fn of_level(level: i16) -> TransactionProtocol {
+        if level >= 2 { Self::EpochPerTransaction } else { Self::Classic }
+    }
+
+    /// The level as records and markers have it.
+    pub(super) fn level(self) -> i8 {
+        match self {
+            Self::Classic => 0,
+            Self::EpochPerTransaction => 2,
+        }
+    }
+}
+
+/// A request to the transaction coordinator.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TransactionCommand {
+    /// A producer's request that may change the state of its id.
+    Change {
+        /// The id.
+        transactional_id: String,
+        /// The request.
+        request: ProducerRequest,
+    },
+    /// AddPartitionsToTxn with `VerifyOnly`.
+    Verify {
+        /// The id.
+        transactional_id: String,
+        /// The producer that wants to write.
+        producer: Producer,
+        /// The partitions that should be in its transaction.
+        partitions: BTreeSet<TopicPartition>,
+    },
+    /// One id of DescribeTransactions.
+    Describe {
+        /// The id.
+        transactional_id: String,
+    },
+    /// ListTransactions. The caller applies the pattern.
+    List(ListTransactionsRequest),
+    /// Abort the open transactions that include a partition which a mirror has taken over.
+    AbortMirrored,
+}
+
+/// What a producer asks for. `fresh_id` is a producer id that nobody has; the caller supplies one
+/// only after [`TransactionResponse::NeedsProducerId`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum ProducerRequest {
+    /// InitProducerId.
+    Init {
+        /// How long its transactions may stay open.
+        timeout_ms: i32,
+        /// What the caller has been so far, if it is recovering from an error (KIP-360).
+        current: Option<Producer>,
+        /// For a new transactional id, or if the epochs are exhausted.
+        fresh_id: Option<ProducerId>,
+    },
+    /// AddPartitionsToTxn or AddOffsetsToTxn.
+    AddPartitions {
+        /// The caller.
+        producer: Producer,
+        /// Partitions that exist.
+        partitions: BTreeSet<TopicPartition>,
+        /// The caller's protocol.
+        protocol: TransactionProtocol,
+    },
+    /// EndTxn.
+    End {
+        /// The caller.
+        producer: Producer,
+        /// The outcome.
+        end: TransactionEnd,
+        /// The caller's protocol.
+        protocol: TransactionProtocol,
+        /// If the epochs are exhausted.
+        fresh_id: Option<ProducerId>,
+    },
+}
+
+/// The transaction coordinator's response.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TransactionResponse {
+    /// To any command.
+    Refused(ErrorCode),
+    /// To Change: the id and epoch that the producer goes on with.
+    Done(Producer),
+    /// To Change: repeat the request with a fresh producer id.
+    NeedsProducerId,
+    /// To Verify.
+    Verified {
+        /// The partitions that are not in the transaction.
+        missing: BTreeSet<TopicPartition>,
+    },
+    /// To Describe.
+    Described(describe_transactions_response::TransactionState),
+    /// To List.
+    Listed(Vec<list_transactions_response::TransactionState>),
+    /// To AbortMirrored. The machine repeats aborts that fail.
+    Aborting,
+}

@@ -1,0 +1,80 @@
+//! What DescribeTransactions and ListTransactions show of transactional ids.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use protocol::control::TransactionEnd::{Abort, Commit};
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::describe_transactions_response::{self, TopicData};
+use protocol::messages::{ListTransactionsRequest, list_transactions_response};
+
+use super::command::TransactionResponse;
+use super::transaction::{Phase, Transaction};
+
+/// States that Kafka passes through in memory. They are valid filters that match nothing.
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+impl Phase {
+    fn name(self) -> &'static str {
+        match self {
+            Phase::Empty => "Empty",
+            Phase::Ongoing => "Ongoing",
+            Phase::Prepare(Commit) => "PrepareCommit",
+            Phase::Prepare(Abort) => "PrepareAbort",
+            Phase::Complete(Commit) => "CompleteCommit",
+            Phase::Complete(Abort) => "CompleteAbort",
+        }
+    }
+}
+
+/// The state filters of a request that name no state.
+#[must_use]
+pub fn unknown_states(request: &ListTransactionsRequest) -> Vec<String> {
+    let names = Phase::ALL.map(Phase::name);
+    let is_known = |name: &str| names.contains(&name) || TRANSIENT_STATES.contains(&name);
+    let unknown = request.state_filters.iter().filter(|name| !is_known(name));
+    unknown.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+}
+
+pub(super) fn describe(
+    transactional_id: String,
+    known: Option<&Transaction>,
+) -> TransactionResponse {
+    let Some(known) = known else {
+        return TransactionResponse::Refused(ErrorCode::TransactionalIdNotFound);
+    };
+    let topics = known.topics().into_iter();
+    TransactionResponse::Described(describe_transactions_response::TransactionState {
+        error_code: ErrorCode::None.code(),
+        transactional_id,
+        transaction_state: known.phase.name().to_owned(),
+        transaction_timeout_ms: known.timeout_ms,
+        transaction_start_time_ms: known.started.0,
+        producer_id: known.producer.id.0,
+        producer_epoch: known.producer.epoch.0,
+        topics: topics.map(|(topic, partitions)| TopicData { topic, partitions }).collect(),
+    })
+}
+
+pub(super) fn list(
+    transactions: &BTreeMap<String, Transaction>,
+    now: TimestampMs,
+    request: &ListTransactionsRequest,
+) -> TransactionResponse {
+    let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
+    let producers: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
+    let matches = |it: &Transaction| {
+        (states.is_empty() || states.contains(it.phase.name()))
+            && (producers.is_empty() || producers.contains(&it.producer.id.0))
+            && (request.duration_filter < 0
+                || now.0.saturating_sub(it.started.0) > request.duration_filter)
+    };
+    let listed = transactions.iter().filter(|(_, it)| matches(it)).map(|(id, it)| {
+        list_transactions_response::TransactionState {
+            transactional_id: id.clone(),
+            producer_id: it.producer.id.0,
+            transaction_state: it.phase.name().to_owned(),
+        }
+    });
+    TransactionResponse::Listed(listed.collect())
+}

@@ -1,0 +1,103 @@
+//! The records of `__transaction_state`, in Kafka's format. Each holds the whole state of one
+//! transactional id.
+
+use bytes::Bytes;
+use protocol::control::TransactionEnd::{Abort, Commit};
+use protocol::ids::{ProducerId, TimestampMs, TopicPartition};
+use protocol::messages::transaction_log_value::PartitionsSchema;
+use protocol::messages::{TransactionLogKey, TransactionLogValue};
+
+use super::command::{Producer, TransactionProtocol};
+use super::transaction::{Phase, Transaction};
+use crate::machine::{CoordinatorRecord, UnreadableRecord};
+use crate::record_form;
+
+const RECORD_TYPE: i16 = 0;
+
+impl Phase {
+    /// All phases, with Kafka's numbers as their positions.
+    pub(super) const ALL: [Phase; 6] = [
+        Phase::Empty,
+        Phase::Ongoing,
+        Phase::Prepare(Commit),
+        Phase::Prepare(Abort),
+        Phase::Complete(Commit),
+        Phase::Complete(Abort),
+    ];
+
+    fn status(self) -> i8 {
+        let found = (0..).zip(Phase::ALL).find(|(_, phase)| *phase == self);
+        found.expect("every phase is listed").0
+    }
+
+    fn of_status(status: i8) -> Option<Phase> {
+        Phase::ALL.get(usize::try_from(status).ok()?).copied()
+    }
+}
+
+pub(super) fn tombstone(transactional_id: &str) -> CoordinatorRecord {
+    let key = TransactionLogKey { transactional_id: transactional_id.to_owned() };
+    CoordinatorRecord { key: record_form::key(RECORD_TYPE, 0, &key), value: None }
+}
+
+/// The record of a state, at this level of `transaction.version`.
+pub(super) fn record(transactional_id: &str, state: &Transaction, level: i16) -> CoordinatorRecord {
+    let topics = state.topics().into_iter();
+    let topics = topics.map(|(topic, partition_ids)| PartitionsSchema { topic, partition_ids });
+    let value = TransactionLogValue {
+        producer_id: state.producer.id.0,
+        previous_producer_id: state.previous_id.unwrap_or(ProducerId::NONE).0,
+        next_producer_id: state.next_id.unwrap_or(ProducerId::NONE).0,
+        producer_epoch: state.producer.epoch.0,
+        transaction_timeout_ms: state.timeout_ms,
+        transaction_status: state.phase.status(),
+        transaction_partitions: (state.phase != Phase::Empty).then(|| topics.collect()),
+        transaction_last_update_timestamp_ms: state.updated.0,
+        transaction_start_timestamp_ms: state.started.0,
+        client_transaction_version: state.protocol.level().into(),
+        ..TransactionLogValue::default()
+    };
+    let has_tagged_fields = state.previous_id.or(state.next_id).is_some()
+        || state.protocol != TransactionProtocol::Classic;
+    let version = i16::from(level >= 1 || has_tagged_fields);
+    let value = Some(record_form::value(version, &value));
+    CoordinatorRecord { value, ..tombstone(transactional_id) }
+}
+
+/// The transactional id of a record, and its state unless it is a tombstone.
+pub(super) fn read(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(String, Option<Transaction>), UnreadableRecord> {
+    let (record_type, fields) = record_form::split(key);
+    if record_type != RECORD_TYPE {
+        return Err(UnreadableRecord::UnknownType { record_type });
+    }
+    let key: TransactionLogKey = record_form::read(record_type, 0, fields)?;
+    let state = value.map(|value| state_of(record_form::read_value(record_type, value)?));
+    Ok((key.transactional_id, state.transpose()?))
+}
+
+fn state_of(value: TransactionLogValue) -> Result<Transaction, UnreadableRecord> {
+    let status = value.transaction_status;
+    let phase = Phase::of_status(status).ok_or_else(|| UnreadableRecord::Malformed {
+        record_type: RECORD_TYPE,
+        reason: format!("transaction status {status} is never stored"),
+    })?;
+    let partitions = value.transaction_partitions.into_iter().flatten().flat_map(|of| {
+        of.partition_ids.into_iter().map(move |index| TopicPartition::new(&of.topic, index))
+    });
+    let known = |id| Some(ProducerId(id)).filter(|id| *id != ProducerId::NONE);
+    Ok(Transaction {
+        producer: Producer::new(value.producer_id, value.producer_epoch),
+        previous_id: known(value.previous_producer_id),
+        next_id: known(value.next_producer_id),
+        predecessor: None,
+        timeout_ms: value.transaction_timeout_ms,
+        phase,
+        partitions: partitions.collect(),
+        protocol: TransactionProtocol::of_level(value.client_transaction_version),
+        started: TimestampMs(value.transaction_start_timestamp_ms),
+        updated: TimestampMs(value.transaction_last_update_timestamp_ms),
+    })
+}

@@ -1,0 +1,357 @@
+//! The state of one transactional id, and what each request means in it. It changes nothing: a
+//! decision is the next state, which the machine writes.
+//!
+//! | From | Event | To |
+//! |---|---|---|
+//! | unknown, Empty, Complete | InitProducerId | Empty, in a new epoch |
+//! | Empty, Complete, Ongoing | partitions are added | Ongoing |
+//! | Ongoing | EndTxn | Prepare; with version 2 in a new epoch |
+//! | Empty, Complete | EndTxn of version 2 that aborts | Prepare(Abort), in a new epoch |
+//! | Ongoing | InitProducerId, timeout, failback | Prepare(Abort), in a new epoch |
+//! | Prepare | all markers are written | Complete |
+//!
+//! No producer gets the highest epoch, so that each can be fenced. It gets a new id instead.
+
+use std::collections::BTreeSet;
+
+use protocol::control::TransactionEnd;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+
+use super::command::TransactionProtocol::{self, Classic, EpochPerTransaction};
+use super::command::{Producer, ProducerRequest, TransactionResponse};
+use crate::machine::Markers;
+
+/// The highest epoch that a producer gets.
+const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
+
+/// How far the latest transaction of an id has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The producer has begun none.
+    Empty,
+    /// It is open.
+    Ongoing,
+    /// Its outcome is decided, and its markers are being written.
+    Prepare(TransactionEnd),
+    /// All its partitions have their marker.
+    Complete(TransactionEnd),
+}
+
+impl Phase {
+    /// Whether no transaction is in progress.
+    pub(super) fn is_idle(self) -> bool {
+        matches!(self, Phase::Empty | Phase::Complete(_))
+    }
+}
+
+/// The state of a transactional id.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Transaction {
+    pub(super) producer: Producer,
+    /// The id whose epochs were exhausted.
+    pub(super) previous_id: Option<ProducerId>,
+    /// The id that takes over when this transaction is complete.
+    pub(super) next_id: Option<ProducerId>,
+    /// What the same producer was before its last new epoch, whose response may have been lost. As
+    /// in Kafka, it is not in the log.
+    pub(super) predecessor: Option<Producer>,
+    pub(super) timeout_ms: i32,
+    pub(super) phase: Phase,
+    pub(super) partitions: BTreeSet<TopicPartition>,
+    pub(super) protocol: TransactionProtocol,
+    /// When the transaction began; `NONE` while Empty.
+    pub(super) started: TimestampMs,
+    pub(super) updated: TimestampMs,
+}
+
+/// What to do with a request.
+#[derive(Debug)]
+pub(super) enum Step {
+    Reply(TransactionResponse),
+    /// Write this state, and then reply with its producer.
+    Write(Transaction),
+    /// Decide again once the markers are written.
+    Wait,
+    /// Abort the open transaction, and then decide again.
+    Abort,
+}
+
+fn refuse(code: ErrorCode) -> Step {
+    Step::Reply(TransactionResponse::Refused(code))
+}
+
+fn with_fresh_id(fresh_id: Option<ProducerId>, next: impl Fn(ProducerId) -> Transaction) -> Step {
+    fresh_id.map_or(Step::Reply(TransactionResponse::NeedsProducerId), |id| Step::Write(next(id)))
+}
+
+fn first_epoch(id: ProducerId) -> Producer {
+    Producer { id, epoch: ProducerEpoch(0) }
+}
+
+fn next_epoch(producer: Producer) -> Producer {
+    Producer { epoch: ProducerEpoch(producer.epoch.0.saturating_add(1)), ..producer }
+}
+
+impl Transaction {
+    fn empty(now: TimestampMs, producer: Producer, timeout_ms: i32) -> Transaction {
+        Transaction {
+            producer,
+            previous_id: None,
+            next_id: None,
+            predecessor: None,
+            timeout_ms,
+            phase: Phase::Empty,
+            partitions: BTreeSet::new(),
+            protocol: Classic,
+            started: TimestampMs::NONE,
+            updated: now,
+        }
+    }
+
+    /// Decides on a request for an id without a state.
+    pub(super) fn decide_unknown(now: TimestampMs, request: &ProducerRequest) -> Step {
+        match *request {
+            ProducerRequest::Init { timeout_ms, current, fresh_id } => {
+                with_fresh_id(fresh_id, |id| Transaction {
+                    predecessor: current,
+                    ..Transaction::empty(now, first_epoch(id), timeout_ms)
+                })
+            }
+            ProducerRequest::AddPartitions { .. } | ProducerRequest::End { .. } => {
+                refuse(ErrorCode::InvalidProducerIdMapping)
+            }
+        }
+    }
+
+    pub(super) fn decide(&self, now: TimestampMs, request: &ProducerRequest) -> Step {
+        match *request {
+            ProducerRequest::Init { timeout_ms, current, fresh_id } => {
+                self.init(now, timeout_ms, current, fresh_id)
+            }
+            ProducerRequest::AddPartitions { producer, ref partitions, protocol } => {
+                self.add(now, producer, partitions, protocol)
+            }
+            ProducerRequest::End { producer, end, protocol: Classic, .. } => {
+                self.end_classic(now, producer, end)
+            }
+            ProducerRequest::End { producer, end, protocol: EpochPerTransaction, fresh_id } => {
+                self.end_with_epoch(now, producer, end, fresh_id)
+            }
+        }
+    }
+
+    fn init(
+        &self,
+        now: TimestampMs,
+        timeout_ms: i32,
+        current: Option<Producer>,
+        fresh_id: Option<ProducerId>,
+    ) -> Step {
+        let is_repeated = current.is_some() && current == self.predecessor;
+        let is_owner = current.is_none_or(|current| current == self.successor());
+        match self.phase {
+            Phase::Ongoing if is_owner => return Step::Abort,
+            Phase::Prepare(_) if is_owner || is_repeated => return Step::Wait,
+            Phase::Empty | Phase::Complete(_) if is_owner || is_repeated => {}
+            Phase::Empty | Phase::Ongoing | Phase::Prepare(_) | Phase::Complete(_) => {
+                return refuse(ErrorCode::ProducerFenced);
+            }
+        }
+        let empty = |producer, previous_id| Transaction {
+            previous_id,
+            predecessor: current,
+            ..Transaction::empty(now, producer, timeout_ms)
+        };
+        let producer = if is_owner { next_epoch(self.producer) } else { self.producer };
+        if producer.epoch > LAST_EPOCH {
+            return with_fresh_id(fresh_id, |id| empty(first_epoch(id), Some(producer.id)));
+        }
+        Step::Write(empty(producer, self.previous_id))
+    }
+
+    fn add(
+        &self,
+        now: TimestampMs,
+        producer: Producer,
+        partitions: &BTreeSet<TopicPartition>,
+        protocol: TransactionProtocol,
+    ) -> Step {
+        if let Err(code) = self.check(producer) {
+            return refuse(code);
+        }
+        let started = match self.phase {
+            Phase::Prepare(_) => return Step::Wait,
+            Phase::Ongoing if partitions.is_subset(&self.partitions) => return self.done(),
+            Phase::Ongoing => self.started,
+            Phase::Empty | Phase::Complete(_) => now,
+        };
+        let mut next =
+            Transaction { phase: Phase::Ongoing, protocol, started, updated: now, ..self.clone() };
+        next.partitions.extend(partitions.iter().cloned());
+        Step::Write(next)
+    }
+
+    fn end_classic(&self, now: TimestampMs, producer: Producer, end: TransactionEnd) -> Step {
+        if let Err(code) = self.check(producer) {
+            return refuse(code);
+        }
+        match self.phase {
+            Phase::Ongoing => Step::Write(self.prepared(now, end, Classic)),
+            Phase::Prepare(decided) | Phase::Complete(decided) if decided == end => self.done(),
+            Phase::Empty | Phase::Prepare(_) | Phase::Complete(_) => {
+                refuse(ErrorCode::InvalidTxnState)
+            }
+        }
+    }
+
+    fn end_with_epoch(
+        &self,
+        now: TimestampMs,
+        producer: Producer,
+        end: TransactionEnd,
+        fresh_id: Option<ProducerId>,
+    ) -> Step {
+        if let Some(decided) = self.outcome_for(producer) {
+            return match self.phase {
+                _ if decided != end => refuse(ErrorCode::InvalidTxnState),
+                _ if self.successor().epoch <= LAST_EPOCH => self.done(),
+                // The coordinator aborted it in the last epoch, and had no new id at hand.
+                Phase::Complete(_) => with_fresh_id(fresh_id, |id| Transaction {
+                    producer: first_epoch(id),
+                    previous_id: Some(producer.id),
+                    ..self.clone()
+                }),
+                Phase::Empty | Phase::Ongoing | Phase::Prepare(_) => Step::Wait,
+            };
+        }
+        if let Err(code) = self.check(producer) {
+            return refuse(code);
+        }
+        let started = match (self.phase, end) {
+            (Phase::Prepare(_), _) => return Step::Wait,
+            (Phase::Ongoing, _) => self.started,
+            // The producer cannot know whether one of its writes has begun a transaction.
+            (Phase::Empty | Phase::Complete(_), TransactionEnd::Abort) => now,
+            (Phase::Empty | Phase::Complete(_), TransactionEnd::Commit) => {
+                return refuse(ErrorCode::InvalidTxnState);
+            }
+        };
+        let prepared = |next_id| Transaction {
+            producer: next_epoch(producer),
+            next_id,
+            predecessor: Some(producer),
+            started,
+            ..self.prepared(now, end, EpochPerTransaction)
+        };
+        if producer.epoch == LAST_EPOCH {
+            return with_fresh_id(fresh_id, |id| prepared(Some(id)));
+        }
+        Step::Write(prepared(None))
+    }
+
+    /// The outcome of the latest transaction, if its end raised the epoch of `producer`.
+    fn outcome_for(&self, producer: Producer) -> Option<TransactionEnd> {
+        let (Phase::Prepare(end) | Phase::Complete(end)) = self.phase else { return None };
+        let got_new_id = self.previous_id == Some(producer.id)
+            && producer.epoch == LAST_EPOCH
+            && self.producer.epoch == ProducerEpoch(0);
+        let got_new_epoch = producer.epoch <= LAST_EPOCH && next_epoch(producer) == self.producer;
+        (self.protocol == EpochPerTransaction && (got_new_id || got_new_epoch)).then_some(end)
+    }
+
+    /// Which of `partitions` are not in the producer's open transaction.
+    pub(super) fn verify(
+        &self,
+        producer: Producer,
+        mut partitions: BTreeSet<TopicPartition>,
+    ) -> TransactionResponse {
+        if let Err(code) = self.check(producer) {
+            return TransactionResponse::Refused(code);
+        }
+        // Not held: the write is late, and must not be taken for one of the next transaction.
+        if matches!(self.phase, Phase::Prepare(_)) {
+            return TransactionResponse::Refused(ErrorCode::ConcurrentTransactions);
+        }
+        partitions.retain(|partition| !self.partitions.contains(partition));
+        TransactionResponse::Verified { missing: partitions }
+    }
+
+    /// Checks that the caller is the current producer.
+    fn check(&self, caller: Producer) -> Result<(), ErrorCode> {
+        if caller == self.successor() && caller.epoch <= LAST_EPOCH {
+            Ok(())
+        } else if caller.id == self.producer.id {
+            Err(ErrorCode::ProducerFenced)
+        } else {
+            Err(ErrorCode::InvalidProducerIdMapping)
+        }
+    }
+
+    fn done(&self) -> Step {
+        Step::Reply(TransactionResponse::Done(self.successor()))
+    }
+
+    fn prepared(&self, now: TimestampMs, end: TransactionEnd, by: TransactionProtocol) -> Self {
+        Transaction { phase: Phase::Prepare(end), protocol: by, updated: now, ..self.clone() }
+    }
+
+    /// The producer of the next transaction.
+    pub(super) fn successor(&self) -> Producer {
+        self.next_id.map_or(self.producer, first_epoch)
+    }
+
+    /// The open transaction, aborted by the coordinator. With [`EpochPerTransaction`] its producer
+    /// can obtain the new epoch, unless another has taken its place.
+    pub(super) fn fenced(&self, now: TimestampMs, protocol: TransactionProtocol) -> Transaction {
+        Transaction {
+            producer: next_epoch(self.producer),
+            predecessor: (protocol == EpochPerTransaction).then_some(self.producer),
+            ..self.prepared(now, TransactionEnd::Abort, protocol)
+        }
+    }
+
+    /// The markers that a prepared transaction needs.
+    pub(super) fn markers(&self) -> Option<Markers> {
+        let Phase::Prepare(end) = self.phase else { return None };
+        Some(Markers {
+            producer_id: self.producer.id,
+            producer_epoch: self.producer.epoch,
+            end,
+            transaction_version: self.protocol.level(),
+            partitions: self.partitions.iter().cloned().collect(),
+        })
+    }
+
+    /// A prepared transaction after its markers.
+    pub(super) fn completed(&self, now: TimestampMs) -> Option<Transaction> {
+        let Phase::Prepare(end) = self.phase else { return None };
+        Some(Transaction {
+            producer: self.successor(),
+            previous_id: self.next_id.map_or(self.previous_id, |_| Some(self.producer.id)),
+            next_id: None,
+            phase: Phase::Complete(end),
+            partitions: BTreeSet::new(),
+            updated: now,
+            ..*self
+        })
+    }
+
+    /// The time until it times out. It is at most the timeout, even if the clock went back.
+    pub(super) fn time_left_ms(&self, now: TimestampMs) -> i32 {
+        let elapsed = now.0.saturating_sub(self.started.0).max(0);
+        self.timeout_ms.saturating_sub(i32::try_from(elapsed).unwrap_or(i32::MAX)).max(0)
+    }
+
+    /// Its partitions by topic.
+    pub(super) fn topics(&self) -> Vec<(String, Vec<i32>)> {
+        let mut topics: Vec<(String, Vec<i32>)> = Vec::new();
+        for TopicPartition { topic, partition } in &self.partitions {
+            match topics.last_mut() {
+                Some((last, partitions)) if last == topic.as_str() => partitions.push(partition.0),
+                Some(_) | None => topics.push((topic.to_string(), vec![partition.0])),
+            }
+        }
+        topics
+    }
+}

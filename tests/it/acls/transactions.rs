@@ -1,0 +1,59 @@
+//! The cases of the transaction coordinator's APIs. Transactional ids are named like groups.
+
+use protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use protocol::messages::*;
+use raft::acl::Operation::*;
+use raft::acl::ResourceType::*;
+
+use super::cases::{Case, Inputs, case, listing, missing};
+use super::{GROUP, build, each};
+
+fn init(transactional_id: &str) -> Case {
+    let request = build(|it: &mut InitProducerIdRequest| {
+        it.transactional_id = Some(transactional_id.to_owned());
+        it.transaction_timeout_ms = 30_000;
+    });
+    case(&[(TransactionalId, Write)], request)
+}
+
+/// Requests of version 4 that create the coordinators, and an id for them to list.
+pub fn preparations() -> [Case; 2] {
+    let find = build(|it: &mut FindCoordinatorRequest| {
+        (it.key_type, it.coordinator_keys) = (1, vec![GROUP.to_owned()]);
+    });
+    [case(&[(TransactionalId, Describe)], find), init(GROUP)]
+}
+
+pub fn cases(of: &Inputs) -> Vec<Case> {
+    let topic = |(name, _): &(String, _)| AddPartitionsToTxnTopic {
+        name: name.clone(),
+        partitions: vec![0],
+    };
+    let add_partitions = if of.version < 4 {
+        let request = build(|it: &mut AddPartitionsToTxnRequest| {
+            it.v3_and_below_transactional_id = missing(GROUP);
+            it.v3_and_below_topics = of.topics.iter().map(topic).collect();
+        });
+        case(&[(TransactionalId, Write), (Topic, Write)], request)
+    } else {
+        let request = build(|it: &mut AddPartitionsToTxnRequest| {
+            each(&mut it.transactions, &of.topics[..1], |it, first| {
+                (it.transactional_id, it.topics) = (missing(GROUP), vec![topic(first)]);
+            });
+        });
+        case(&[(Cluster, ClusterAction)], request)
+    };
+    let add_offsets = build(|it: &mut AddOffsetsToTxnRequest| {
+        (it.transactional_id, it.group_id) = (missing(GROUP), GROUP.to_owned());
+    });
+    let end = build(|it: &mut EndTxnRequest| it.transactional_id = missing(GROUP));
+    let describe = DescribeTransactionsRequest { transactional_ids: of.groups.clone() };
+    vec![
+        init(GROUP),
+        add_partitions,
+        case(&[(TransactionalId, Write), (Group, Read)], add_offsets),
+        case(&[(TransactionalId, Write)], end),
+        case(&[(TransactionalId, Describe)], describe),
+        listing(GROUP, &[(TransactionalId, Describe)], ListTransactionsRequest::default()),
+    ]
+}
