@@ -92,7 +92,9 @@ impl Broker {
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
             pending_logins: PendingLogins::default(),
             request_totals: RequestTotals::default(),
-            coordinators_awaited: [ShardKind::Group, ShardKind::Transaction].map(|kind| (kind, OnceCell::new())).into(),
+            coordinators_awaited: [ShardKind::Group, ShardKind::Transaction]
+                .map(|kind| (kind, OnceCell::new()))
+                .into(),
             has_loaded_acls: AtomicBool::new(false),
             sasl_listeners: sasl
                 .map(|(name, it)| (name, Arc::new(SaslListener::new(it))))

@@ -1,6 +1,6 @@
-//! InitProducerId, versions 0 to 6: a new id for every idempotent producer, and the next epoch for
-//! a transactional one. Two-phase commit (version 6, KIP-939) is refused as in a Kafka where it is
-//! disabled.
+//! InitProducerId, versions 0 to 5: a new id for every idempotent producer, and the next epoch for
+//! a transactional one. As in Kafka, version 6 is not served, so a client that is set up for
+//! two-phase commit (KIP-939) fails at once.
 
 use coordinator::transactions::{Producer, ProducerRequest};
 use protocol::error_code::ErrorCode;
@@ -45,12 +45,6 @@ async fn init(
         let id = context.broker.producer_ids.next().await.map_err(|error| error.code())?;
         return Ok(Producer { id, epoch: ProducerEpoch(0) });
     };
-    if request.enable2_pc {
-        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-    }
-    if request.keep_prepared_txn {
-        return Err(ErrorCode::UnsupportedVersion);
-    }
     let timeout_ms = request.transaction_timeout_ms;
     let init = |fresh_id| ProducerRequest::Init { timeout_ms, current, fresh_id };
     transactions::change(context, transactional_id, init).await

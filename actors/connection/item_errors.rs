@@ -197,11 +197,13 @@ impl RefusedPart {
                 });
             }),
             Request::AddPartitionsToTxn(it) => add_partitions::refused(it, version, code).into(),
-            Request::DescribeTransactions(it) => build(|out: &mut DescribeTransactionsResponse| {
-                each(it.transactional_ids, &mut out.transaction_states, |id, out| {
-                    (out.transactional_id, out.error_code) = (id, code);
-                });
-            }),
+            Request::DescribeTransactions(it) => {
+                build(|out: &mut DescribeTransactionsResponse| {
+                    each(it.transactional_ids, &mut out.transaction_states, |id, out| {
+                        (out.transactional_id, out.error_code) = (id, code);
+                    });
+                })
+            }
             // Mirroring has codes of its own.
             it if it.api_key().is_mirroring() => Response::refusal(it.api_key(), code, &text),
             other => refused(other),

@@ -439,7 +439,12 @@ async fn delete_topic(cluster: &DevCluster, name: &str) {
 /// The topics of which a node's coordinator stores the group's offsets.
 async fn stored_topics(node: &Broker, partition: PartitionIndex) -> Vec<String> {
     let id = ShardId { kind: ShardKind::Group, partition };
-    let shard = node.shards.running.get(&id).and_then(ShardHandle::of::<coordinator::GroupMachine>).unwrap();
+    let shard = node
+        .shards
+        .running
+        .get(&id)
+        .and_then(ShardHandle::of::<coordinator::GroupMachine>)
+        .unwrap();
     let all = OffsetFetchRequestGroup {
         group_id: GROUP.to_owned(),
         topics: None,
@@ -460,7 +465,8 @@ async fn an_older_topics_offset_is_ignored_and_removed_after_a_load(
     let node = coordinator(cluster).await;
     let partition = locate::group_partition(&node.host.image(), GROUP).unwrap();
     let id = ShardId { kind: ShardKind::Group, partition };
-    let shard = || node.shards.running.get(&id).and_then(ShardHandle::of::<coordinator::GroupMachine>);
+    let shard =
+        || node.shards.running.get(&id).and_then(ShardHandle::of::<coordinator::GroupMachine>);
     let mut request = commit("", -1, &[topic], 99);
     request.topics[0].topic_id = Uuid::from_u128(1);
     let command = GroupCommand::CommitOffsets { request, api_version: 9 };

@@ -41,7 +41,9 @@ pub mod transactions;
 pub use groups::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, MirroredPartitions,
 };
-pub use machine::{CoordinatorRecord, Effect, Machine, Markers, RequestId, Token, UnreadableRecord};
+pub use machine::{
+    CoordinatorRecord, Effect, Machine, Markers, RequestId, Token, UnreadableRecord,
+};
 pub use mirror_state::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 pub use partition_for::partition_for;
 pub use transactions::{TransactionCommand, TransactionMachine, TransactionResponse};

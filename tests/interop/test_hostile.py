@@ -239,7 +239,7 @@ def test_many_groups_with_short_names(single):
     assert_serves(single)
 
 
-@pytest.mark.mirroring  # a real Kafka serves transactions
+@pytest.mark.mirroring  # it reads the log of Heliograph
 def test_a_clients_text_does_not_fill_the_log(single):
     log = single.process.log
     before = log.stat().st_size

@@ -42,3 +42,4 @@ mod replication;
 mod serving;
 mod supervision;
 mod topics;
+mod transaction_coordinator;

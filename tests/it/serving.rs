@@ -35,7 +35,7 @@ use protocol::messages::{
 
 use crate::fixture::{Fixture, over_both_links, over_local_links};
 
-over_both_links! { producer_ids_are_given_once_and_transactions_are_refused_for_good }
+over_both_links! { producer_ids_are_given_once }
 
 over_local_links! {
     topics_are_made_grown_described_and_deleted,
@@ -276,7 +276,7 @@ async fn requests_that_cannot_be_right_get_kafkas_codes(links: LinkMode) {
     fixture.0.cluster.crash().await;
 }
 
-async fn producer_ids_are_given_once_and_transactions_are_refused_for_good(links: LinkMode) {
+async fn producer_ids_are_given_once(links: LinkMode) {
     let mut fixture = Serving::start("ids", links).await;
     let mut ids = BTreeSet::new();
     let idempotent =
@@ -286,12 +286,6 @@ async fn producer_ids_are_given_once_and_transactions_are_refused_for_good(links
         assert_eq!((answer.error_code, answer.producer_epoch), (0, 0));
         assert!(ids.insert(answer.producer_id), "{} was given twice", answer.producer_id);
     }
-    let transactional = InitProducerIdRequest {
-        transactional_id: Some("tx".to_owned()),
-        ..InitProducerIdRequest::default()
-    };
-    let answer: InitProducerIdResponse = fixture.ask(1, transactional).await;
-    assert_eq!(answer.error_code, 53);
     fixture.0.cluster.crash().await;
 }
 

@@ -41,7 +41,11 @@ pub(super) fn tombstone(transactional_id: &str) -> CoordinatorRecord {
 }
 
 /// The record of a state, at this level of `transaction.version`.
-pub(super) fn record(transactional_id: &str, state: &Transaction, level: i16) -> CoordinatorRecord {
+pub(super) fn record(
+    transactional_id: &str,
+    state: &Transaction,
+    level: i16,
+) -> CoordinatorRecord {
     let topics = state.topics().into_iter();
     let topics = topics.map(|(topic, partition_ids)| PartitionsSchema { topic, partition_ids });
     let value = TransactionLogValue {

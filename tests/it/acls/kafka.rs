@@ -59,6 +59,9 @@ impl Kafka {
              authorizer.class.name={AUTHORIZER}
              super.users=User:{ADMIN}
              log.retention.ms=-1
+             transaction.state.log.num.partitions=1
+             transaction.state.log.replication.factor=1
+             transaction.state.log.min.isr=1
              offsets.topic.num.partitions=1
              offsets.topic.replication.factor=1",
             dir.path().display()

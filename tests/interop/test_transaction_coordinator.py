@@ -1,0 +1,201 @@
+"""The transaction coordinator under librdkafka, which uses the older protocol: new producers,
+lost responses, coordinators that die, deleted topics, failovers and failbacks."""
+
+import batches
+import harness
+import load
+import pytest
+import segments
+import wire
+from confluent_kafka import KafkaError, KafkaException, Producer
+
+pytestmark = pytest.mark.mirroring
+
+STATE_TOPIC = "__transaction_state"
+ONE_COORDINATOR = {"transaction.state.log.num.partitions": 1}
+ABORT, COMMIT = 0, 1
+
+
+@pytest.fixture(scope="module")
+def shared():
+    with harness.Heliograph(nodes=3, overrides=ONE_COORDINATOR) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared):
+    yield shared
+    shared.chaos("undo-all")
+
+
+def producer(cluster, name, timeout_ms=600_000):
+    client = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": name,
+                       "transaction.timeout.ms": timeout_ms, "linger.ms": 0, "log_level": 0,
+                       "retry.backoff.ms": 10, "reconnect.backoff.ms": 10})
+    # Without known brokers, the client looks for its coordinator only every half second.
+    client.list_topics(timeout=20)
+    client.init_transactions(20)
+    return client
+
+
+def begin(client, key, *topics):
+    client.begin_transaction()
+    for topic in topics:
+        client.list_topics(topic, timeout=20)
+        client.produce(topic, key=key, value=key, partition=0)
+    assert client.flush(20) == 0
+    return client
+
+
+def committed(cluster, topic):
+    return [key for _, _, key, _ in load.read_all(cluster.bootstrap, topic, 1)]
+
+
+def wait_markers(cluster, topic, *expected):
+    def written():
+        for log in segments.replicas(cluster.data(), topic, 0):
+            assert [batch.control_type() for batch in log if batch.is_control] == list(expected)
+        return True
+    harness.eventually(written, what=f"the markers {expected} in {topic}")
+
+
+def assert_fenced(client):
+    with pytest.raises(KafkaException) as refused:
+        client.commit_transaction(20)
+    assert refused.value.args[0].code() == KafkaError._FENCED, refused.value
+
+
+def test_new_producer_aborts_the_open_transaction_and_fences_the_old(cluster, unique):
+    topic = harness.create_topic(cluster, unique("fence"), 1)
+    old = begin(producer(cluster, topic), "old", topic)
+    begin(producer(cluster, topic), "new", topic).commit_transaction(20)
+    assert_fenced(old)
+    wait_markers(cluster, topic, ABORT, COMMIT)
+    assert committed(cluster, topic) == ["new"]
+
+
+def test_end_whose_response_is_lost_writes_one_marker(cluster, unique):
+    topic = harness.create_topic(cluster, unique("lost"), 1)
+    client = begin(producer(cluster, topic), "first", topic)
+    [rule] = cluster.chaos("inject", api="EndTxn", effect="lose_response")
+    client.commit_transaction(20)
+    cluster.chaos("await-rule", rule=rule)
+    begin(client, "second", topic).abort_transaction(20)
+    wait_markers(cluster, topic, COMMIT, ABORT)
+
+
+def test_transaction_that_times_out_is_aborted(cluster, unique):
+    topic = harness.create_topic(cluster, unique("slow"), 1)
+    client = begin(producer(cluster, topic, timeout_ms=1500), "slow", topic)
+    wait_markers(cluster, topic, ABORT)
+    assert_fenced(client)
+
+
+def test_deleted_topic_blocks_no_transaction(cluster, unique):
+    kept, deleted = (harness.create_topic(cluster, unique("topic"), 1) for _ in range(2))
+    client = begin(producer(cluster, kept), "first", kept, deleted)
+    admin = harness.admin(cluster.bootstrap)
+    admin.delete_topics([deleted])[deleted].result(20)
+    client.commit_transaction(20)
+    begin(client, "second", kept).commit_transaction(20)
+    wait_markers(cluster, kept, COMMIT, COMMIT)
+
+
+def test_open_transaction_outlives_its_killed_coordinator(cluster, unique):
+    topic = harness.create_topic(cluster, unique("kill"), 1)
+    client = begin(producer(cluster, topic), "kept", topic)
+    path = f"node/{harness.leader(cluster, STATE_TOPIC)}/transaction-coordinator/0"
+    assert path in [actor["path"] for actor in harness.chaos_request(cluster.http, "/tree")]
+    assert cluster.chaos("kill", actors=path) == [path]
+    client.commit_transaction(20)
+    wait_markers(cluster, topic, COMMIT)
+
+
+def test_next_coordinator_completes_the_markers(cluster, unique):
+    name = unique("next")
+    client = producer(cluster, name)
+    coordinator = harness.leader(cluster, STATE_TOPIC)
+    other = coordinator % 3 + 1
+    topic = harness.create_topic(cluster, name, 1, replicas=[[other]])
+    begin(client, "kept", topic)
+    # Without its only replica, the partition takes no marker from the first coordinator.
+    cluster.chaos("stop", node=other)
+    client.commit_transaction(20)
+    cluster.chaos("crash", node=coordinator)
+    wait_markers(cluster, topic)
+    cluster.chaos("start", node=other)
+    wait_markers(cluster, topic, COMMIT)
+    assert harness.leader(cluster, STATE_TOPIC) != coordinator
+
+
+def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_failback():
+    with harness.Heliograph(nodes=1, overrides=ONE_COORDINATOR) as old, \
+            harness.Heliograph(nodes=1, overrides=ONE_COORDINATOR) as new:
+        moved, local = (harness.create_topic(old, name, 1) for name in ("moved", "local"))
+        left_behind = producer(old, "app")
+        begin(left_behind, "before", moved, local).commit_transaction(20)
+        begin(left_behind, "open", moved, local)
+        new.mirrors().create("standby", old.bootstrap)
+        new.mirrors().start("standby", moved)
+        harness.eventually(lambda: len(segments.replicas(new.data(), moved, 0)[0]) == 3,
+                           what="the copy of the open transaction")
+        with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
+            begin(producer(new, "app"), "early", moved).commit_transaction(20)
+
+        new.mirrors().stop("standby", moved)
+        new.mirrors().wait_state("standby", moved, "STOPPED")
+        restarted = producer(new, "app")
+        begin(restarted, "after", moved).commit_transaction(20)
+
+        old.mirrors().create("home", new.bootstrap)
+        old.mirrors().start("home", moved, discard=True)
+        wait_markers(old, local, COMMIT, ABORT)
+        assert_fenced(left_behind)
+        begin(producer(old, "app"), "again", local).commit_transaction(20)
+        harness.eventually(lambda: committed(old, moved) == ["before", "after"],
+                           what="the committed records of both clusters")
+        assert committed(old, local) == ["before", "again"]
+        segments.assert_equal(*(segments.replicas(one.data(), moved, 0)[0] for one in (new, old)),
+                              moved)
+
+
+def transactions_tool(cluster, *arguments):
+    """The rows of the table that `kafka-transactions` prints, by column."""
+    text = harness.tool("TransactionsCommand", "--bootstrap-server", cluster.bootstrap, *arguments)
+    header, *rows = [[cell.strip() for cell in line.split("\t")]
+                     for line in text.splitlines() if "\t" in line] or [[]]
+    return [dict(zip(header, row)) for row in rows]
+
+
+@pytest.mark.long
+def test_kafkas_tool_shows_transactions_and_aborts_a_hanging_one():
+    # Only a write that nobody verifies can begin a transaction that its coordinator does not know.
+    unverified = {"transaction.partition.verification.enable": "false"}
+    with harness.Heliograph(nodes=1, overrides=unverified) as cluster:
+        def tool(*arguments):
+            return transactions_tool(cluster, *arguments)
+        topic = harness.create_topic(cluster, "orders", 1)
+        partition = ["--topic", topic, "--partition", "0"]
+        client = begin(producer(cluster, "app"), "open", topic)
+        stray = batches.batch(producer=(77_001, 0, 0), attributes=batches.TRANSACTIONAL,
+                              timestamp=1_000)
+        with wire.Connection(cluster.bootstrap) as connection:
+            assert batches.produce(connection, topic, 0, stray, transaction="stray") == (0, 1)
+
+        [listed] = tool("list")
+        assert (listed["TransactionalId"], listed["TransactionState"]) == ("app", "Ongoing")
+        assert tool("list", "--transactional-id-pattern", "other.*") == []
+        [described] = tool("describe", "--transactional-id", "app")
+        assert described["TopicPartitions"] == "orders-0"
+        starts = {row["ProducerId"]: row["CurrentTransactionStartOffset"]
+                  for row in tool("describe-producers", *partition)}
+        assert starts == {listed["ProducerId"]: "0", "77001": "1"}
+
+        [hanging] = tool("find-hanging", "--broker-id", "1")
+        assert (hanging["ProducerId"], hanging["StartOffset"]) == ("77001", "1")
+        tool("abort", *partition, "--start-offset", "1")
+        assert tool("find-hanging", "--broker-id", "1") == []
+
+        tool("forceTerminateTransaction", "--transactionalId", "app")
+        assert_fenced(client)
+        wait_markers(cluster, topic, ABORT, ABORT)
