@@ -24,10 +24,10 @@ const LINGER_MAX: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub struct Batcher<K, T, R, I = TopicIdPartition> {
     /// A destination has a queue for as long as a task drains it.
-    queues: Arc<Mutex<BTreeMap<K, Queue<T, R, I>>>>,
+    queues: Arc<Mutex<Queues<K, T, R, I>>>,
 }
 
-type Queue<T, R, I> = VecDeque<(I, T, oneshot::Sender<R>)>;
+type Queues<K, T, R, I> = BTreeMap<K, VecDeque<(I, T, oneshot::Sender<R>)>>;
 
 /// The items for one request, each under an id of its own.
 #[derive(Debug)]

@@ -46,4 +46,11 @@ impl TransactionMetadata for CurrentImage {
         let role = image.topics.id_of(&at.topic).and_then(|id| image.mirror_of(id, at.partition));
         role.is_some_and(|role| role.is_read_only())
     }
+
+    fn stopped_at(&self, at: &TopicPartition) -> TimestampMs {
+        let image = self.0.image();
+        let topic = image.topics.by_name(&at.topic);
+        let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
+        partition.map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+    }
 }

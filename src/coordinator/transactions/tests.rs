@@ -4,7 +4,7 @@ mod faults;
 mod protocols;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use protocol::control::TransactionEnd::{self, Abort, Commit};
 use protocol::ids::ProducerId;
@@ -23,10 +23,11 @@ const PROTOCOLS: [TransactionProtocol; 2] = [Classic, EpochPerTransaction];
 /// The topic that fails back.
 const RETURNING: &str = "returning";
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 struct Cluster {
     level: i16,
     has_failed_back: Arc<AtomicBool>,
+    stopped_at: Arc<AtomicI64>,
 }
 
 impl TransactionMetadata for Cluster {
@@ -36,6 +37,13 @@ impl TransactionMetadata for Cluster {
 
     fn is_read_only(&self, at: &TopicPartition) -> bool {
         at.topic == RETURNING && self.has_failed_back.load(Ordering::Relaxed)
+    }
+
+    fn stopped_at(&self, at: &TopicPartition) -> TimestampMs {
+        match at.topic == RETURNING {
+            true => TimestampMs(self.stopped_at.load(Ordering::Relaxed)),
+            false => TimestampMs::NONE,
+        }
     }
 }
 
@@ -73,7 +81,7 @@ fn at_epoch(epoch: i16) -> Producer {
 impl World {
     /// A coordinator whose producer has this protocol, and epoch 0 of id 7.
     fn new(protocol: TransactionProtocol) -> World {
-        let cluster = Cluster { level: protocol.level().into(), has_failed_back: Arc::default() };
+        let cluster = Cluster { level: protocol.level().into(), ..Cluster::default() };
         let mut world = World {
             machine: machine(&cluster),
             cluster,
@@ -184,10 +192,11 @@ impl World {
 
     /// The name of the state, or of the error.
     fn state(&mut self) -> String {
-        match self.query(TransactionCommand::Describe { transactional_id: ID.to_owned() }) {
-            TransactionResponse::Described(state) => state.transaction_state,
-            other => format!("{other:?}"),
-        }
+        let response = self.query(TransactionCommand::Describe { transactional_id: ID.into() });
+        let TransactionResponse::Described(state) = response else {
+            return format!("{response:?}");
+        };
+        state.transaction_state
     }
 
     /// Ends the oldest append. Returns false if there is none.
