@@ -130,7 +130,8 @@ fn default_of(kind: &str, default: Option<&str>) -> String {
 
 fn json_default(layout: &Value) -> Option<String> {
     match layout.get("default") {
-        None => None,
+        // Kafka's generator takes only the text "null" for that default.
+        None | Some(Value::Null) => None,
         Some(Value::String(text)) => Some(text.clone()),
         Some(other) => Some(other.to_string()),
     }
