@@ -17,6 +17,9 @@ import kafka.server.ControllerServer;
 import kafka.server.KafkaBroker;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.CreateTopicsResult;
+import org.apache.kafka.clients.admin.DescribeFeaturesOptions;
+import org.apache.kafka.clients.admin.FeatureUpdate;
+import org.apache.kafka.clients.admin.UpdateFeaturesOptions;
 import org.apache.kafka.clients.consumer.GroupProtocol;
 import org.apache.kafka.common.KafkaFuture;
 import org.apache.kafka.common.acl.AccessControlEntry;
@@ -29,6 +32,7 @@ import org.apache.kafka.common.test.ClusterInstance;
 import org.apache.kafka.common.test.api.ClusterConfig;
 import org.apache.kafka.common.test.api.Type;
 import org.apache.kafka.server.authorizer.Authorizer;
+import org.apache.kafka.server.common.Feature;
 import org.apache.kafka.server.fault.FaultHandlerException;
 import org.apache.kafka.test.TestUtils;
 import org.opentest4j.TestAbortedException;
@@ -94,6 +98,28 @@ public final class ExternalCluster implements ClusterInstance {
         controllerIds().forEach(nodes()::start);
         brokerIds().forEach(nodes()::start);
         nodes().awaitReady();
+        config.features().forEach((feature, level) -> {
+            if (feature == Feature.GROUP_VERSION || feature == Feature.TRANSACTION_VERSION) {
+                lower(feature.featureName(), level);
+            }
+        });
+    }
+
+    /** Kafka formats its nodes with these levels; a cluster here begins with the highest. */
+    private void lower(String feature, short level) {
+        FeatureUpdate update = new FeatureUpdate(level, FeatureUpdate.UpgradeType.SAFE_DOWNGRADE);
+        try (Admin admin = admin()) {
+            admin.updateFeatures(Map.of(feature, update), new UpdateFeaturesOptions()).all().get();
+            for (int id : brokerIds()) {
+                TestUtils.waitForCondition(() -> {
+                    var found = admin.describeFeatures(new DescribeFeaturesOptions().nodeId(id))
+                        .featureMetadata().get().finalizedFeatures().get(feature);
+                    return (found == null ? 0 : found.maxVersionLevel()) == level;
+                }, feature + " is not at level " + level);
+            }
+        } catch (ExecutionException | InterruptedException error) {
+            throw new IllegalStateException(error);
+        }
     }
 
     @Override
