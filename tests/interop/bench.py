@@ -3,7 +3,7 @@
 Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-security.
+security, transactions, groups.
 """
 
 import os
@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 
 import bench_chaos
+import bench_coordinators
 import bench_mirroring
 import bench_processes
 import bench_security
@@ -170,7 +171,9 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
-         "security": bench_security.measure}
+         "security": bench_security.measure,
+         "transactions": bench_coordinators.measure_transactions,
+         "groups": bench_coordinators.measure_groups}
 
 
 def main(parts):

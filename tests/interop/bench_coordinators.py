@@ -1,0 +1,64 @@
+"""Measures transactions and the consumer groups of KIP-848 with Java clients: three server
+processes beside three of Kafka, with three replicas of everything."""
+
+import contextlib
+import os
+import statistics
+
+import harness
+import servers
+
+SECONDS = int(os.environ.get("BENCH_TRANSACTION_SECONDS", 15))
+MEMBERS = int(os.environ.get("BENCH_GROUP_MEMBERS", 100))
+JOINS = int(os.environ.get("BENCH_GROUP_JOINS", 9))
+PARTITIONS = 10 * MEMBERS
+NEW_CLUSTERS = 5
+# With the default of 5 s, a join would measure little but the wait for the next heartbeats.
+SETTINGS = {"group.consumer.heartbeat.interval.ms": 500,
+            "group.consumer.min.heartbeat.interval.ms": 500,
+            "transaction.state.log.min.isr": 2, "min.insync.replicas": 2}
+
+
+def on_both(measure, kafka_settings=None):
+    """(our figure, Kafka's)"""
+    with harness.Kafka(nodes=3, overrides={**SETTINGS, **(kafka_settings or {})}) as kafka:
+        theirs = measure(kafka)
+    with servers.Cluster(overrides=SETTINGS, timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
+        return measure(cluster), theirs
+
+
+def figures(*arguments):
+    return [float(line) for line in harness.java(*arguments, timeout=600).split()]
+
+
+def transaction_rate(cluster):
+    harness.create_topic(cluster, "orders", 1)
+    return figures("TransactionRate", "rate", cluster.bootstrap, SECONDS)[0]
+
+
+def first_transaction_ms():
+    """The median of several new clusters. One more comes first, to warm up the JVM."""
+    with contextlib.ExitStack() as stack:
+        clusters = [stack.enter_context(harness.Heliograph(arguments=["--topic", "orders:1"]))
+                    for _ in range(1 + NEW_CLUSTERS)]
+        times = figures("TransactionRate", "first", *(one.bootstrap for one in clusters))
+    return statistics.median(times[1:])
+
+
+def join_ms(cluster):
+    harness.create_topic(cluster, "wide", PARTITIONS)
+    return statistics.median(figures("GroupJoin", cluster.bootstrap, PARTITIONS, MEMBERS, JOINS))
+
+
+def measure_transactions(report):
+    ours, theirs = on_both(transaction_rate)
+    report.line("small transactions, one producer, RF 3", ours, "per s", theirs, 2 * theirs)
+    report.line("first transaction on a new dev cluster", first_transaction_ms(), "ms", None, 300,
+                True)
+
+
+def measure_groups(report):
+    # Kafka would otherwise delay an assignment for up to a second, on purpose.
+    ours, theirs = on_both(join_ms, {"group.consumer.assignment.interval.ms": 0})
+    report.line(f"join a group of {MEMBERS}, {PARTITIONS} partitions", ours, "ms", theirs, theirs,
+                True)
