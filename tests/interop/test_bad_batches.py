@@ -204,8 +204,8 @@ def answered(cluster, key, version):
             return False
 
 
-# What Kafka 4.4 serves and we do not: transactions, then the new group protocol.
-NAMED = {24, 25, 26, 27, 28, 68}
+# What Kafka 4.4 serves and we do not: share groups, then streams groups.
+NAMED = {76, 77, 78, 79, 88, 89}
 
 
 def test_keys_and_versions_that_are_not_served(clusters):

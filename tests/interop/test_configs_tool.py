@@ -57,6 +57,25 @@ def test_topics_and_brokers_are_printed_as_by_kafkas_tool(destination, unique):
         assert "doesn't exist" in must(destination, *name, "--describe")
 
 
+def test_settings_of_groups_are_shown_changed_and_bounded(destination):
+    change = ["--group", "billing", "--alter", "--add-config"]
+    changed = must(destination, *change, "consumer.session.timeout.ms=50000")
+    assert changed == "Completed updating config for group billing.\n"
+    for setting, expected in [("consumer.session.timeout.ms=1000", "allow 45000 to 60000"),
+                              ("consumer.session.timeout.ms=soon", "a whole number"),
+                              ("share.auto.offset.reset=earliest", "not built")]:
+        error = refused(destination, *change, setting)
+        assert "INVALID_CONFIG (40): " in error and expected in error
+    everything = ["--entity-type", "groups", "--describe"]
+    shown = "  consumer.session.timeout.ms=50000 sensitive=false synonyms={DYNAMIC_GROUP_CONFIG:"
+    harness.eventually(lambda: shown in must(destination, *everything))
+    assert must(destination, *everything) == kafkas(destination, *everything)
+    must(destination, "--group", "billing", "--alter", "--delete-config",
+         "consumer.session.timeout.ms")
+    harness.eventually(
+        lambda: "doesn't exist" in must(destination, "--group", "billing", "--describe"))
+
+
 def test_settings_of_mirrors_are_shown_and_changed(destination, source):
     mirrors = destination.mirrors()
     for name in ("first", "second"):

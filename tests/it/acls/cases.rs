@@ -290,9 +290,12 @@ fn commits(of: &Inputs) -> Vec<Case> {
 fn configs(of: &Inputs) -> Vec<Case> {
     let topics = Vec::from_iter(of.topics.iter().map(|(name, _)| name.as_str()));
     let mut cases = Vec::new();
-    for (of, kind, names) in
-        [(Topic, 2, topics), (Cluster, 4, vec![""]), (ClusterMirror, 64, vec![MIRROR])]
-    {
+    for (of, kind, names) in [
+        (Topic, 2, topics),
+        (Cluster, 4, vec![""]),
+        (Group, 32, vec![GROUP]),
+        (ClusterMirror, 64, vec![MIRROR]),
+    ] {
         macro_rules! request {
             ($type:ident $(, $flag:ident)?) => {
                 build(|it: &mut $type| {
