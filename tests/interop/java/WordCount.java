@@ -1,5 +1,6 @@
 // Counts the words of the topic "lines" with Kafka Streams, and writes the counts to the topic
-// "counts", until it gets SIGTERM. Prints RUNNING once it has restored its state.
+// "counts", until it gets SIGTERM. Prints RUNNING once it has restored its state. Further
+// arguments are settings, KEY=VALUE.
 
 import java.nio.file.Path;
 import java.util.Arrays;
@@ -8,6 +9,7 @@ import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
+import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler;
 import org.apache.kafka.streams.kstream.KStream;
 import org.apache.kafka.streams.kstream.Materialized;
 
@@ -26,6 +28,9 @@ public final class WordCount {
         settings.put("auto.offset.reset", "earliest");
         // Streams does not leave its group when it ends, so a restart waits this long.
         settings.put("session.timeout.ms", 6000);
+        for (String setting : Arrays.copyOfRange(args, 2, args.length)) {
+            settings.put(setting.split("=")[0], setting.split("=")[1]);
+        }
         StreamsBuilder builder = new StreamsBuilder();
         KStream<String, String> lines = builder.stream("lines");
         lines.flatMapValues(line -> Arrays.asList(line.split(" ")))
@@ -36,6 +41,10 @@ public final class WordCount {
             .to("counts");
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
         streams.setStateListener((now, before) -> System.out.println(now));
+        streams.setUncaughtExceptionHandler(error -> {
+            System.out.println("failed: " + error + " <- " + error.getCause());
+            return StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse.REPLACE_THREAD;
+        });
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();
     }
