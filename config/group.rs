@@ -114,10 +114,11 @@ fn check_range(
     value: Option<Duration>,
     range: &RangeInclusive<Duration>,
 ) -> Result<(), Fault> {
-    let Some(value) = value.filter(|value| !range.contains(value)) else { return Ok(()) };
-    let (low, high) = (range.start().as_millis(), range.end().as_millis());
-    let reason = format!("the brokers' settings allow {low} to {high}");
-    Err(Fault::invalid(key.name, &value.as_millis().to_string(), reason))
+    if value.is_none_or(|value| range.contains(&value)) {
+        return Ok(());
+    }
+    let (name, low, high) = (key.name, range.start().as_millis(), range.end().as_millis());
+    Err(Fault::conflict(format!("{name} must be in the range {low} to {high} inclusive")))
 }
 
 /// Checks the name and type of a group's setting.

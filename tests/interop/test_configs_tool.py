@@ -61,7 +61,7 @@ def test_settings_of_groups_are_shown_changed_and_bounded(destination):
     change = ["--group", "billing", "--alter", "--add-config"]
     changed = must(destination, *change, "consumer.session.timeout.ms=50000")
     assert changed == "Completed updating config for group billing.\n"
-    for setting, expected in [("consumer.session.timeout.ms=1000", "allow 45000 to 60000"),
+    for setting, expected in [("consumer.session.timeout.ms=1000", "range 45000 to 60000"),
                               ("consumer.session.timeout.ms=soon", "a whole number"),
                               ("share.auto.offset.reset=earliest", "not built")]:
         error = refused(destination, *change, setting)
