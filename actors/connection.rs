@@ -24,6 +24,7 @@ mod delete_records;
 pub mod describe_cluster;
 pub mod describe_configs;
 mod describe_log_dirs;
+mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod epochs;
@@ -44,6 +45,7 @@ pub mod quorum;
 pub mod sasl;
 mod scram_credentials;
 pub mod serving_replica;
+mod write_txn_markers;
 
 mod group_changes;
 mod holding;
@@ -59,6 +61,7 @@ mod throttle;
 mod traffic;
 mod transactions;
 mod validation;
+mod verification;
 
 use std::net::SocketAddr;
 use std::pin::pin;

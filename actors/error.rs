@@ -72,6 +72,9 @@ pub enum Refusal {
     /// Replicas left the ISR while a write with acks=all was in progress. It may stay in the log.
     #[error("the record was written, but to fewer in-sync replicas than required")]
     TooFewInSyncAfterAppend,
+    /// The producer has to send an earlier batch again first.
+    #[error("an earlier batch of this transaction could not be verified yet")]
+    EarlierBatchUnverified,
     /// Only the mirror writes this topic.
     #[error(
         "topic {topic} is read-only: it is {state} in mirror {mirror}; stop mirroring it to write"
@@ -135,7 +138,9 @@ impl Refusal {
             Refusal::NotLeader => ErrorCode::NotLeaderOrFollower,
             Refusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
             Refusal::OutsideOfLeadersLog { .. } => ErrorCode::OffsetOutOfRange,
-            Refusal::TooFewInSync { .. } => ErrorCode::NotEnoughReplicas,
+            Refusal::TooFewInSync { .. } | Refusal::EarlierBatchUnverified => {
+                ErrorCode::NotEnoughReplicas
+            }
             Refusal::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Refusal::MirrorTopic { .. }
             | Refusal::NothingDeleted { .. }

@@ -23,10 +23,12 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::batch::BatchHeader;
 use protocol::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, PartitionIndex, TimestampMs,
     TopicId, TopicName,
 };
+use protocol::transaction::TransactionGuard;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
 use storage::{CompactionReach, Lease, LogConfig, Origin};
@@ -40,6 +42,7 @@ use crate::clock::SharedMoment;
 use crate::crash_point::panic_point;
 use crate::error::Error;
 use crate::host::Host;
+use crate::mailbox::respond;
 pub use handle::{LeaseAnswer, PartitionHandle, PartitionShared, Partitions};
 use isr_change::{IsrChanges, IsrUnchanged};
 use leader::LeaderState;
@@ -84,6 +87,8 @@ pub struct AppendRequest {
     pub acks: Acks,
     /// The leader epoch the writer expects; `None` for clients, which do not name one.
     pub expected_epoch: Option<LeaderEpoch>,
+    /// What keeps a late write out of its producer's next transaction.
+    pub guard: TransactionGuard,
     /// The admission permit, held until the response.
     pub permit: AppendPermit,
     /// Gets the time at which the leader's log had the append: from then on only the followers are
@@ -195,6 +200,8 @@ pub struct FollowerPosition {
 pub enum PartitionMsg {
     /// A write by a client or a coordinator.
     Append(AppendRequest, RpcReplyPort<Result<AppendResult, Error>>),
+    /// A client's batch is about to be verified with its transaction's coordinator.
+    BeginVerification(BatchHeader, RpcReplyPort<Result<(), Error>>),
     /// The writer has finished an append of this leader.
     Appended {
         /// The leader epoch of the append. A result that arrives after the leadership was lost and
@@ -404,6 +411,9 @@ impl Actor for Partition {
             PartitionMsg::Append(append, reply) => {
                 panic_point("partition-append", state.topic());
                 state.on_append(append, reply);
+            }
+            PartitionMsg::BeginVerification(batch, reply) => {
+                respond(reply, state.on_begin_verification(&batch));
             }
             PartitionMsg::Appended { leader_epoch, acks, result, permit, reply, taken } => {
                 state.on_appended(leader_epoch, acks, result, permit, reply);

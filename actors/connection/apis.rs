@@ -7,7 +7,7 @@ use raft::acl::{Operation, ResourceType};
 use super::authorization::{self, Rule, authorize, controller};
 use super::await_topics::await_topics;
 use super::context::RequestContext;
-use super::groups::{deletion, offsets};
+use super::groups::{deletion, offsets, txn_offsets};
 use super::link;
 use super::listener_purpose::ListenerPurpose;
 use super::mirrors::summary::Summary;
@@ -15,9 +15,10 @@ use super::started_request::{Answer, StartedRequest};
 use super::transactions::{self, add_partitions, listing};
 use super::{
     acls, admin, api_versions, delegation_tokens, delete_records, describe_cluster,
-    describe_configs, describe_log_dirs, describe_quorum, describe_topic_partitions, epochs,
-    fetch, find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
-    locate_offsets, metadata, mirrors, produce, quorum, sasl, scram_credentials,
+    describe_configs, describe_log_dirs, describe_producers, describe_quorum,
+    describe_topic_partitions, epochs, fetch, find_coordinator, groups, init_producer_id,
+    list_config_resources, list_offsets, locate_offsets, metadata, mirrors, produce, quorum, sasl,
+    scram_credentials, write_txn_markers,
 };
 use crate::coordinators::served_states;
 
@@ -132,6 +133,11 @@ apis! {
         ListOffsets, Clients, Topics(Describe): list_offsets::list_offsets(context, request).await;
         OffsetForLeaderEpoch, Clients, TopicsOrCluster(Describe, ClusterAction):
             epochs::offset_for_leader_epoch(&context, &request);
+        DescribeProducers, Clients, Topics(Read):
+            describe_producers::describe_producers(&context.broker, request);
+        // Besides coordinators, operators send it to abort a hanging transaction.
+        WriteTxnMarkers, Clients, ClusterOrNode(Alter):
+            write_txn_markers::write_txn_markers(&context.broker, request).await;
 
         DescribeCluster, Everybody, ClusterIfController(Alter):
             describe_cluster::describe_cluster(&context, &request);
@@ -187,6 +193,8 @@ apis! {
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;
         OffsetCommit, Clients, GroupAndTopics(Read, Read):
             offsets::commit(&context, request).await;
+        TxnOffsetCommit, Clients, TransactionGroupAndTopics(Write, Read, Read):
+            txn_offsets::commit(&context, request).await;
         // Also DESCRIBE on each topic.
         OffsetFetch, Clients, InHandler(Group, Describe): offsets::fetch(&context, request).await;
         DeleteGroups, Clients, Groups(Delete): deletion::delete_groups(&context, request).await;

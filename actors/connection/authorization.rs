@@ -37,6 +37,8 @@ pub enum Rule {
     Anyone,
     /// An operation on the cluster.
     Cluster(Operation),
+    /// An operation on the cluster, or CLUSTER_ACTION.
+    ClusterOrNode(Operation),
     /// No right on a broker's listeners. On a controller's, an operation on the cluster or
     /// CLUSTER_ACTION.
     ClusterIfController(Operation),
@@ -48,6 +50,8 @@ pub enum Rule {
     Groups(Operation),
     /// The first operation on the group, and the second on each topic.
     GroupAndTopics(Operation, Operation),
+    /// The operations on the transactional id, on the group, and on each topic.
+    TransactionGroupAndTopics(Operation, Operation, Operation),
     /// An operation on each resource with settings. The cluster stands for its brokers.
     Resources(Operation),
     /// An operation on each group or transactional id; CLUSTER_ACTION for other coordinators.
@@ -139,9 +143,10 @@ fn check_whole(
         {
             Ok(())
         }
-        Rule::Cluster(operation) | Rule::ClusterIfController(operation) => {
-            access.check_cluster(operation)
-        }
+        Rule::ClusterOrNode(_) if access.is_node() => Ok(()),
+        Rule::Cluster(operation)
+        | Rule::ClusterOrNode(operation)
+        | Rule::ClusterIfController(operation) => access.check_cluster(operation),
         Rule::GroupAndTopics(operation, _) => check(operation, Group, group_of(request)),
         Rule::TransactionOrCluster(_, operation) if context.version >= BROKERS_FROM => {
             access.check_cluster(operation)
@@ -149,7 +154,8 @@ fn check_whole(
         Rule::Transaction(operation) | Rule::TransactionOrCluster(operation, _) => {
             check(operation, TransactionalId, transaction_of(request))
         }
-        Rule::TransactionAndGroup(on_transaction, on_group) => {
+        Rule::TransactionAndGroup(on_transaction, on_group)
+        | Rule::TransactionGroupAndTopics(on_transaction, on_group, _) => {
             check(on_transaction, TransactionalId, transaction_of(request))?;
             check(on_group, Group, group_of(request))
         }
@@ -181,6 +187,7 @@ fn group_of(request: &Request) -> Option<&str> {
         Request::OffsetCommit(it) => Some(&it.group_id),
         Request::OffsetDelete(it) => Some(&it.group_id),
         Request::AddOffsetsToTxn(it) => Some(&it.group_id),
+        Request::TxnOffsetCommit(it) => Some(&it.group_id),
         _ => None,
     }
 }
@@ -190,6 +197,7 @@ fn transaction_of(request: &Request) -> Option<&str> {
         Request::AddOffsetsToTxn(it) => Some(&it.transactional_id),
         Request::AddPartitionsToTxn(it) => Some(&it.v3_and_below_transactional_id),
         Request::EndTxn(it) => Some(&it.transactional_id),
+        Request::TxnOffsetCommit(it) => Some(&it.transactional_id),
         _ => None,
     }
 }
@@ -246,10 +254,12 @@ fn item_operation(access: &Access<'_>, rule: Rule) -> Option<Operation> {
         | Rule::TopicsOrCluster(operation, _)
         | Rule::Groups(operation)
         | Rule::GroupAndTopics(_, operation)
+        | Rule::TransactionGroupAndTopics(_, _, operation)
         | Rule::Resources(operation)
         | Rule::CoordinatorKeys(operation) => Some(operation),
         Rule::Anyone
         | Rule::Cluster(_)
+        | Rule::ClusterOrNode(_)
         | Rule::ClusterIfController(_)
         | Rule::Producers
         | Rule::Transaction(_)

@@ -7,6 +7,7 @@
 
 pub mod deletion;
 pub mod offsets;
+pub mod txn_offsets;
 
 use std::time::Duration;
 

@@ -114,6 +114,26 @@ impl RefusedPart {
                     });
                 });
             }),
+            Request::DescribeProducers(it) => build(|out: &mut DescribeProducersResponse| {
+                each(it.topics, &mut out.topics, |it, out| {
+                    out.name = it.name;
+                    each(it.partition_indexes, &mut out.partitions, |index, out| {
+                        out.partition_index = index;
+                        (out.error_code, out.error_message) = (code, message());
+                    });
+                });
+            }),
+            Request::WriteTxnMarkers(it) => build(|out: &mut WriteTxnMarkersResponse| {
+                each(it.markers, &mut out.markers, |it, out| {
+                    out.producer_id = it.producer_id;
+                    each(it.topics, &mut out.topics, |it, out| {
+                        out.name = it.name;
+                        each(it.partition_indexes, &mut out.partitions, |index, out| {
+                            (out.partition_index, out.error_code) = (index, code);
+                        });
+                    });
+                });
+            }),
             Request::ElectLeaders(it) => match refused(Request::ElectLeaders(it)) {
                 Response::ElectLeaders(out) if by_topic || version == 0 => {
                     ElectLeadersResponse { error_code: 0, ..out }.into()
@@ -146,6 +166,14 @@ impl RefusedPart {
                 })
             }
             Request::OffsetCommit(it) => build(|out: &mut OffsetCommitResponse| {
+                each(it.topics, &mut out.topics, |it, out| {
+                    (out.name, out.topic_id) = (it.name, it.topic_id);
+                    each(it.partitions, &mut out.partitions, |it, out| {
+                        (out.partition_index, out.error_code) = (it.partition_index, code);
+                    });
+                });
+            }),
+            Request::TxnOffsetCommit(it) => build(|out: &mut TxnOffsetCommitResponse| {
                 each(it.topics, &mut out.topics, |it, out| {
                     (out.name, out.topic_id) = (it.name, it.topic_id);
                     each(it.partitions, &mut out.partitions, |it, out| {
@@ -240,6 +268,7 @@ fn unite<T, K: Ord>(
 
 /// Merges the responses to two parts of a request. Both have only the fields of their version, so
 /// that they name topics alike.
+#[expect(clippy::too_many_lines, reason = "one flat match over the APIs")]
 pub(super) fn merge(mut response: Response, more: Response) -> Response {
     /// Unites two lists of topics, given the names of their fields.
     macro_rules! topics {
@@ -263,6 +292,22 @@ pub(super) fn merge(mut response: Response, more: Response) -> Response {
             topics!(to, more, topics, topic, partitions);
         }
         (DeleteRecords(to), DeleteRecords(more)) => topics!(to, more, topics, name, partitions),
+        (DescribeProducers(to), DescribeProducers(more)) => {
+            topics!(to, more, topics, name, partitions);
+        }
+        (WriteTxnMarkers(to), WriteTxnMarkers(more)) => {
+            unite(
+                &mut to.markers,
+                more.markers,
+                |marker| marker.producer_id,
+                |to, more| {
+                    topics!(to, more, topics, name, partitions);
+                },
+            );
+        }
+        (TxnOffsetCommit(to), TxnOffsetCommit(more)) => {
+            topics!(to, more, topics, name and topic_id, partitions);
+        }
         (ElectLeaders(to), ElectLeaders(more)) => {
             topics!(to, more, replica_election_results, topic, partition_result);
         }

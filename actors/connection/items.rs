@@ -23,6 +23,7 @@ pub fn filters(api: ApiKey) -> &'static [&'static str] {
         Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | DeleteRecords | ElectLeaders => {
             &["topic", "partition"]
         }
+        DescribeProducers | WriteTxnMarkers => &["topic", "partition"],
         Metadata
         | DescribeTopicPartitions
         | CreateTopics
@@ -31,7 +32,9 @@ pub fn filters(api: ApiKey) -> &'static [&'static str] {
         | DescribeConfigs
         | AlterConfigs
         | IncrementalAlterConfigs => &["topic"],
-        OffsetCommit | OffsetFetch | OffsetDelete => &["topic", "partition", "group"],
+        OffsetCommit | TxnOffsetCommit | OffsetFetch | OffsetDelete => {
+            &["topic", "partition", "group"]
+        }
         FindCoordinator | JoinGroup | SyncGroup | Heartbeat | LeaveGroup | DescribeGroups
         | DeleteGroups => &["group"],
         _ => &[],
@@ -159,6 +162,12 @@ pub(super) fn select(
         Request::DeleteRecords(it) => {
             partitions!(whole, &mut it.topics, name, partitions.partition_index)
         }
+        Request::DescribeProducers(it) => {
+            partitions!(whole, &mut it.topics, name, partition_indexes)
+        }
+        Request::WriteTxnMarkers(it) => retain(&mut it.markers, |marker| {
+            partitions!(whole, &mut marker.topics, name, partition_indexes)
+        }),
         Request::ElectLeaders(it) => match &mut it.topic_partitions {
             Some(topics) => partitions!(whole, topics, topic, partitions),
             // Version 0 has error codes only for partitions.
@@ -185,6 +194,10 @@ pub(super) fn select(
             retain(&mut it.resources, |one| keep(resource(one.resource_type, &one.resource_name)))
         }
         Request::OffsetCommit(it) => {
+            let group = group(&it.group_id);
+            partitions!(group, &mut it.topics, name or topic_id, partitions.partition_index)
+        }
+        Request::TxnOffsetCommit(it) => {
             let group = group(&it.group_id);
             partitions!(group, &mut it.topics, name or topic_id, partitions.partition_index)
         }

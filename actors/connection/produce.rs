@@ -1,9 +1,13 @@
 //! Produce: validates the records, hands each partition its batch in order, and collects the
 //! results. It never waits for one partition before it starts the next, and copies no records.
+//! Only the first batches of a transaction wait, for their coordinator.
+
+mod transactional;
 
 use std::pin::Pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::batch::{ProduceRules, RefusedBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
@@ -14,6 +18,7 @@ use protocol::messages::produce_response::{
     TopicProduceResponse,
 };
 use protocol::messages::{ProduceRequest, ProduceResponse};
+use protocol::transaction::TransactionGuard;
 use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
 use storage::Origin;
@@ -27,7 +32,8 @@ use super::serving_replica::is_current;
 use super::started_request::{Answer, StartedRequest};
 use super::validation::Validation;
 use crate::error::Error;
-use crate::partition::{Acks, AppendRequest, AppendResult};
+use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
+use transactional::TransactionalBatch;
 
 /// First version whose response names the current leaders and their endpoints.
 const ENDPOINTS_FROM: i16 = 10;
@@ -57,6 +63,9 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
             begin_topic(&context, &image, &mut validation, topic, acks, transactional_id).await,
         );
     }
+    if let Some((transactional_id, acks)) = transactional_id.zip(acks) {
+        Box::pin(append_transactional(&context, transactional_id, &mut topics, acks)).await;
+    }
     StartedRequest::later(async move {
         let answers = gather(topics, timeout, &context).await;
         if wants_answer {
@@ -82,6 +91,8 @@ struct PendingTopic {
 enum Pending {
     /// Refused without asking the partition.
     Refused(Box<PartitionProduceResponse>),
+    /// Part of a transaction, and not verified yet.
+    Unverified(Box<TransactionalBatch>),
     /// The partition is still appending.
     Append(PendingAppend),
 }
@@ -132,8 +143,6 @@ async fn begin_topic(
     let refusal = match found {
         None => Some(unknown),
         Some(_) if acks.is_none() => Some(ErrorCode::InvalidRequiredAcks),
-        // There is no transaction coordinator, so no transactional producer has an id here.
-        Some(_) if transactional_id.is_some() => Some(ErrorCode::InvalidProducerIdMapping),
         Some(found) if raft::is_internal(&found.name) => Some(ErrorCode::InvalidTopicException),
         Some(_) => None,
     };
@@ -198,12 +207,51 @@ async fn begin_partition(
         None => return refused(id.partition, &Error::answer(ErrorCode::UnknownServerError)),
     };
     if produced.batch.header.is_transactional() {
-        // Requests with a transactional id were refused earlier.
-        let why = "a transactional batch in a request without a transactional id";
-        let error = Error::answer_with(ErrorCode::TransactionalIdAuthorizationFailed, why);
-        return refused(id.partition, &error);
+        let batch = TransactionalBatch { partition: handle, batch: produced.batch };
+        return Pending::Unverified(Box::new(batch));
     }
-    let batches = produced.batch.bytes;
+    append(context, &handle, produced.batch.bytes, acks, TransactionGuard::None).await
+}
+
+/// Verifies the request's transactional batches, and hands them to their partitions.
+async fn append_transactional(
+    context: &RequestContext,
+    transactional_id: &str,
+    topics: &mut [PendingTopic],
+    acks: Acks,
+) {
+    let mut batches = Vec::new();
+    for (_, pending) in topics.iter().flat_map(|topic| &topic.partitions) {
+        if let Pending::Unverified(batch) = pending {
+            batches.push(&**batch);
+        }
+    }
+    let mut guards = transactional::verify(context, transactional_id, &batches).await.into_iter();
+    for topic in topics {
+        for (index, pending) in &mut topic.partitions {
+            if let Pending::Unverified(it) = pending
+                && let Some(guard) = guards.next()
+            {
+                let batches = it.batch.bytes.clone();
+                *pending = match guard {
+                    Ok(guard) => append(context, &it.partition, batches, acks, guard).await,
+                    Err(error) => {
+                        let id = it.partition.shared().id();
+                        Pending::Refused(Box::new(failed(*index, id, &error, context)))
+                    }
+                };
+            }
+        }
+    }
+}
+
+async fn append(
+    context: &RequestContext,
+    handle: &PartitionHandle,
+    batches: Bytes,
+    acks: Acks,
+    guard: TransactionGuard,
+) -> Pending {
     let permit = context.broker.append_budget.acquire(batches.len()).await;
     let (sender, taken) = oneshot::channel();
     let append = AppendRequest {
@@ -211,6 +259,7 @@ async fn begin_partition(
         origin: Origin::Client,
         acks,
         expected_epoch: None,
+        guard,
         permit,
         taken: (acks == Acks::All).then_some(sender),
     };
@@ -230,6 +279,11 @@ async fn gather(
             let id = TopicIdPartition { topic_id: topic.topic_id, partition: index };
             partition_responses.push(match pending {
                 Pending::Refused(answer) => *answer,
+                Pending::Unverified(_) => {
+                    let why = "a transactional batch in a request without a transactional id";
+                    let code = ErrorCode::TransactionalIdAuthorizationFailed;
+                    error_response(index, &Error::answer_with(code, why))
+                }
                 Pending::Append(append) => {
                     let answer = match timeout {
                         Some(timeout) => append.finish(started_at, timeout).await,

@@ -5,10 +5,12 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use coordinator::{CoordinatorRecord, Token};
+use coordinator::{CoordinatorRecord, Token, TransactionalAppend};
 use protocol::batch::BatchBuilder;
+use protocol::control::end_transaction_marker;
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{Sequence, TimestampMs};
+use protocol::transaction::TransactionGuard;
 use tokio::sync::watch;
 
 use crate::error::{Error, Refusal};
@@ -18,12 +20,28 @@ const BATCH_RECORD_BYTES_MAX: usize = 512 * 1024;
 
 /// Encodes records as one batch, or as several if they are too big for one.
 pub fn batches(records: &[CoordinatorRecord], now: TimestampMs) -> Bytes {
+    batches_like(&BatchBuilder::new(), records, now)
+}
+
+/// Encodes a part of a producer's transaction, and says what the log has to check.
+pub fn transactional(append: &TransactionalAppend, now: TimestampMs) -> (Bytes, TransactionGuard) {
+    match append {
+        TransactionalAppend::Records(producer, records) => {
+            // The log checks no sequences of coordinators.
+            let empty = BatchBuilder::new().producer(producer.id, producer.epoch, Sequence(0));
+            (batches_like(&empty.transactional(), records, now), producer.guard)
+        }
+        TransactionalAppend::Marker(marker, guard) => (end_transaction_marker(marker), *guard),
+    }
+}
+
+fn batches_like(empty: &BatchBuilder, records: &[CoordinatorRecord], now: TimestampMs) -> Bytes {
     let mut out = BytesMut::new();
-    let mut batch = BatchBuilder::new();
+    let mut batch = empty.clone();
     for record in records {
         let bytes = record.key.len() + record.value.as_ref().map_or(0, Bytes::len);
         if batch.count() > 0 && batch.records_len() + bytes > BATCH_RECORD_BYTES_MAX {
-            out.extend_from_slice(&std::mem::take(&mut batch).build());
+            out.extend_from_slice(&std::mem::replace(&mut batch, empty.clone()).build());
         }
         batch.append(now, Some(&record.key), record.value.as_deref(), &[]);
     }
@@ -54,7 +72,9 @@ impl Outcome {
         };
         let wrote_nothing = match error {
             Error::Refused(Refusal::TooFewInSync { .. }) => true,
-            Error::Log(error) => error.is_refused_batch(),
+            Error::Log(error) => {
+                error.is_refused_batch() || matches!(**error, storage::Error::Producer(_))
+            }
             Error::Refused(_)
             | Error::NoAnswer { .. }
             | Error::ControllerSilent

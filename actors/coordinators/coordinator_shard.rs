@@ -11,8 +11,10 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{CoordinatorRecord, Effect, Machine, Markers, RequestId, Token};
+use bytes::Bytes;
+use coordinator::{Effect, Machine, Markers, RequestId, Token};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
+use protocol::transaction::TransactionGuard;
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use storage::Origin;
 use tokio::sync::OwnedSemaphorePermit;
@@ -429,7 +431,15 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
     fn execute(&mut self, effects: Vec<Effect<M::Response, M::Timer>>) {
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => self.append(&records, token),
+                Effect::Append { records, token } => {
+                    let batches = appends::batches(&records, self.host.clock.wall_time());
+                    self.append(batches, TransactionGuard::None, token);
+                }
+                Effect::AppendTransactional { append, token } => {
+                    let (batches, guard) =
+                        appends::transactional(&append, self.host.clock.wall_time());
+                    self.append(batches, guard, token);
+                }
                 Effect::Reply { to, response } => self.reply(to, response),
                 Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
                 Effect::SetTimer { timer, after_ms } => {
@@ -448,17 +458,18 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.schedule_wake();
     }
 
-    fn append(&mut self, records: &[CoordinatorRecord], token: Token) {
+    fn append(&mut self, batches: Bytes, guard: TransactionGuard, token: Token) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
         serving.reports.begin(token);
-        let guard = self.in_flight.begin();
+        let in_flight = self.in_flight.begin();
         let append = AppendRequest {
-            batches: appends::batches(records, self.host.clock.wall_time()),
+            batches,
             origin: Origin::Coordinator,
             acks: Acks::AllFailFast,
             expected_epoch: Some(self.leader_epoch),
+            guard,
             permit: AppendPermit::internal(),
             taken: None,
         };
@@ -471,7 +482,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 None => Err(Error::NoAnswer { what: "the coordinator's partition" }),
             };
             let outcome = Outcome::of(&result);
-            drop(guard);
+            drop(in_flight);
             let ended = CoordinatorShardMsg::AppendEnded { generation, token, outcome };
             if myself.cast(ended).is_err() {
                 tracing::trace!("the coordinator ended before its append");

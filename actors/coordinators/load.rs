@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::batch::BatchHeader;
+use protocol::batch::{BatchHeader, RecordBatch};
+use protocol::control::ControlRecord;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
 use storage::{ReadBatches, ReadMode, ReadUpTo, ReadView, Serving, ServingRole};
 use tokio::time::Instant;
@@ -240,7 +241,10 @@ fn replay<M: ShardMachine>(machine: &mut M, bytes: Bytes, partition: TopicIdPart
     let mut taken = 0;
     for batch in protocol::batch::split(bytes) {
         let batch = match batch {
-            Ok(batch) if batch.header.is_control() => continue,
+            Ok(batch) if batch.header.is_control() => {
+                replay_control(machine, &batch, partition);
+                continue;
+            }
             Ok(batch) => batch,
             Err(error) => {
                 tracing::error!(%partition, %error, "a batch of an internal topic is unreadable");
@@ -248,6 +252,7 @@ fn replay<M: ShardMachine>(machine: &mut M, bytes: Bytes, partition: TopicIdPart
             }
         };
         let base_offset = batch.header.base_offset;
+        let producer = batch.header.is_transactional().then_some(batch.header.producer_id);
         let records = match batch.records() {
             Ok(records) => records,
             Err(error) => {
@@ -258,9 +263,11 @@ fn replay<M: ShardMachine>(machine: &mut M, bytes: Bytes, partition: TopicIdPart
         for record in records {
             let replayed = match record {
                 Ok(record) => match &record.key {
-                    Some(key) => machine
-                        .replay(key, record.value.as_ref())
-                        .map_err(|error| error.to_string()),
+                    Some(key) => match producer {
+                        None => machine.replay(key, record.value.as_ref()),
+                        Some(id) => machine.replay_in_transaction(id, key, record.value.as_ref()),
+                    }
+                    .map_err(|error| error.to_string()),
                     None => Err("a record without a key".to_owned()),
                 },
                 Err(error) => Err(error.to_string()),
@@ -274,4 +281,18 @@ fn replay<M: ShardMachine>(machine: &mut M, bytes: Bytes, partition: TopicIdPart
         }
     }
     taken
+}
+
+fn replay_control<M: ShardMachine>(
+    machine: &mut M,
+    batch: &RecordBatch,
+    partition: TopicIdPartition,
+) {
+    match ControlRecord::of_batch(batch) {
+        Ok(Some(ControlRecord::EndTransaction { end, .. })) => {
+            machine.replay_marker(batch.header.producer_id, end);
+        }
+        Ok(Some(ControlRecord::MirrorPidReset { .. } | ControlRecord::Other { .. }) | None) => {}
+        Err(error) => tracing::error!(%partition, %error, "a marker is unreadable"),
+    }
 }

@@ -169,6 +169,7 @@ async fn copy_compacted(host: &Host, lease: &Lease, offset: i64) {
         now: TimestampMs(1),
         compacted: vec![CompactionReach::new(Offset(50), LeaderEpoch(2), true)],
         crc_verified: false,
+        guard: Default::default(),
     };
     let dir = host.log_dir().unwrap();
     stored(|reply| dir.append(lease, append, reply)).await;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset};
+use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
 use storage::{Follows, LogDir, Loss, Origin, ReadView, Reply, Truncated};
 
@@ -100,6 +101,7 @@ impl PartitionState {
             now: self.host.clock.wall_time(),
             compacted: append.compacted,
             crc_verified: false,
+            guard: TransactionGuard::None,
         };
         let appended = Arc::clone(&reply);
         log_dir.append(

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use protocol::batch::BatchHeader;
 use protocol::ids::{
     LeaderEpoch, MirrorIncarnation, Offset, PartitionEpoch, PartitionIndex, TopicId,
     TopicIdPartition, TopicName,
@@ -232,6 +233,17 @@ impl PartitionHandle {
             }
             answer.await.unwrap_or(Err(Error::NoAnswer { what: WHAT }))
         }
+    }
+
+    /// Announces a client's batch that begins a transaction here, before it is verified. Like the
+    /// append, this has no deadline.
+    ///
+    /// # Errors
+    /// The partition would refuse the batch.
+    pub async fn begin_verification(&self, batch: BatchHeader) -> Result<(), Error> {
+        let message = |reply| PartitionMsg::BeginVerification(batch, reply);
+        let answer = mailbox::ask(&self.actor, None, message).await;
+        answer.unwrap_or(Err(Error::NoAnswer { what: WHAT }))
     }
 
     /// Appends batches of the source cluster, which were fetched for the leader of `leader_epoch`

@@ -3,6 +3,7 @@
 
 mod deletions;
 mod isr_requests;
+mod verifications;
 
 use std::collections::BTreeSet;
 
@@ -10,6 +11,7 @@ use ::mirror::FetchEvent;
 use bytes::Bytes;
 use protocol::batch;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs};
+use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
 use storage::epochs::EpochStart;
 use storage::{CompactionReach, Origin};
@@ -26,6 +28,7 @@ use crate::admission::AppendPermit;
 use crate::error::{Error, Refusal};
 use crate::mailbox::respond;
 use deletions::PendingDeletions;
+use verifications::FirstBatches;
 
 /// How long after a refused write a gap in a producer's sequence numbers may come from it.
 const SEQUENCE_SETTLES_MS: i64 = 2_000;
@@ -46,6 +49,8 @@ pub struct LeaderState {
     pub pending: PendingAcks,
     /// Deletions that wait for the followers.
     pub deletions: PendingDeletions,
+    /// Batches that wait for their transactions' coordinators.
+    first_batches: FirstBatches,
     /// The effective min.insync.replicas.
     pub min_isr: MinIsr,
     /// Where this epoch begins in the log; followers below it may not join the ISR. `None` until
@@ -98,6 +103,7 @@ impl LeaderState {
             replicas: ReplicaSet::new(me, replicas, isr, now),
             pending: PendingAcks::default(),
             deletions: PendingDeletions::default(),
+            first_batches: FirstBatches::default(),
             min_isr,
             epoch_start: None,
             truncations: 0,
@@ -202,6 +208,9 @@ impl PartitionState {
                 return respond(reply, Err(error));
             }
         };
+        if let Role::Leader(leader) = &mut self.role {
+            leader.first_batches.on_append(&append.batches);
+        }
         self.submit(append, leader_epoch, reply);
     }
 
@@ -213,9 +222,9 @@ impl PartitionState {
         if append.expected_epoch.is_some_and(|expected| expected != leader.epoch) {
             return Err(Refusal::NotLeader.into());
         }
-        if append.origin == Origin::Client
-            && let Some(mirror) = &self.mirror
-        {
+        // Markers are refused too: only the source ends its transactions. The aborts of a stop get
+        // through, because the runner that appends them is not in its place meanwhile.
+        if let Some(mirror) = &self.mirror {
             mirror.check_writable()?;
         }
         let isr = leader.replicas.isr().len();
@@ -235,7 +244,8 @@ impl PartitionState {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
         };
-        let AppendRequest { batches, origin, acks, expected_epoch: _, permit, taken } = append;
+        let AppendRequest { batches, origin, acks, expected_epoch: _, guard, permit, taken } =
+            append;
         let now = self.host.clock.wall_time();
         let myself = self.myself.clone();
         let command = storage::Append {
@@ -246,6 +256,7 @@ impl PartitionState {
             now,
             compacted: Vec::new(),
             crc_verified: true,
+            guard,
         };
         log_dir.append(
             &self.lease,
@@ -344,6 +355,7 @@ impl PartitionState {
             now,
             compacted: vec![source.compacted()],
             crc_verified: false,
+            guard: TransactionGuard::None,
         };
         log_dir.append(
             &self.lease,

@@ -19,12 +19,14 @@ mod removal;
 mod scripted_tests;
 mod sync;
 mod topics_deleted;
+mod transactional_offsets;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -34,10 +36,12 @@ use protocol::messages::{
     OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
     SyncGroupResponse,
 };
+use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
 use crate::machine::{
-    CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
+    CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, TransactionalProducer,
+    UnreadableRecord,
 };
 use group::{Group, GroupState, Member};
 use join::Join;
@@ -125,9 +129,26 @@ pub enum GroupCommand {
         /// Its version: from 9 on a missing group has a code of its own.
         api_version: i16,
     },
+    /// TxnOffsetCommit, in the form of `CommitOffsets` and with the response and the codes of its
+    /// newest version.
+    CommitInTransaction {
+        /// The offsets.
+        request: OffsetCommitRequest,
+        /// Whose transaction it is.
+        producer: TransactionalProducer,
+    },
+    /// WriteTxnMarkers: commits or discards the offsets of a transaction.
+    EndTransaction {
+        /// The marker.
+        marker: EndTransactionMarker,
+        /// What the log checks.
+        guard: TransactionGuard,
+    },
     /// OffsetFetch of one group; [`offset_fetch`] splits requests for several. Each topic has its
     /// name and its id, which is nil if the topic does not exist.
     FetchOffsets(OffsetFetchRequestGroup),
+    /// Like `FetchOffsets`, but an offset that an open transaction may change is an error (KIP-447).
+    FetchStableOffsets(OffsetFetchRequestGroup),
     /// ListGroups: this shard's part of the response.
     ListGroups(ListGroupsRequest),
     /// DescribeGroups: one group.
@@ -167,6 +188,8 @@ pub enum GroupResponse {
     LeaveGroup(LeaveGroupResponse),
     /// To CommitOffsets.
     CommitOffsets(OffsetCommitResponse),
+    /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
+    EndTransaction(ErrorCode),
     /// To FetchOffsets.
     FetchOffsets(OffsetFetchResponseGroup),
     /// To ListGroups.
@@ -221,6 +244,8 @@ enum Pending {
     StaticMember { group_id: String, old: Box<Member>, new_id: String, answer: JoinAnswer },
     /// Committed offsets.
     Offsets { group_id: String, to: RequestId, commit: Commit },
+    /// The end of a transaction.
+    Marker { to: RequestId, producer_id: ProducerId, end: TransactionEnd },
     /// Tombstones of offsets and groups.
     Removal { removal: Removal, answer: RemovalAnswer },
 }
@@ -318,10 +343,15 @@ struct Context<'a> {
 
 impl Context<'_> {
     fn append(&mut self, records: Vec<CoordinatorRecord>, pending: Pending) -> Token {
+        let token = self.begin_append(pending);
+        self.out.push(Effect::Append { records, token });
+        token
+    }
+
+    fn begin_append(&mut self, pending: Pending) -> Token {
         *self.last_token += 1;
         let token = Token(*self.last_token);
         self.pending.insert(token, pending);
-        self.out.push(Effect::Append { records, token });
         token
     }
 
@@ -402,6 +432,9 @@ impl GroupMachine {
             Pending::Offsets { group_id, to, commit } => {
                 offsets::on_appended(&mut cx, &group_id, to, commit, result);
             }
+            Pending::Marker { to, producer_id, end } => {
+                offsets::on_marker_appended(&mut cx, to, producer_id, end, result);
+            }
             Pending::Removal { removal, answer } => {
                 removal::on_appended(groups, &mut cx, removal, answer, result);
             }
@@ -417,6 +450,19 @@ impl Machine for GroupMachine {
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
         records::replay(&mut self.groups, &mut self.offsets, key, value)
+    }
+
+    fn replay_in_transaction(
+        &mut self,
+        producer_id: ProducerId,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), UnreadableRecord> {
+        records::replay_in_transaction(&mut self.offsets, producer_id, key, value)
+    }
+
+    fn replay_marker(&mut self, producer_id: ProducerId, end: TransactionEnd) {
+        self.offsets.end_transaction(producer_id, end);
     }
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
@@ -447,10 +493,20 @@ impl Machine for GroupMachine {
                 self.on_leave(now, request, &body, api_version)
             }
             GroupCommand::CommitOffsets { request: body, api_version } => {
-                self.on_commit(now, request, body, api_version)
+                self.on_commit(now, request, body, api_version, None)
+            }
+            GroupCommand::CommitInTransaction { request: body, producer } => {
+                self.on_commit(now, request, body, i16::MAX, Some(producer))
+            }
+            GroupCommand::EndTransaction { marker, guard } => {
+                self.on_end_transaction(now, request, marker, guard)
             }
             GroupCommand::FetchOffsets(body) => {
                 let response = GroupResponse::FetchOffsets(self.fetch_offsets(&body));
+                vec![Effect::Reply { to: request, response }]
+            }
+            GroupCommand::FetchStableOffsets(body) => {
+                let response = GroupResponse::FetchOffsets(self.fetch_stable_offsets(&body));
                 vec![Effect::Reply { to: request, response }]
             }
             GroupCommand::ListGroups(body) => {
@@ -534,6 +590,7 @@ impl Machine for GroupMachine {
                     let response = GroupResponse::CommitOffsets(commit.answer(code));
                     cx.reply(to, response);
                 }
+                Pending::Marker { to, .. } => cx.reply(to, GroupResponse::EndTransaction(code)),
                 Pending::Removal { answer, .. } => answer.send(&mut cx, code),
             }
         }

@@ -27,7 +27,9 @@
 //!    returns, and drops the machine. Appends still pending are not reported.
 //!
 //! A reply is sent only after the records it depends on are committed. While leading, a machine
-//! applies its own records in `on_appended`; `replay` is only for loading.
+//! applies its own records in `on_appended`; `replay` is only for loading. Producers'
+//! transactions reach the partition only through its machine, markers included
+//! ([`Effect::AppendTransactional`]), so that it sees everything in the order of the log.
 
 #[cfg(test)]
 const GOLDEN: golden::Golden = golden::Golden::of(env!("CARGO_MANIFEST_DIR"));
@@ -42,7 +44,8 @@ pub use groups::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, GroupTimer, MirroredPartitions,
 };
 pub use machine::{
-    CoordinatorRecord, Effect, Machine, Markers, RequestId, Token, UnreadableRecord,
+    CoordinatorRecord, Effect, Machine, Markers, RequestId, Token, TransactionalAppend,
+    TransactionalProducer, UnreadableRecord,
 };
 pub use mirror_state::{MirrorStateCommand, MirrorStateMachine, MirrorStateResponse};
 pub use partition_for::partition_for;

@@ -4,9 +4,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use protocol::control::TransactionEnd;
+use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+use protocol::transaction::TransactionGuard;
 
 /// Identifies a request until it is answered. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -25,6 +26,26 @@ pub struct CoordinatorRecord {
     pub value: Option<Bytes>,
 }
 
+/// A producer in whose transaction a machine writes records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionalProducer {
+    /// Its id.
+    pub id: ProducerId,
+    /// Its epoch.
+    pub epoch: ProducerEpoch,
+    /// Has the log refuse the records if the transaction has ended.
+    pub guard: TransactionGuard,
+}
+
+/// What a producer's transaction writes to a machine's own partition.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TransactionalAppend {
+    /// Records that take effect if the transaction commits; never empty.
+    Records(TransactionalProducer, Vec<CoordinatorRecord>),
+    /// The end of the transaction.
+    Marker(EndTransactionMarker, TransactionGuard),
+}
+
 /// One action for the actor.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<Response, Timer> {
@@ -32,6 +53,13 @@ pub enum Effect<Response, Timer> {
     Append {
         /// Never empty.
         records: Vec<CoordinatorRecord>,
+        /// Identifies the append in the report.
+        token: Token,
+    },
+    /// Like [`Effect::Append`], and in order with it. The log may refuse a fenced producer.
+    AppendTransactional {
+        /// What to append.
+        append: TransactionalAppend,
         /// Identifies the append in the report.
         token: Token,
     },
@@ -100,6 +128,9 @@ pub enum UnreadableRecord {
         /// The codec's error message.
         reason: String,
     },
+    /// The record is part of a transaction, which records of its type never are.
+    #[error("unexpected record in a transaction of producer {0}")]
+    InTransaction(ProducerId),
 }
 
 /// A state machine kept in one partition of an internal topic. `now` is always the wall time, for
@@ -117,6 +148,22 @@ pub trait Machine {
     /// # Errors
     /// If the record is not readable. The state is then unchanged.
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord>;
+
+    /// Like [`Machine::replay`], for a record in a producer's transaction.
+    ///
+    /// # Errors
+    /// If the record is not readable, or the machine has no such records.
+    fn replay_in_transaction(
+        &mut self,
+        producer_id: ProducerId,
+        _key: &Bytes,
+        _value: Option<&Bytes>,
+    ) -> Result<(), UnreadableRecord> {
+        Err(UnreadableRecord::InTransaction(producer_id))
+    }
+
+    /// Applies a marker while loading. Its transaction may have no records here.
+    fn replay_marker(&mut self, _producer_id: ProducerId, _end: TransactionEnd) {}
 
     /// Called once the partition is loaded: sets the timers that its state needs.
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self>

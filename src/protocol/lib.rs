@@ -16,6 +16,7 @@ pub mod ids;
 pub mod messages;
 pub mod reader;
 pub mod record;
+pub mod transaction;
 pub mod writer;
 
 pub use error::Error;

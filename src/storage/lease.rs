@@ -9,6 +9,7 @@ use protocol::ids::{
     LeaderEpoch, MirrorIncarnation, Offset, PartitionIndex, TimestampMs, TopicId, TopicName,
     TopicPartition,
 };
+use protocol::transaction::TransactionGuard;
 
 use crate::compaction::reach::CompactionReach;
 use crate::error::Error;
@@ -154,6 +155,8 @@ pub struct Append {
     pub compacted: Vec<CompactionReach>,
     /// Whether the caller has already verified every batch's CRC; if not, the writer does.
     pub crc_verified: bool,
+    /// What keeps a late batch or marker out of its producer's next transaction.
+    pub guard: TransactionGuard,
 }
 
 /// The result of an append.

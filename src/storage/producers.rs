@@ -14,7 +14,9 @@
 //! - an older epoch: INVALID_PRODUCER_EPOCH;
 //! - a newer epoch: the sequence must be 0;
 //! - the same epoch: the sequence must follow the last one (0 follows 2³¹ − 1);
-//! - an open transaction: the batch must belong to it.
+//! - an open transaction: the batch must belong to it;
+//! - verified with its coordinator: no marker of the producer may have arrived since;
+//! - `transaction.version` 2: even an unknown producer must begin with sequence 0.
 //!
 //! A marker ends the producer's transaction and may raise its epoch. MIRROR_PID_RESET removes
 //! every producer; open transactions remain until their markers arrive.
@@ -98,6 +100,22 @@ pub enum Error {
         /// Where the transaction begins.
         first_offset: Offset,
     },
+    /// The transaction ended between its verification and the append.
+    #[error("the transaction of producer {producer_id} has ended at offset {marker_offset}")]
+    TransactionEnded {
+        /// The producer.
+        producer_id: ProducerId,
+        /// Where its marker is.
+        marker_offset: Offset,
+    },
+    /// A marker that would end the transaction after its own.
+    #[error("the marker of producer {producer_id} is late: epoch {epoch} has begun a transaction")]
+    LateMarker {
+        /// The producer.
+        producer_id: ProducerId,
+        /// The epoch of both.
+        epoch: ProducerEpoch,
+    },
     /// A newer transaction coordinator has written a marker.
     #[error("coordinator epoch {epoch} for producer {producer_id} is behind {current}")]
     CoordinatorFenced {
@@ -122,8 +140,12 @@ impl Error {
     pub fn code(&self) -> ErrorCode {
         match self {
             Error::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
-            Error::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
-            Error::TransactionOpen { .. } => ErrorCode::InvalidTxnState,
+            Error::InvalidProducerEpoch { .. } | Error::LateMarker { .. } => {
+                ErrorCode::InvalidProducerEpoch
+            }
+            Error::TransactionOpen { .. } | Error::TransactionEnded { .. } => {
+                ErrorCode::InvalidTxnState
+            }
             Error::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
             Error::Control { .. } => ErrorCode::InvalidRecord,
         }
@@ -146,6 +168,8 @@ pub struct ProducerStates {
     open: BTreeMap<Offset, OpenTransaction>,
     /// Transactions with a marker at or above the high watermark, by first offset.
     unreplicated: BTreeMap<Offset, CompletedTransaction>,
+    /// The offset of each producer's last marker. Snapshots do not have them.
+    last_markers: BTreeMap<ProducerId, Offset>,
     end: Offset,
     /// The broker's time at the last check for idle producers.
     checked_at: TimestampMs,
@@ -159,6 +183,7 @@ impl ProducerStates {
             entries: BTreeMap::new(),
             open: BTreeMap::new(),
             unreplicated: BTreeMap::new(),
+            last_markers: BTreeMap::new(),
             end: start,
             checked_at: TimestampMs(0),
         }
@@ -214,6 +239,7 @@ impl ProducerStates {
             self.entries.clear();
         }
         self.entries.extend(changes.entries);
+        self.last_markers.extend(changes.markers);
         self.open.extend(changes.started.into_iter().map(|open| (open.first_offset, open)));
         let mut aborted = SmallVec::new();
         for completed in changes.completed {
@@ -285,6 +311,7 @@ impl ProducerStates {
             entry.last_timestamp = entry.last_timestamp.max(now);
         }
         self.entries.retain(|_, entry| !expired(entry, now, expiration_ms));
+        self.last_markers.retain(|producer_id, _| self.entries.contains_key(producer_id));
         before - self.entries.len()
     }
 

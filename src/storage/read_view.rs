@@ -17,6 +17,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use protocol::control::EndTransactionMarker;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use protocol::transaction::TransactionGuard;
 
 use self::read::Hints;
 use crate::aborted::AbortedTransaction;
@@ -404,6 +405,16 @@ impl ReadView {
     #[must_use]
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
         self.producers.lock().open_transactions().copied().collect()
+    }
+
+    /// The state of one producer, and the guard for a write that is verified from now on.
+    #[must_use]
+    pub fn producer(&self, producer_id: ProducerId) -> (Option<ProducerEntry>, TransactionGuard) {
+        let truncations = self.truncations();
+        let producers = self.producers.lock();
+        // Not the published end: the state also has the batches that are being written.
+        let log_end = producers.end();
+        (producers.get(producer_id).cloned(), TransactionGuard::Verified { log_end, truncations })
     }
 
     /// The state of every producer, by id.

@@ -408,6 +408,7 @@ impl Fixture {
             origin: Origin::Client,
             acks: Acks::All,
             expected_epoch: None,
+            guard: Default::default(),
             permit: AppendPermit::internal(),
             taken: None,
         };

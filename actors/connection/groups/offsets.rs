@@ -6,7 +6,7 @@
 
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, ready};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TopicId};
 use protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -36,10 +36,22 @@ const TOPIC_IDS_VERSION: i16 = 10;
 /// Handles an OffsetCommit request.
 pub async fn commit(
     context: &RequestContext,
-    mut request: OffsetCommitRequest,
+    request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
+    let (api_version, by_id) = (context.version, context.version >= TOPIC_IDS_VERSION);
+    let command = |request| ready(Ok(GroupCommand::CommitOffsets { request, api_version }));
+    let topics = commit_existing(context, by_id, request, command).await;
+    OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
+}
+
+/// Commits the offsets of partitions that exist, with the command that `command` makes of them.
+pub(super) async fn commit_existing<F: Future<Output = Result<GroupCommand, ErrorCode>>>(
+    context: &RequestContext,
+    by_id: bool,
+    mut request: OffsetCommitRequest,
+    command: impl FnOnce(OffsetCommitRequest) -> F,
+) -> Vec<OffsetCommitResponseTopic> {
     let image = context.broker.host.image();
-    let by_id = context.version >= TOPIC_IDS_VERSION;
     let mut answers = Vec::with_capacity(request.topics.len());
     let mut known = Vec::with_capacity(request.topics.len());
     for topic in std::mem::take(&mut request.topics) {
@@ -49,22 +61,29 @@ pub async fn commit(
     }
     if !known.is_empty() {
         request.topics = known;
-        let mut codes = coordinate(context, request).await.into_iter();
+        let mut codes = coordinate(context, request, command).await.into_iter();
         // The codes are those of the partitions not refused here, in the same order.
         let partitions = answers.iter_mut().flat_map(|topic| &mut topic.partitions);
         for partition in partitions.filter(|partition| partition.error_code == 0) {
             partition.error_code = codes.next().unwrap_or(ErrorCode::UnknownServerError.code());
         }
     }
-    OffsetCommitResponse { topics: answers, ..OffsetCommitResponse::default() }
+    answers
 }
 
 /// Has the group's coordinator store offsets. Returns a code for each partition.
-async fn coordinate(context: &RequestContext, request: OffsetCommitRequest) -> Vec<i16> {
+async fn coordinate<F: Future<Output = Result<GroupCommand, ErrorCode>>>(
+    context: &RequestContext,
+    request: OffsetCommitRequest,
+    command: impl FnOnce(OffsetCommitRequest) -> F,
+) -> Vec<i16> {
     let group_id = request.group_id.clone();
     let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
     let deadline = context.broker.host.config.groups.offsets_commit_timeout;
-    let command = GroupCommand::CommitOffsets { request, api_version: context.version };
+    let command = match command(request).await {
+        Ok(command) => command,
+        Err(code) => return vec![code.code(); count],
+    };
     match call_coordinator(context, &group_id, command, deadline).await {
         Ok(GroupResponse::CommitOffsets(response)) => {
             let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
@@ -113,14 +132,19 @@ fn check_topic(
 
 /// Handles an OffsetFetch request.
 pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse {
+    let command = match request.require_stable {
+        true => GroupCommand::FetchStableOffsets,
+        false => GroupCommand::FetchOffsets,
+    };
     let groups = merging::groups(groups_of(request, context.version));
-    let answers = groups.map(|group| fetch_group(context, group));
+    let answers = groups.map(|group| fetch_group(context, group, command));
     response_of(join_all(answers).await, context.version)
 }
 
 async fn fetch_group(
     context: &RequestContext,
     mut group: OffsetFetchRequestGroup,
+    command: fn(OffsetFetchRequestGroup) -> GroupCommand,
 ) -> OffsetFetchResponseGroup {
     let access = context.access();
     if let Err(denial) = access.check(Operation::Describe, ResourceType::Group, &group.group_id) {
@@ -150,7 +174,7 @@ async fn fetch_group(
             checked.map_err(|denial| failed.push(failed_topic(topic, denial.code()))).is_ok()
         });
     }
-    let command = GroupCommand::FetchOffsets(group.clone());
+    let command = command(group.clone());
     let answer = match call_coordinator(context, &group.group_id, command, CALL_DEADLINE).await {
         Ok(GroupResponse::FetchOffsets(answer)) => answer,
         Ok(_) => refused(&group, ErrorCode::UnknownServerError, context.version),

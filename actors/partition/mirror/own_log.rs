@@ -1,13 +1,14 @@
 //! What a mirror partition's rules ask of its own log. Only reads; a view stays readable while the
 //! partition's actor works.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::epochs::EpochEnd;
 use mirror::truncation::LogFacts;
 use protocol::batch::{self, BatchHeader, RecordBatch};
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use storage::{ReadMode, ReadUpTo, ReadView};
 use tokio::time::Instant;
 
@@ -19,7 +20,8 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// How long a count may take: longer than most do, and shorter than its caller waits.
 pub const COUNT_TIME: Duration = Duration::from_secs(10);
 
-/// The clients' records in a part of a log: all but control records.
+/// The clients' records in a part of a log: all but control records, and those of transactions that
+/// are aborted or open. A start aborts the open ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LocalRecords {
     /// How many there are.
@@ -43,6 +45,29 @@ impl LocalRecords {
         let (first, last) = (header.base_timestamp, header.max_timestamp);
         let (oldest, newest) = self.times.unwrap_or((first, last));
         self.times = Some((oldest.min(first), newest.max(last)));
+    }
+}
+
+/// The transactions of a log that are not committed: their last offsets, by producer and first
+/// offset.
+struct Uncommitted(BTreeMap<(ProducerId, Offset), Offset>);
+
+impl Uncommitted {
+    /// Those with records from `from` on.
+    fn of(view: &ReadView, from: Offset) -> Uncommitted {
+        let open = view.open_transactions().into_iter();
+        let open = open.map(|it| ((it.producer_id, it.first_offset), Offset(i64::MAX)));
+        let aborted = view.aborted_transactions(from, view.log_end()).into_iter();
+        let aborted = aborted.map(|it| ((it.producer_id, it.first_offset), it.last_offset));
+        Uncommitted(open.chain(aborted).collect())
+    }
+
+    fn has(&self, batch: &BatchHeader) -> bool {
+        let newest = self.0.range(..=(batch.producer_id, batch.base_offset)).next_back();
+        batch.is_transactional()
+            && newest.is_some_and(|((producer_id, _), last)| {
+                *producer_id == batch.producer_id && batch.base_offset <= *last
+            })
     }
 }
 
@@ -93,12 +118,14 @@ fn local_records(
 ) -> Result<LocalRecords, storage::Error> {
     let from = from.max(view.log_start());
     let (mut records, mut at) = (LocalRecords::default(), from);
+    let uncommitted = Uncommitted::of(view, from);
     loop {
         let headers = view.headers(at)?;
         let next = headers.last().map(BatchHeader::next_offset);
         let Some(next) = next.filter(|next| *next > at) else { return Ok(records) };
         at = next;
-        headers.iter().for_each(|header| records.add(header, from));
+        let counted = headers.iter().filter(|header| !uncommitted.has(header));
+        counted.for_each(|header| records.add(header, from));
         if records.count > 0 && Instant::now() >= until {
             records.is_minimum = at < view.log_end();
             return Ok(records);
@@ -169,6 +196,7 @@ mod tests {
             now: TimestampMs(9),
             compacted: Vec::new(),
             crc_verified: false,
+            guard: Default::default(),
             log_end: None,
         };
         run(dir, |reply| dir.append(lease, append, reply));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use mirror::{MirrorEvent, StopEvent};
 use protocol::control::{ControlRecord, end_transaction_marker, mirror_pid_reset};
 use protocol::ids::{LeaderEpoch, Offset};
+use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
 use storage::{Origin, ReadView};
 
@@ -95,6 +96,7 @@ fn append_control(partition: &mut PartitionState, batches: bytes::Bytes) -> Answ
         origin: Origin::Coordinator,
         acks: Acks::All,
         expected_epoch: None,
+        guard: TransactionGuard::None,
         permit: AppendPermit::internal(),
         taken: None,
     };

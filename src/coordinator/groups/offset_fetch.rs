@@ -1,8 +1,8 @@
 //! OffsetFetch, versions 1 to 10: one group per request up to version 7, several from version 8 on
 //! (KIP-709). Owns the response for one group, splitting a request by group and merging the
 //! responses; the caller sends each group to its coordinator.
-//!
-//! RequireStable has no effect, because no transaction can have a pending commit.
+
+use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::{
@@ -15,8 +15,8 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use uuid::Uuid;
 
-use super::GroupMachine;
 use super::offset_store::CommittedOffset;
+use super::{GroupMachine, OffsetName, Pending};
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
@@ -133,6 +133,35 @@ fn partition_response(
 }
 
 impl GroupMachine {
+    /// A commit that is still being appended counts as well: it has passed the check of its member,
+    /// so it may take effect although its partition has a new owner.
+    pub(super) fn fetch_stable_offsets(
+        &self,
+        request: &OffsetFetchRequestGroup,
+    ) -> OffsetFetchResponseGroup {
+        let mut appending: BTreeSet<OffsetName> = BTreeSet::new();
+        for pending in self.pending.values() {
+            if let Pending::Offsets { group_id, commit, .. } = pending
+                && commit.producer_id.is_some()
+                && *group_id == request.group_id
+            {
+                appending.extend(commit.offsets(group_id).map(|(name, _)| name));
+            }
+        }
+        let mut response = self.fetch_offsets(request);
+        for topic in &mut response.topics {
+            let mut name = (request.group_id.clone(), topic.name.clone(), 0);
+            for partition in &mut topic.partitions {
+                name.2 = partition.partition_index;
+                if self.offsets.transactional.contains(&name) || appending.contains(&name) {
+                    *partition = partition_response(name.2, None);
+                    partition.error_code = ErrorCode::UnstableOffsetCommit.code();
+                }
+            }
+        }
+        response
+    }
+
     pub(super) fn fetch_offsets(
         &self,
         request: &OffsetFetchRequestGroup,

@@ -3,7 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use protocol::control::TransactionEnd;
+use protocol::ids::ProducerId;
 use uuid::Uuid;
+
+use super::OffsetName;
+use super::transactional_offsets::TransactionalOffsets;
 
 /// A topic's name and a partition of it.
 pub(super) type Place = (String, i32);
@@ -31,6 +36,12 @@ impl CommittedOffset {
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct OffsetStore {
     groups: BTreeMap<String, BTreeMap<Place, CommittedOffset>>,
+    /// Not committed yet, and so not part of what the methods below return.
+    pub transactional: TransactionalOffsets,
+}
+
+pub(super) fn name_of(group_id: &str, (topic, partition): &Place) -> OffsetName {
+    (group_id.to_owned(), topic.clone(), *partition)
 }
 
 impl OffsetStore {
@@ -58,10 +69,23 @@ impl OffsetStore {
     }
 
     pub(super) fn insert(&mut self, group_id: &str, place: Place, committed: CommittedOffset) {
+        if !self.transactional.is_empty() {
+            self.transactional.supersede(&name_of(group_id, &place));
+        }
         self.groups.entry(group_id.to_owned()).or_default().insert(place, committed);
     }
 
+    /// Applies a marker.
+    pub(super) fn end_transaction(&mut self, producer_id: ProducerId, end: TransactionEnd) {
+        let committed = self.transactional.end(producer_id, end == TransactionEnd::Commit);
+        for ((group_id, topic, partition), offset) in committed {
+            self.groups.entry(group_id).or_default().insert((topic, partition), offset);
+        }
+    }
+
+    /// Applies a tombstone, which also deletes what open transactions have written before it.
     pub(super) fn remove(&mut self, group_id: &str, place: &Place) {
+        self.transactional.remove(&name_of(group_id, place));
         if let Some(offsets) = self.groups.get_mut(group_id) {
             offsets.remove(place);
             if offsets.is_empty() {

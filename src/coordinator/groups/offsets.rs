@@ -1,18 +1,23 @@
-//! OffsetCommit, versions 2 to 10. An offset takes effect only once its
-//! record is committed. The caller has checked the topics, and passes each with its name and id.
+//! OffsetCommit and TxnOffsetCommit. An offset takes effect only once its record is committed, or
+//! in a transaction, its marker. The caller has checked the topics, and passes each with its name
+//! and id.
 
+use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use protocol::transaction::TransactionGuard;
 
 use super::mirrored::partition_id;
 use super::offset_access::Committer;
-use super::offset_store::CommittedOffset;
+use super::offset_store::{CommittedOffset, name_of};
 use super::{Context, GroupMachine, GroupResponse, OffsetName, Pending, records};
-use crate::machine::{Effects, RequestId, client_code};
+use crate::machine::{
+    Effect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
+};
 use crate::record_form::KEY_STRING_BYTES_MAX;
 
 /// A commit that is being appended.
@@ -20,6 +25,8 @@ use crate::record_form::KEY_STRING_BYTES_MAX;
 pub(super) struct Commit {
     response: OffsetCommitResponse,
     offsets: Vec<((String, i32), CommittedOffset)>,
+    /// The producer in whose transaction it is.
+    pub producer_id: Option<ProducerId>,
 }
 
 impl Commit {
@@ -52,6 +59,7 @@ impl GroupMachine {
         to: RequestId,
         request: OffsetCommitRequest,
         api_version: i16,
+        producer: Option<TransactionalProducer>,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let committer = Committer {
@@ -60,18 +68,19 @@ impl GroupMachine {
             instance_id: request.group_instance_id.as_deref(),
             generation: request.generation_id_or_member_epoch,
             api_version,
-            is_transactional: false,
+            is_transactional: producer.is_some(),
         };
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index))
         });
         if let Err(code) = groups.check_commit(&mut cx, &committer, partitions) {
-            let commit = Commit { response: accept_all(&request), offsets: Vec::new() };
+            let commit =
+                Commit { response: accept_all(&request), offsets: Vec::new(), producer_id: None };
             cx.reply(to, GroupResponse::CommitOffsets(commit.answer(code)));
             return cx.out;
         }
         let group_id = request.group_id.clone();
-        let commit = take(&cx, request);
+        let commit = take(&cx, request, producer.map(|producer| producer.id));
         if commit.offsets.is_empty() {
             cx.reply(to, GroupResponse::CommitOffsets(commit.response));
         } else {
@@ -83,9 +92,30 @@ impl GroupMachine {
                 })
                 .collect();
             let pending = Pending::Offsets { group_id: group_id.clone(), to, commit };
-            cx.append(records, pending);
+            let token = cx.begin_append(pending);
+            cx.out.push(match producer {
+                None => Effect::Append { records, token },
+                Some(producer) => {
+                    let append = TransactionalAppend::Records(producer, records);
+                    Effect::AppendTransactional { append, token }
+                }
+            });
         }
         cx.out
+    }
+
+    pub(super) fn on_end_transaction(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        marker: EndTransactionMarker,
+        guard: TransactionGuard,
+    ) -> Effects<Self> {
+        let (_, mut cx) = self.split(now);
+        let EndTransactionMarker { producer_id, end, .. } = marker;
+        let token = cx.begin_append(Pending::Marker { to, producer_id, end });
+        let append = TransactionalAppend::Marker(marker, guard);
+        vec![Effect::AppendTransactional { append, token }]
     }
 }
 
@@ -110,7 +140,11 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 }
 
 /// Selects the offsets to store. Metadata that is too long is refused for its partition only.
-fn take(cx: &Context<'_>, request: OffsetCommitRequest) -> Commit {
+fn take(
+    cx: &Context<'_>,
+    request: OffsetCommitRequest,
+    producer_id: Option<ProducerId>,
+) -> Commit {
     let mut response = accept_all(&request);
     let mut offsets = Vec::new();
     for (topic, answered) in request.topics.into_iter().zip(&mut response.topics) {
@@ -134,24 +168,40 @@ fn take(cx: &Context<'_>, request: OffsetCommitRequest) -> Commit {
             }
         }
     }
-    Commit { response, offsets }
+    Commit { response, offsets, producer_id }
 }
 
 pub(super) fn on_appended(
     cx: &mut Context<'_>,
     group_id: &str,
     to: RequestId,
-    commit: Commit,
+    mut commit: Commit,
     result: Result<(), ErrorCode>,
 ) {
     let code = result.err().map_or(ErrorCode::None, commit_code);
     if code == ErrorCode::None {
         // The log has the offsets, even if the group was removed meanwhile.
-        for (place, committed) in &commit.offsets {
-            cx.offsets.insert(group_id, place.clone(), committed.clone());
+        for (place, offset) in std::mem::take(&mut commit.offsets) {
+            match commit.producer_id {
+                None => cx.offsets.insert(group_id, place, offset),
+                Some(id) => cx.offsets.transactional.insert(id, name_of(group_id, &place), offset),
+            }
         }
     }
     cx.reply(to, GroupResponse::CommitOffsets(commit.answer(code)));
+}
+
+pub(super) fn on_marker_appended(
+    cx: &mut Context<'_>,
+    to: RequestId,
+    producer_id: ProducerId,
+    end: TransactionEnd,
+    result: Result<(), ErrorCode>,
+) {
+    if result.is_ok() {
+        cx.offsets.end_transaction(producer_id, end);
+    }
+    cx.reply(to, GroupResponse::EndTransaction(result.err().unwrap_or(ErrorCode::None)));
 }
 
 /// As [`client_code`], but if the batch is too large, the commit is to blame.

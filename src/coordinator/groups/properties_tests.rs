@@ -154,6 +154,7 @@ impl World {
                     assert!(!records.is_empty(), "an append has records");
                     self.appends.push_back((token, records));
                 }
+                Effect::AppendTransactional { .. } => panic!("no step is in a transaction"),
                 Effect::Reply { to, response } => {
                     assert!(self.unanswered.remove(&to), "{to:?} was answered twice");
                     if let GroupResponse::JoinGroup(join) = response

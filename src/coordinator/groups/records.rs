@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use protocol::ids::TimestampMs;
+use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, Message, OffsetCommitKey, OffsetCommitValue,
@@ -168,18 +168,35 @@ fn replay_offset(
 ) {
     let place = (key.topic, key.partition);
     match value {
-        Some(value) => {
-            let committed = CommittedOffset {
-                offset: value.offset,
-                leader_epoch: value.leader_epoch,
-                metadata: value.metadata,
-                commit_timestamp: value.commit_timestamp,
-                topic_id: value.topic_id,
-                truncation: value.truncation,
-            };
-            offsets.insert(&key.group, place, committed);
-        }
+        Some(value) => offsets.insert(&key.group, place, committed(value)),
         None => offsets.remove(&key.group, &place),
+    }
+}
+
+/// Applies a record in a transaction, which can only be an offset.
+pub(super) fn replay_in_transaction(
+    offsets: &mut OffsetStore,
+    producer_id: ProducerId,
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(), UnreadableRecord> {
+    let GroupRecord::Offset { key, value: Some(value), .. } = GroupRecord::parse(key, value)?
+    else {
+        return Err(UnreadableRecord::InTransaction(producer_id));
+    };
+    let name = (key.group, key.topic, key.partition);
+    offsets.transactional.insert(producer_id, name, committed(value));
+    Ok(())
+}
+
+fn committed(value: OffsetCommitValue) -> CommittedOffset {
+    CommittedOffset {
+        offset: value.offset,
+        leader_epoch: value.leader_epoch,
+        metadata: value.metadata,
+        commit_timestamp: value.commit_timestamp,
+        topic_id: value.topic_id,
+        truncation: value.truncation,
     }
 }
 

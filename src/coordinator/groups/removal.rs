@@ -13,7 +13,7 @@ use protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::mirrored::partition_id;
 use super::offset_access::Retention;
-use super::offset_store::{CommittedOffset, Place};
+use super::offset_store::{CommittedOffset, Place, name_of};
 use super::{
     Context, GroupMachine, GroupResponse, GroupTimer, Groups, OffsetName, Pending, records,
 };
@@ -73,10 +73,6 @@ impl Removal {
     }
 }
 
-fn name_of(group_id: &str, (topic, partition): &Place) -> OffsetName {
-    (group_id.to_owned(), topic.clone(), *partition)
-}
-
 impl Context<'_> {
     /// Appends the tombstones, or answers at once if there is nothing to remove.
     pub(super) fn remove(&mut self, removal: Removal, answer: RemovalAnswer) {
@@ -87,16 +83,18 @@ impl Context<'_> {
         self.append(records, Pending::Removal { removal, answer });
     }
 
-    /// Offsets whose append is pending, in the order of the appends.
+    /// Offsets that wait for their transaction or their append, in the order of the log.
     pub(super) fn pending_offsets(&self) -> Vec<(OffsetName, &CommittedOffset)> {
         let offsets = self.pending.values().flat_map(|pending| match pending {
             Pending::Offsets { group_id, commit, .. } => commit.offsets(group_id).collect(),
             Pending::Assignment { .. }
             | Pending::EmptyGeneration { .. }
             | Pending::StaticMember { .. }
+            | Pending::Marker { .. }
             | Pending::Removal { .. } => Vec::new(),
         });
-        offsets.collect()
+        let transactional = self.offsets.transactional.iter();
+        transactional.map(|(name, offset)| (name.clone(), offset)).chain(offsets).collect()
     }
 
     fn pending_names(&self) -> BTreeSet<OffsetName> {

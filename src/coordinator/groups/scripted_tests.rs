@@ -8,7 +8,7 @@ use std::fmt::Write;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::offset_commit_request::{
@@ -24,7 +24,7 @@ use uuid::Uuid;
 
 use super::mirrored::FakeMirror;
 use super::*;
-use crate::GOLDEN;
+use crate::{GOLDEN, TransactionalAppend};
 
 const ZEROS: &str = "00000000-0000-0000-0000-00000000000";
 
@@ -79,6 +79,12 @@ impl<'a> Words<'a> {
     }
 }
 
+/// One append.
+enum Batch {
+    Plain(Vec<CoordinatorRecord>),
+    Transactional(TransactionalAppend),
+}
+
 /// The machine, its log and its clock.
 struct Script {
     machine: GroupMachine,
@@ -86,8 +92,8 @@ struct Script {
     now: TimestampMs,
     request: u64,
     fresh: u128,
-    appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
-    committed: Vec<CoordinatorRecord>,
+    appends: VecDeque<(Token, Batch)>,
+    committed: Vec<Batch>,
 }
 
 impl Script {
@@ -146,12 +152,13 @@ impl Script {
     }
 
     fn appended(&mut self, code: &str) -> String {
-        let (token, records) = self.appends.pop_front().expect("an append is pending");
+        let (token, batch) = self.appends.pop_front().expect("an append is pending");
         let result = match code {
             "" => {
-                self.committed.extend(records);
+                self.committed.push(batch);
                 Ok(())
             }
+            "fenced" => Err(ErrorCode::InvalidProducerEpoch),
             "not-leader" => Err(ErrorCode::NotLeaderOrFollower),
             _ => Err(ErrorCode::NotEnoughReplicas),
         };
@@ -163,8 +170,23 @@ impl Script {
         self.machine =
             GroupMachine::new(self.machine.config.clone(), Box::new(self.mirror.clone()));
         self.appends.clear();
-        for record in &self.committed {
-            self.machine.replay(&record.key, record.value.as_ref()).expect("own records");
+        let machine = &mut self.machine;
+        for batch in &self.committed {
+            let replayed = match batch {
+                Batch::Plain(records) => {
+                    records.iter().try_for_each(|it| machine.replay(&it.key, it.value.as_ref()))
+                }
+                Batch::Transactional(TransactionalAppend::Records(producer, records)) => {
+                    records.iter().try_for_each(|it| {
+                        machine.replay_in_transaction(producer.id, &it.key, it.value.as_ref())
+                    })
+                }
+                Batch::Transactional(TransactionalAppend::Marker(marker, _)) => {
+                    machine.replay_marker(marker.producer_id, marker.end);
+                    Ok(())
+                }
+            };
+            replayed.expect("own records");
         }
         let effects = self.machine.on_loaded(self.now);
         self.print(effects)
@@ -177,7 +199,18 @@ impl Script {
                 Effect::Append { records, token } => {
                     writeln!(out, "append {} records as {}", records.len(), token.0)
                         .expect("writing to a String cannot fail");
-                    self.appends.push_back((token, records));
+                    self.appends.push_back((token, Batch::Plain(records)));
+                }
+                Effect::AppendTransactional { append, token } => {
+                    let what = match &append {
+                        TransactionalAppend::Records(producer, records) => {
+                            format!("{} records of producer {}", records.len(), producer.id)
+                        }
+                        TransactionalAppend::Marker(marker, _) => format!("{:?}", marker.end),
+                    };
+                    writeln!(out, "append {what} as {}", token.0)
+                        .expect("writing to a String cannot fail");
+                    self.appends.push_back((token, Batch::Transactional(append)));
                 }
                 Effect::Reply { to, response } => {
                     writeln!(out, "reply to {}: {}", to.0, show(response))
@@ -235,17 +268,9 @@ impl Script {
                 api_version: words.version(5),
             },
             "commit" => commit(words),
-            "fetch" => GroupCommand::FetchOffsets(OffsetFetchRequestGroup {
-                group_id: words.at(0),
-                topics: words.text("topic").map(|name| {
-                    vec![OffsetFetchRequestTopics {
-                        name,
-                        topic_id: words.topic_id(),
-                        partition_indexes: vec![0, 1],
-                    }]
-                }),
-                ..OffsetFetchRequestGroup::default()
-            }),
+            "fetch" => GroupCommand::FetchOffsets(fetch(words)),
+            "fetch-stable" => GroupCommand::FetchStableOffsets(fetch(words)),
+            "marker" => marker(words),
             "list" => GroupCommand::ListGroups(ListGroupsRequest {
                 states_filter: words.list("states"),
                 types_filter: words.list("types"),
@@ -296,6 +321,30 @@ impl Script {
     }
 }
 
+fn fetch(words: &Words<'_>) -> OffsetFetchRequestGroup {
+    let topic = |name| OffsetFetchRequestTopics {
+        name,
+        topic_id: words.topic_id(),
+        partition_indexes: vec![0, 1],
+    };
+    OffsetFetchRequestGroup {
+        group_id: words.at(0),
+        topics: words.text("topic").map(|name| vec![topic(name)]),
+        ..OffsetFetchRequestGroup::default()
+    }
+}
+
+fn marker(words: &Words<'_>) -> GroupCommand {
+    let marker = EndTransactionMarker {
+        end: if words.at(0) == "commit" { TransactionEnd::Commit } else { TransactionEnd::Abort },
+        producer_id: ProducerId(words.number("producer", 0).into()),
+        producer_epoch: ProducerEpoch(0),
+        coordinator_epoch: 0,
+        timestamp: TimestampMs(0),
+    };
+    GroupCommand::EndTransaction { marker, guard: TransactionGuard::None }
+}
+
 fn delete_offsets(words: &Words<'_>) -> GroupCommand {
     let partitions =
         [0, 1].map(|partition_index| OffsetDeleteRequestPartition { partition_index });
@@ -338,7 +387,13 @@ fn commit(words: &Words<'_>) -> GroupCommand {
         }],
         ..OffsetCommitRequest::default()
     };
-    GroupCommand::CommitOffsets { request, api_version: words.version(8) }
+    let id = ProducerId(words.number("producer", -1).into());
+    if id == ProducerId::NONE {
+        return GroupCommand::CommitOffsets { request, api_version: words.version(8) };
+    }
+    let (epoch, guard) = (ProducerEpoch(0), TransactionGuard::None);
+    let producer = TransactionalProducer { id, epoch, guard };
+    GroupCommand::CommitInTransaction { request, producer }
 }
 
 fn timer(words: &Words<'_>) -> GroupTimer {
@@ -398,6 +453,7 @@ fn show(response: GroupResponse) -> String {
                 .collect();
             format!("commit [{}]", codes.join(", "))
         }
+        GroupResponse::EndTransaction(code) => format!("marker {code:?}"),
         GroupResponse::FetchOffsets(fetch) => show_offsets(&fetch),
         GroupResponse::ListGroups(list) => {
             let groups: Vec<String> = list
@@ -430,6 +486,9 @@ fn show_offsets(fetch: &OffsetFetchResponseGroup) -> String {
         .iter()
         .flat_map(|topic| {
             topic.partitions.iter().map(move |p| {
+                if p.error_code != 0 {
+                    return format!("{}-{} {}", topic.name, p.partition_index, code(p.error_code));
+                }
                 format!(
                     "{}-{}={} epoch {} {:?}",
                     topic.name,

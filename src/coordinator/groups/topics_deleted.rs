@@ -13,11 +13,12 @@ use super::{GroupMachine, OffsetName};
 use crate::machine::{Effects, RequestId};
 
 impl GroupMachine {
-    /// The topics with committed offsets: each name with the id it had at the commit.
+    /// The topics with offsets, even uncommitted ones: each name with the id it had at the commit.
     #[must_use]
     pub fn topics_with_offsets(&self) -> BTreeSet<(String, Uuid)> {
-        let offsets = self.offsets.iter();
-        offsets.map(|(_, (topic, _), committed)| (topic.clone(), committed.topic_id)).collect()
+        let committed = self.offsets.iter().map(|(_, (topic, _), offset)| (topic, offset));
+        let pending = self.offsets.transactional.iter().map(|(name, offset)| (&name.1, offset));
+        committed.chain(pending).map(|(topic, offset)| (topic.clone(), offset.topic_id)).collect()
     }
 
     pub(super) fn on_topics_deleted(

@@ -49,6 +49,9 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Append { records, token } => self.appends.push((token, records)),
+                Effect::AppendTransactional { .. } => {
+                    panic!("mirror states are in no transaction")
+                }
                 Effect::Reply { to, response } => self.replies.push((to, response)),
                 Effect::SetTimer { timer, .. } | Effect::CancelTimer { timer } => match timer {},
                 Effect::WriteMarkers { .. } => unreachable!("only transactions have markers"),

@@ -130,6 +130,7 @@ impl World {
         for effect in effects {
             match effect {
                 Effect::Append { records, token } => self.appends.push_back((token, records)),
+                Effect::AppendTransactional { .. } => panic!("its own log is in no transaction"),
                 Effect::Reply { to, response } => {
                     assert_eq!(self.replies.insert(to, response), None, "a second reply");
                 }

@@ -45,11 +45,11 @@ impl PartitionLog {
                 return Ok(duplicate);
             }
             self.assign(append, &mut batches)?;
-            self.check_producers(append.origin, &batches)?;
+            self.check_producers(append, &batches)?;
             self.stage_assigned(append, &batches)
         } else {
             self.check_kept(append, &batches)?;
-            self.check_producers(append.origin, &batches)?;
+            self.check_producers(append, &batches)?;
             self.begin_below_start(&batches[0].header)?;
             self.stage_kept(append, &batches)
         }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::ids::{Offset, TimestampMs};
+use protocol::transaction::TransactionGuard;
 use smallvec::SmallVec;
 
 use super::PartitionLog;
@@ -14,7 +15,7 @@ use super::append::PlacedBatch;
 use crate::aborted::AbortedTransaction;
 use crate::disk::ReadMode;
 use crate::error::Error;
-use crate::lease::Origin;
+use crate::lease::{Append, Origin};
 use crate::open_files::Files;
 use crate::producers::{ProducerSnapshots, ProducerStates};
 use crate::scan::Scan;
@@ -27,11 +28,17 @@ impl PartitionLog {
     /// Checks the batches against what their producers sent before.
     pub(super) fn check_producers(
         &self,
-        origin: Origin,
+        append: &Append,
         placed: &[PlacedBatch],
     ) -> Result<(), Error> {
+        // A state that was rebuilt from a snapshot does not know where the markers are.
+        if let TransactionGuard::Verified { truncations, .. } = append.guard
+            && truncations != self.view.truncations()
+        {
+            return Err(Error::Contended { truncations: self.view.truncations() });
+        }
         self.view.with_producers(|states| {
-            let mut update = states.begin(origin);
+            let mut update = states.begin(append.origin).guarded(append.guard);
             for one in placed {
                 update.add(&one.batch, one.header.base_offset)?;
             }

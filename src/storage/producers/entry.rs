@@ -73,6 +73,12 @@ impl ProducerEntry {
         self.batches.last().map_or(Sequence::NONE, |batch| batch.last_sequence)
     }
 
+    /// Whether it has an open transaction in this epoch.
+    #[must_use]
+    pub fn is_in_transaction(&self, epoch: ProducerEpoch) -> bool {
+        self.epoch == epoch && self.transaction_start.is_some()
+    }
+
     /// The remembered batch, if `header` is a retry of one.
     #[must_use]
     pub fn duplicate(&self, header: &BatchHeader) -> Option<SequencedBatch> {

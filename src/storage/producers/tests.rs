@@ -5,6 +5,7 @@ use std::path::Path;
 use bytes::Bytes;
 use proptest::prelude::*;
 use protocol::batch::BatchBuilder;
+use protocol::transaction::TransactionGuard;
 
 use super::*;
 use crate::disk::Disk;
@@ -47,6 +48,13 @@ impl Log {
         self.append(Origin::Coordinator, &marker(id, epoch, end, 0))
     }
 
+    /// The code that a batch would get under a guard.
+    fn check(&self, guard: TransactionGuard, batch: &RecordBatch) -> Option<ErrorCode> {
+        let origin = if batch.header.is_control() { Origin::Coordinator } else { Origin::Client };
+        let mut update = self.states.begin(origin).guarded(guard);
+        update.add(batch, self.states.end()).err().map(|error| error.code())
+    }
+
     fn stable(&self, high_watermark: i64) -> i64 {
         self.states.last_stable_offset(Offset::ZERO, Offset(high_watermark)).0
     }
@@ -81,6 +89,35 @@ fn reset() -> RecordBatch {
 
 fn parse(bytes: Bytes) -> RecordBatch {
     RecordBatch::parse(bytes).unwrap()
+}
+
+#[test]
+fn a_marker_between_verification_and_append_refuses_the_batch() {
+    let mut log = Log::new();
+    let verified =
+        |log: &Log| TransactionGuard::Verified { log_end: log.states.end(), truncations: 0 };
+    let (guard, batch) = (verified(&log), data(1, 0, 0, 1, true));
+    log.end(2, 0, TransactionEnd::Abort).unwrap();
+    assert_eq!(log.check(guard, &batch), None, "the marker of another producer");
+    log.end(1, 0, TransactionEnd::Abort).unwrap();
+    assert_eq!(log.check(guard, &batch), Some(ErrorCode::InvalidTxnState));
+    assert_eq!(log.check(verified(&log), &batch), None, "verified in the next transaction");
+}
+
+#[test]
+fn with_an_epoch_per_transaction_nothing_late_reaches_the_next_one() {
+    let (mut log, guard) = (Log::new(), TransactionGuard::OwnEpoch);
+    let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(log.check(guard, &data(1, 0, 1, 1, true)), gap, "although it is unknown");
+    log.transactional(1, 0, 0).unwrap();
+    log.end(1, 1, TransactionEnd::Commit).unwrap();
+    let again = marker(1, 1, TransactionEnd::Commit, 0);
+    assert_eq!(log.check(guard, &again), None, "a repeated marker");
+    log.transactional(1, 1, 0).unwrap();
+    let fenced = Some(ErrorCode::InvalidProducerEpoch);
+    assert_eq!(log.check(guard, &again), fenced);
+    assert_eq!(log.check(guard, &data(1, 0, 1, 1, true)), fenced);
+    assert_eq!(log.check(TransactionGuard::None, &again), None, "an operator's abort");
 }
 
 #[test]

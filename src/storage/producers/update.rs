@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
+use protocol::transaction::TransactionGuard;
 use smallvec::SmallVec;
 
 use super::{CompletedTransaction, Error, OpenTransaction, ProducerEntry, ProducerStates};
@@ -18,6 +19,7 @@ pub struct Changes {
     pub(super) entries: BTreeMap<ProducerId, ProducerEntry>,
     pub(super) started: SmallVec<[OpenTransaction; 1]>,
     pub(super) completed: SmallVec<[CompletedTransaction; 1]>,
+    pub(super) markers: SmallVec<[(ProducerId, Offset); 1]>,
     pub(super) reset: bool,
 }
 
@@ -43,12 +45,20 @@ impl Checks {
 pub struct ProducerUpdate<'a> {
     states: &'a ProducerStates,
     checks: Checks,
+    guard: TransactionGuard,
     changes: Changes,
 }
 
 impl<'a> ProducerUpdate<'a> {
     pub(super) fn new(states: &'a ProducerStates, origin: Origin) -> ProducerUpdate<'a> {
-        ProducerUpdate { states, checks: Checks::of(origin), changes: Changes::default() }
+        let (checks, guard) = (Checks::of(origin), TransactionGuard::None);
+        ProducerUpdate { states, checks, guard, changes: Changes::default() }
+    }
+
+    /// Also checks what the guard demands.
+    #[must_use]
+    pub fn guarded(self, guard: TransactionGuard) -> ProducerUpdate<'a> {
+        ProducerUpdate { guard, ..self }
     }
 
     /// Checks the next batch, which will be at `base_offset`. The caller must look for duplicates
@@ -81,7 +91,15 @@ impl<'a> ProducerUpdate<'a> {
         let producer_id = header.producer_id;
         let mut entry = self.entry(producer_id);
         self.check_epoch(producer_id, header.producer_epoch, &entry)?;
-        if self.checks.sequences {
+        if let TransactionGuard::Verified { log_end, .. } = self.guard
+            && let Some(&marker_offset) = self.states.last_markers.get(&producer_id)
+            && marker_offset >= log_end
+        {
+            return Err(Error::TransactionEnded { producer_id, marker_offset });
+        }
+        // An unknown producer may have expired in the middle of its epoch, unless that is new.
+        let is_known = entry.epoch != ProducerEpoch::NONE;
+        if self.checks.sequences && (is_known || self.guard == TransactionGuard::OwnEpoch) {
             check_sequence(header, &entry)?;
         }
         entry.add(header, base_offset);
@@ -135,6 +153,15 @@ impl<'a> ProducerUpdate<'a> {
         let producer_id = header.producer_id;
         let mut entry = self.entry(producer_id);
         self.check_epoch(producer_id, header.producer_epoch, &entry)?;
+        // Without an open transaction, this only repeats the last marker. The highest epoch cannot
+        // be raised.
+        if self.guard == TransactionGuard::OwnEpoch
+            && header.producer_epoch == entry.epoch
+            && entry.transaction_start.is_some()
+            && entry.epoch != ProducerEpoch(i16::MAX)
+        {
+            return Err(Error::LateMarker { producer_id, epoch: entry.epoch });
+        }
         if self.checks.epochs && coordinator_epoch < entry.coordinator_epoch {
             return Err(Error::CoordinatorFenced {
                 producer_id,
@@ -145,6 +172,7 @@ impl<'a> ProducerUpdate<'a> {
         entry.set_epoch(header.producer_epoch);
         entry.coordinator_epoch = coordinator_epoch;
         entry.set_last_timestamp(header);
+        self.changes.markers.push((producer_id, marker_offset));
         if let Some(first_offset) = entry.transaction_start.take() {
             let last_offset = marker_offset;
             self.changes.completed.push(CompletedTransaction {
@@ -196,9 +224,6 @@ impl<'a> ProducerUpdate<'a> {
 }
 
 fn check_sequence(header: &BatchHeader, entry: &ProducerEntry) -> Result<(), Error> {
-    if entry.epoch == ProducerEpoch::NONE {
-        return Ok(());
-    }
     let last_sequence = match entry.epoch == header.producer_epoch {
         true => entry.last_sequence(),
         false => Sequence::NONE,

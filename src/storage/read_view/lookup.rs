@@ -181,11 +181,8 @@ impl ReadView {
     }
 
     /// The aborted transactions with records in `from..to`.
-    pub(crate) fn aborted_transactions(
-        &self,
-        from: Offset,
-        to: Offset,
-    ) -> Vec<AbortedTransaction> {
+    #[must_use]
+    pub fn aborted_transactions(&self, from: Offset, to: Offset) -> Vec<AbortedTransaction> {
         aborted_in(&self.segments.load(), from, to)
     }
 

@@ -116,6 +116,11 @@ fn insufficient(case: &Case) -> BTreeSet<Vec<Right>> {
         let rest = || case.needs.iter().copied().filter(|right| right != needed);
         let suffices = |other: &Operation| match (needed.1, other) {
             (Describe, Read | Write | Delete | Alter) | (DescribeConfigs, AlterConfigs) => true,
+            (Alter, ClusterAction) | (ClusterAction, Alter)
+                if case.request.api_key() == ApiKey::WriteTxnMarkers =>
+            {
+                true
+            }
             // Unlike Kafka's, our brokers use this API to find their controller.
             (Alter, ClusterAction) => case.request.api_key() == ApiKey::DescribeCluster,
             _ => *other == needed.1,

@@ -1,4 +1,4 @@
-//! The cases of the transaction coordinator's APIs. Transactional ids are named like groups.
+//! The cases of the APIs of transactions. Transactional ids are named like groups.
 
 use protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use protocol::messages::*;
@@ -6,7 +6,7 @@ use raft::acl::Operation::*;
 use raft::acl::ResourceType::*;
 
 use super::cases::{Case, Inputs, case, listing, missing};
-use super::{GROUP, build, each};
+use super::{GROUP, TOPIC, build, each};
 
 fn init(transactional_id: &str) -> Case {
     let request = build(|it: &mut InitProducerIdRequest| {
@@ -48,12 +48,44 @@ pub fn cases(of: &Inputs) -> Vec<Case> {
     });
     let end = build(|it: &mut EndTxnRequest| it.transactional_id = missing(GROUP));
     let describe = DescribeTransactionsRequest { transactional_ids: of.groups.clone() };
-    vec![
+    let mut cases = vec![
         init(GROUP),
         add_partitions,
         case(&[(TransactionalId, Write), (Group, Read)], add_offsets),
         case(&[(TransactionalId, Write)], end),
         case(&[(TransactionalId, Describe)], describe),
         listing(GROUP, &[(TransactionalId, Describe)], ListTransactionsRequest::default()),
+    ];
+    cases.extend(writes(of));
+    cases
+}
+
+/// What transactions ask of partitions and group coordinators.
+fn writes(of: &Inputs) -> Vec<Case> {
+    let commit = build(|it: &mut TxnOffsetCommitRequest| {
+        (it.transactional_id, it.group_id) = (missing(GROUP), GROUP.to_owned());
+        each(&mut it.topics, &of.topics, |it, (name, id)| {
+            (it.name, it.topic_id) = (name.clone(), id.0);
+            // A missing partition, so that no transaction coordinator is needed.
+            each(&mut it.partitions, [9], |it, index| it.partition_index = index);
+        });
+    });
+    let describe = build(|it: &mut DescribeProducersRequest| {
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            (it.name, it.partition_indexes) = (name.clone(), vec![0]);
+        });
+    });
+    let markers = build(|it: &mut WriteTxnMarkersRequest| {
+        each(&mut it.markers, [missing(TOPIC)], |it, name| {
+            each(&mut it.topics, [&name], |it, name| {
+                (it.name, it.partition_indexes) = (name.clone(), vec![0]);
+            });
+        });
+    });
+    vec![
+        case(&[(TransactionalId, Write), (Group, Read), (Topic, Read)], commit),
+        case(&[(Topic, Read)], describe),
+        case(&[(Cluster, Alter)], markers.clone()),
+        case(&[(Cluster, ClusterAction)], markers),
     ]
 }
