@@ -133,7 +133,7 @@ def cases():
     return table
 
 
-UNKNOWN_COMPRESSION, INVALID_RECORD, NO_PRODUCER = 76, 87, 49
+UNKNOWN_COMPRESSION, INVALID_RECORD = 76, 87
 
 # Where our code differs from Kafka's, and why: first ours, then Kafka's.
 EXCEPTIONS = {
@@ -150,8 +150,6 @@ EXCEPTIONS = {
     "inner offsets fall": (INVALID_RECORD, 0),
     # Kafka hits a null pointer and never responds.
     "no records field": (INVALID_RECORD, "no answer"),
-    # Transactions are not built yet: a request that names one is refused, whatever its batch.
-    "a transaction's name on a plain batch": (NO_PRODUCER, 0),
 }
 
 
@@ -168,10 +166,11 @@ def outcomes(cluster, topic, sends):
 
 @pytest.fixture(scope="module")
 def clusters(source, single):
-    """The real Kafka, with its transaction coordinator loaded, and the cluster under test."""
-    client = Producer({"bootstrap.servers": source.bootstrap, "transactional.id": "awake",
-                       "log_level": 0})
-    client.init_transactions(20)
+    """The real Kafka and the cluster under test, with their transaction coordinators loaded."""
+    for cluster in source, single:
+        client = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "awake",
+                           "log_level": 0})
+        client.init_transactions(20)
     return source, single
 
 

@@ -25,6 +25,7 @@ use crate::fixture::{Fixture, eventually};
 
 /// Kafka's numbers for resources that have settings.
 pub const TOPIC_CONFIG: i8 = 2;
+pub const BROKER_CONFIG: i8 = 4;
 pub const MIRROR_CONFIG: i8 = 64;
 
 /// The name of the mirror in every test.

@@ -1,0 +1,124 @@
+//! Transactions and mirrors: only its source ends a mirrored transaction, an application goes on
+//! after a failover, and a failback aborts what was open here.
+
+use actors::peers::LinkMode;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{NodeId, TopicIdPartition};
+
+use crate::fixture::{Fixture, eventually};
+use crate::mirror_commands::{MIRROR, MIRROR_CONFIG, Start};
+use crate::producer::{NEWEST, OLDER, Producer, Versions};
+
+const APPLICATION: &str = "application";
+const GROUP: &str = "g";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_fails_over_and_back_with_an_epoch_per_transaction() {
+    fail_over_and_back(NEWEST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_application_fails_over_and_back_with_the_older_protocol() {
+    fail_over_and_back(OLDER).await;
+}
+
+async fn cluster(name: &str) -> Fixture {
+    let settings = [
+        ("mirror.topic.num.partitions", "1"),
+        ("offsets.topic.num.partitions", "1"),
+        ("transaction.state.log.num.partitions", "1"),
+    ];
+    let cluster = Fixture::start(name, 1, LinkMode::Local, &settings).await;
+    cluster.create("local", 1, 1).await;
+    cluster
+}
+
+/// Writes a record to each partition, and an offset for the first.
+async fn process(producer: &mut Producer<'_>, ids: &[TopicIdPartition], value: &str, offset: i64) {
+    if producer.versions.produce <= OLDER.produce {
+        producer.add_group(GROUP).await.unwrap();
+        for id in ids {
+            producer.add(*id).await.unwrap();
+        }
+    }
+    for id in ids {
+        producer.send(*id, value).await.unwrap();
+    }
+    producer.send_offset(GROUP, ids[0], offset).await.unwrap();
+}
+
+async fn wait_until_equal(one: &Fixture, other: &Fixture) {
+    let log = |cluster: &Fixture| cluster.log(NodeId(1), "t");
+    eventually("both clusters hold the same", async || log(one) == log(other)).await;
+}
+
+async fn fail_over_and_back(versions: Versions) {
+    let (mut old, mut new) = tokio::join!(cluster("old"), cluster("new"));
+    old.create("t", 1, 1).await;
+    let (id, local) = (old.id("t", 0), old.id("local", 0));
+    let mut first = Producer::start(&old, APPLICATION, versions).await;
+    process(&mut first, &[id, local], "committed", 1).await;
+    first.end(true).await.unwrap();
+    process(&mut first, &[id, local], "open", 2).await;
+
+    new.create_mirror(&old.cluster.bootstrap()).await;
+    new.set(MIRROR_CONFIG, MIRROR, "mirror.groups.sync.interval.ms", Some("100")).await;
+    new.start_mirroring("t").await;
+    wait_until_equal(&old, &new).await;
+    nothing_local_touches_a_mirror_topic(&new, id, &first).await;
+    eventually("an offset is copied", async || new.offset_of(GROUP, id, true).await != Ok(-1))
+        .await;
+    assert_eq!(new.offset_of(GROUP, id, true).await, Ok(1), "only the committed one");
+
+    // The failover. At the old cluster, the transaction stays open and grows.
+    new.stop_mirroring("t").await;
+    new.wait_for_mirror_state("t", 0, "STOPPED").await;
+    first.send(id, "not copied").await.unwrap();
+    let mut second = Producer::start(&new, APPLICATION, versions).await;
+    process(&mut second, &[id], "after the failover", 2).await;
+    second.end(true).await.unwrap();
+    let mut values = vec!["committed", "after the failover"];
+    new.wait_for_committed(id, &values).await;
+
+    // The failback. Uncommitted records are no loss that the operator would have to accept.
+    old.create_mirror(&new.cluster.bootstrap()).await;
+    let how = Start { keep_local_records: true, validate_only: true };
+    assert_eq!(old.start_as(MIRROR, "t", how).await.records_to_cut, 0);
+    assert_eq!(
+        old.start_as(MIRROR, "t", Start { validate_only: false, ..how }).await.error_code,
+        0
+    );
+    wait_until_equal(&old, &new).await;
+    old.wait_for_committed(id, &values).await;
+    old.wait_for_committed(local, &["committed"]).await;
+    eventually("the offset is stable", async || old.offset_of(GROUP, id, true).await.is_ok())
+        .await;
+    assert_eq!(first.send(local, "fenced").await, Err(ErrorCode::InvalidProducerEpoch));
+    assert!(first.end(true).await.is_err());
+
+    let mut third = Producer::start(&old, APPLICATION, versions).await;
+    old.stop_mirroring("t").await;
+    old.wait_for_mirror_state("t", 0, "STOPPED").await;
+    process(&mut third, &[id, local], "home", 3).await;
+    third.end(true).await.unwrap();
+    values.push("home");
+    old.wait_for_committed(id, &values).await;
+    old.wait_for_committed(local, &["committed", "home"]).await;
+    new.wait_for_committed(id, &values[..2]).await;
+    tokio::join!(old.cluster.stop(), new.cluster.stop());
+}
+
+async fn nothing_local_touches_a_mirror_topic(
+    here: &Fixture,
+    id: TopicIdPartition,
+    remote: &Producer<'_>,
+) {
+    let (open, log) = (here.open_transactions(id).await, here.log(NodeId(1), "t"));
+    assert_eq!(open, [(remote.id, 2)]);
+    let refused = ErrorCode::PolicyViolation;
+    assert_eq!(here.write_marker(id, remote.abort_marker()).await, Err(refused));
+    let mut producer = Producer::start(here, APPLICATION, remote.versions).await;
+    assert_eq!(producer.add(id).await, Err(refused));
+    assert_eq!(producer.send(id, "refused").await, Err(refused));
+    assert_eq!((here.open_transactions(id).await, here.log(NodeId(1), "t")), (open, log));
+}
