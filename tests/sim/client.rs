@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use actors::connection::apis;
 use actors::connection::broker::Broker;
+use actors::connection::context::RequestContext;
+use actors::connection::started_request::Answer;
 use actors::controller_client::{Forwarding, forward};
 use actors::entropy::Entropy;
-use actors::peers::PeerService;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{
@@ -62,6 +64,11 @@ impl Client {
         self.trace.note(&format!("{}: {text}", self.name));
     }
 
+    /// A node, if it runs.
+    pub fn node(&self, node: NodeId) -> Option<Arc<Broker>> {
+        self.running.lock().unwrap().get(&node).cloned()
+    }
+
     /// Any running node; waits until one runs.
     pub async fn any_node(&self) -> Arc<Broker> {
         loop {
@@ -97,14 +104,22 @@ impl Client {
 
     /// Calls a node. `None` without a connection, or without a response in time.
     pub async fn call(&self, node: NodeId, request: impl Into<Request>) -> Option<Response> {
+        let request = request.into();
+        self.call_in(*request.api_key().versions().end(), node, request).await
+    }
+
+    /// Like [`Client::call`], in a version that may not be the newest.
+    pub async fn call_in(&self, version: i16, node: NodeId, request: Request) -> Option<Response> {
         let pause = Duration::from_millis(self.random.next_u64() % 4);
         tokio::time::sleep(pause).await;
-        let broker = self.running.lock().unwrap().get(&node).cloned()?;
-        if !is_open(&broker) {
-            return None;
-        }
-        let request = request.into();
-        let serve = Arc::clone(&broker).serve(NO_NODE, request, Default::default());
+        let broker = self.node(node).filter(|broker| is_open(broker))?;
+        let context = RequestContext::of_peer(Arc::clone(&broker), NO_NODE, version);
+        let serve = Box::pin(async {
+            match apis::begin(context, request).await.finish().await {
+                Answer::Response(response) => Some(response),
+                Answer::Nothing | Answer::Close => None,
+            }
+        });
         tokio::select! {
             biased;
             () = broker.host.stopped.cancelled() => None,

@@ -34,3 +34,4 @@ mod new_controller;
 mod power_loss;
 mod settings;
 mod silent_broker;
+mod transactions;
