@@ -88,6 +88,11 @@ pub fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
+/// A duration in milliseconds, capped at what the protocol can carry.
+pub(crate) fn wire_millis(duration: Duration) -> i32 {
+    i32::try_from(millis(duration)).unwrap_or(i32::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -13,9 +13,9 @@ pub mod coordinator_shard;
 pub mod shard_machine;
 
 mod appends;
+mod current_image;
 mod load;
 mod markers;
-mod mirrored;
 mod stale;
 mod timers;
 

@@ -7,7 +7,7 @@ use raft::acl::{Operation, ResourceType};
 use super::authorization::{self, Rule, authorize, controller};
 use super::await_topics::await_topics;
 use super::context::RequestContext;
-use super::groups::{deletion, offsets, txn_offsets};
+use super::groups::{consumer, deletion, offsets, txn_offsets};
 use super::link;
 use super::listener_purpose::ListenerPurpose;
 use super::mirrors::summary::Summary;
@@ -188,6 +188,11 @@ apis! {
         SyncGroup, Clients, Groups(Read): groups::sync(&context, request).await;
         Heartbeat, Clients, Groups(Read): groups::heartbeat(&context, request).await;
         LeaveGroup, Clients, Groups(Read): groups::leave(&context, request).await;
+        // Both also need DESCRIBE on the topics that they name.
+        ConsumerGroupHeartbeat, Clients, Groups(Read):
+            consumer::heartbeat(&context, request).await;
+        ConsumerGroupDescribe, Clients, Groups(Describe):
+            consumer::describe(&context, request).await;
         // Or DESCRIBE on the cluster.
         ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;

@@ -5,6 +5,7 @@
 //! Joins and syncs wait for other members. They end with their connection, or at a deadline long
 //! after the rebalance should have finished.
 
+pub mod consumer;
 pub mod deletion;
 pub mod offsets;
 pub mod txn_offsets;
@@ -59,16 +60,20 @@ fn check_group_id(group_id: &str) -> Result<(), ErrorCode> {
     if group_id.is_empty() { Err(ErrorCode::InvalidGroupId) } else { Ok(()) }
 }
 
+fn client_identity(context: &RequestContext) -> ClientIdentity {
+    ClientIdentity {
+        id: context.client_id.clone().unwrap_or_default(),
+        host: context.client_host.to_string(),
+    }
+}
+
 /// Handles a JoinGroup request.
 pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
     let timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;
-    let client = ClientIdentity {
-        id: context.client_id.clone().unwrap_or_default(),
-        host: context.client_host.to_string(),
-    };
+    let client = client_identity(context);
     let fresh_id = context.broker.host.entropy.next_uuid();
     let api_version = context.version;
     let command = GroupCommand::JoinGroup { request, api_version, client, fresh_id };

@@ -219,6 +219,13 @@ impl RefusedPart {
                     (out.group_id, out.error_code) = (id, code);
                 });
             }),
+            Request::ConsumerGroupDescribe(it) => {
+                build(|out: &mut ConsumerGroupDescribeResponse| {
+                    each(it.group_ids, &mut out.groups, |id, out| {
+                        (out.group_id, out.error_code) = (id, code);
+                    });
+                })
+            }
             Request::DeleteGroups(it) => build(|out: &mut DeleteGroupsResponse| {
                 each(it.groups_names, &mut out.results, |id, out| {
                     (out.group_id, out.error_code) = (id, code);
@@ -348,6 +355,7 @@ pub(super) fn merge(mut response: Response, more: Response) -> Response {
         }
         (FindCoordinator(to), FindCoordinator(more)) => to.coordinators.extend(more.coordinators),
         (DescribeGroups(to), DescribeGroups(more)) => to.groups.extend(more.groups),
+        (ConsumerGroupDescribe(to), ConsumerGroupDescribe(more)) => to.groups.extend(more.groups),
         (DeleteGroups(to), DeleteGroups(more)) => to.results.extend(more.results),
         // Requests of the other APIs are never split.
         _ => {}

@@ -35,8 +35,15 @@ pub fn filters(api: ApiKey) -> &'static [&'static str] {
         OffsetCommit | TxnOffsetCommit | OffsetFetch | OffsetDelete => {
             &["topic", "partition", "group"]
         }
-        FindCoordinator | JoinGroup | SyncGroup | Heartbeat | LeaveGroup | DescribeGroups
-        | DeleteGroups => &["group"],
+        FindCoordinator
+        | JoinGroup
+        | SyncGroup
+        | Heartbeat
+        | LeaveGroup
+        | DescribeGroups
+        | DeleteGroups
+        | ConsumerGroupHeartbeat
+        | ConsumerGroupDescribe => &["group"],
         _ => &[],
     }
 }
@@ -226,6 +233,8 @@ pub(super) fn select(
         }
         Request::DescribeGroups(it) => retain(&mut it.groups, |id| keep(group(id))),
         Request::DeleteGroups(it) => retain(&mut it.groups_names, |id| keep(group(id))),
+        Request::ConsumerGroupDescribe(it) => retain(&mut it.group_ids, |id| keep(group(id))),
+        Request::ConsumerGroupHeartbeat(it) => keep(group(&it.group_id)),
         Request::JoinGroup(it) => keep(group(&it.group_id)),
         Request::SyncGroup(it) => keep(group(&it.group_id)),
         Request::Heartbeat(it) => keep(group(&it.group_id)),

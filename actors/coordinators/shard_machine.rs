@@ -2,8 +2,8 @@
 //! which command removes its stale data.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use coordinator::groups::{Assignor, ConsumerLimits};
 use coordinator::transactions::TransactionLimits;
 use coordinator::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
@@ -13,9 +13,9 @@ use coordinator::{
 use ractor::Message;
 
 use super::ShardKind;
-use super::mirrored::CurrentImage;
+use super::current_image::CurrentImage;
 use super::stale::{self, Stale};
-use crate::clock::millis;
+use crate::clock::wire_millis;
 use crate::host::Host;
 
 /// A state machine that a shard can run.
@@ -40,20 +40,34 @@ impl ShardMachine for GroupMachine {
 
     fn start(host: &Arc<Host>) -> GroupMachine {
         let groups = &host.config.groups;
+        let consumer = ConsumerLimits {
+            group_size_max: groups.consumer.max_size,
+            assignors: groups
+                .consumer
+                .assignors
+                .iter()
+                .filter_map(|it| Assignor::named(it))
+                .collect(),
+            allows_upgrade: groups.consumer.migration_policy.allows_upgrade(),
+            allows_downgrade: groups.consumer.migration_policy.allows_downgrade(),
+            regex_refresh_interval_ms: wire_millis(groups.consumer.regex_refresh_interval),
+        };
         let limits = GroupLimits {
-            session_timeout_min_ms: as_millis(groups.min_session_timeout),
-            session_timeout_max_ms: as_millis(groups.max_session_timeout),
-            initial_rebalance_delay_ms: as_millis(groups.initial_rebalance_delay),
+            session_timeout_min_ms: wire_millis(groups.min_session_timeout),
+            session_timeout_max_ms: wire_millis(groups.max_session_timeout),
+            initial_rebalance_delay_ms: wire_millis(groups.initial_rebalance_delay),
             group_size_max: groups.max_size,
             offset_metadata_bytes_max: groups.offset_metadata_max_bytes,
             offsets_retention_ms: i64::try_from(groups.offsets_retention.as_millis())
                 .unwrap_or(i64::MAX),
-            offsets_retention_check_interval_ms: as_millis(
+            offsets_retention_check_interval_ms: wire_millis(
                 groups.offsets_retention_check_interval,
             ),
+            consumer,
             ..GroupLimits::default()
         };
-        GroupMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
+        let image = || Box::new(CurrentImage(Arc::clone(host)));
+        GroupMachine::new(limits, image(), image())
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
@@ -87,9 +101,9 @@ impl ShardMachine for TransactionMachine {
     fn start(host: &Arc<Host>) -> TransactionMachine {
         let config = &host.config.transactions;
         let limits = TransactionLimits {
-            timeout_max_ms: as_millis(config.max_timeout),
-            id_expiration_ms: as_millis(config.id_expiration),
-            expiry_check_interval_ms: as_millis(config.expiry_check_interval),
+            timeout_max_ms: wire_millis(config.max_timeout),
+            id_expiration_ms: wire_millis(config.id_expiration),
+            expiry_check_interval_ms: wire_millis(config.expiry_check_interval),
         };
         TransactionMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
     }
@@ -101,9 +115,4 @@ impl ShardMachine for TransactionMachine {
     fn is_stale_left(_response: &TransactionResponse) -> bool {
         false
     }
-}
-
-/// A duration in milliseconds, capped at what the protocol can carry.
-fn as_millis(duration: Duration) -> i32 {
-    i32::try_from(millis(duration)).unwrap_or(i32::MAX)
 }

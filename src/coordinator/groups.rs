@@ -1,6 +1,9 @@
-//! The group coordinator of one partition of `__consumer_offsets`: the classic group protocol and
-//! committed offsets. Owns the commands and the shard's state; each request has its own file.
+//! The group coordinator of one partition of `__consumer_offsets`: classic groups, consumer groups
+//! and committed offsets. Owns the shard's state; each request has its own file.
 
+mod cluster_metadata;
+mod commands;
+mod consumer;
 mod group;
 mod join;
 mod listing;
@@ -21,28 +24,21 @@ mod sync;
 mod topics_deleted;
 mod transactional_offsets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use protocol::control::{EndTransactionMarker, TransactionEnd};
+use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TimestampMs};
-use protocol::messages::describe_groups_response::DescribedGroup;
-use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
-    SyncGroupResponse,
-};
-use protocol::transaction::TransactionGuard;
-use uuid::Uuid;
+use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
 use crate::machine::{
-    CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, TransactionalProducer,
-    UnreadableRecord,
+    CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
+pub use cluster_metadata::{ClusterMetadata, GroupTiming};
+pub use commands::{ClientIdentity, GroupCommand, GroupResponse};
+pub use consumer::{Assignor, ConsumerHeartbeat, ConsumerLimits, RegexMatches};
+use consumer::{ConsumerGroup, Journal};
 use group::{Group, GroupState, Member};
 use join::Join;
 pub use mirrored::MirroredPartitions;
@@ -70,6 +66,8 @@ pub struct GroupLimits {
     pub offsets_retention_check_interval_ms: i32,
     /// How long a new member may wait for its first response. Only after that can it heartbeat.
     pub new_member_timeout_ms: i32,
+    /// The limits of consumer groups.
+    pub consumer: ConsumerLimits,
 }
 
 impl Default for GroupLimits {
@@ -83,126 +81,9 @@ impl Default for GroupLimits {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             offsets_retention_check_interval_ms: 10 * 60 * 1_000,
             new_member_timeout_ms: 300_000,
+            consumer: ConsumerLimits::default(),
         }
     }
-}
-
-/// The sender of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientIdentity {
-    /// The client id in the request's header; empty if there is none.
-    pub id: String,
-    /// The peer's address as Kafka shows it, with a leading `/`.
-    pub host: String,
-}
-
-/// A request to a group coordinator. The caller has already checked permissions and topics.
-#[derive(Clone, Debug, PartialEq)]
-pub enum GroupCommand {
-    /// JoinGroup.
-    JoinGroup {
-        /// The request.
-        request: JoinGroupRequest,
-        /// Its version: from 4 on a new member first gets an id, from 9 on a leader can be asked
-        /// to skip the assignment.
-        api_version: i16,
-        /// The sender.
-        client: ClientIdentity,
-        /// A fresh random id, in case a member id must be generated.
-        fresh_id: Uuid,
-    },
-    /// SyncGroup.
-    SyncGroup(SyncGroupRequest),
-    /// Heartbeat.
-    Heartbeat(HeartbeatRequest),
-    /// LeaveGroup.
-    LeaveGroup {
-        /// The request.
-        request: LeaveGroupRequest,
-        /// Its version: below 3 it names one member at the top level.
-        api_version: i16,
-    },
-    /// OffsetCommit for partitions that exist; each topic has its name and its id.
-    CommitOffsets {
-        /// The request.
-        request: OffsetCommitRequest,
-        /// Its version: from 9 on a missing group has a code of its own.
-        api_version: i16,
-    },
-    /// TxnOffsetCommit, in the form of `CommitOffsets` and with the response and the codes of its
-    /// newest version.
-    CommitInTransaction {
-        /// The offsets.
-        request: OffsetCommitRequest,
-        /// Whose transaction it is.
-        producer: TransactionalProducer,
-    },
-    /// WriteTxnMarkers: commits or discards the offsets of a transaction.
-    EndTransaction {
-        /// The marker.
-        marker: EndTransactionMarker,
-        /// What the log checks.
-        guard: TransactionGuard,
-    },
-    /// OffsetFetch of one group; [`offset_fetch`] splits requests for several. Each topic has its
-    /// name and its id, which is nil if the topic does not exist.
-    FetchOffsets(OffsetFetchRequestGroup),
-    /// Like `FetchOffsets`, but an offset that an open transaction may change is an error (KIP-447).
-    FetchStableOffsets(OffsetFetchRequestGroup),
-    /// ListGroups: this shard's part of the response.
-    ListGroups(ListGroupsRequest),
-    /// DescribeGroups: one group.
-    DescribeGroup {
-        /// The group.
-        group_id: String,
-        /// The request's version: from 6 on a missing group is an error.
-        api_version: i16,
-    },
-    /// DeleteGroups: one group.
-    DeleteGroup {
-        /// The group.
-        group_id: String,
-    },
-    /// OffsetDelete.
-    DeleteOffsets(OffsetDeleteRequest),
-    /// Topics were deleted: their offsets are removed.
-    TopicsDeleted {
-        /// Their names and ids.
-        topics: BTreeSet<(String, Uuid)>,
-        /// Later commits stay: they belong to a topic that came back under the same id, as mirror
-        /// topics do.
-        until: TimestampMs,
-    },
-}
-
-/// A group coordinator's response; one variant per command.
-#[derive(Clone, Debug, PartialEq)]
-pub enum GroupResponse {
-    /// To JoinGroup.
-    JoinGroup(JoinGroupResponse),
-    /// To SyncGroup.
-    SyncGroup(SyncGroupResponse),
-    /// To Heartbeat.
-    Heartbeat(HeartbeatResponse),
-    /// To LeaveGroup.
-    LeaveGroup(LeaveGroupResponse),
-    /// To CommitOffsets.
-    CommitOffsets(OffsetCommitResponse),
-    /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
-    EndTransaction(ErrorCode),
-    /// To FetchOffsets.
-    FetchOffsets(OffsetFetchResponseGroup),
-    /// To ListGroups.
-    ListGroups(ListGroupsResponse),
-    /// To DescribeGroup.
-    DescribeGroup(DescribedGroup),
-    /// To DeleteGroup.
-    DeleteGroup(ErrorCode),
-    /// To DeleteOffsets.
-    DeleteOffsets(OffsetDeleteResponse),
-    /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
-    /// retries.
-    TopicsDeleted(ErrorCode),
 }
 
 /// The timers of a group coordinator.
@@ -225,6 +106,18 @@ pub enum GroupTimer {
         /// The group.
         group_id: String,
     },
+    /// A member of a consumer group did not revoke its partitions, rejoin or sync in time.
+    Rebalance {
+        /// The group.
+        group_id: String,
+        /// The member.
+        member_id: String,
+    },
+    /// Time to repeat a consumer group's failed append.
+    Retry {
+        /// The group.
+        group_id: String,
+    },
     /// Time to look for expired offsets.
     Expiry,
 }
@@ -242,6 +135,8 @@ enum Pending {
     EmptyGeneration { leave: Option<LeaveAnswer> },
     /// A static member returned under a new id, and nothing else changed.
     StaticMember { group_id: String, old: Box<Member>, new_id: String, answer: JoinAnswer },
+    /// The changes of a consumer group.
+    Journal { group_id: String },
     /// Committed offsets.
     Offsets { group_id: String, to: RequestId, commit: Commit },
     /// The end of a transaction.
@@ -280,29 +175,34 @@ impl LeaveAnswer {
 pub struct GroupMachine {
     config: GroupLimits,
     mirrored: Box<dyn MirroredPartitions>,
+    metadata: Box<dyn ClusterMetadata>,
     groups: Groups,
     offsets: OffsetStore,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
 }
 
-/// The groups that have or had members.
+/// The groups that have or had members. No id is in use for both kinds.
 #[derive(Debug, Default)]
 struct Groups {
     classic: BTreeMap<String, Group>,
+    consumer: BTreeMap<String, ConsumerGroup>,
+    /// Only for groups whose records are out of date.
+    journals: BTreeMap<String, Journal>,
 }
 
 impl Groups {
     fn contains(&self, group_id: &str) -> bool {
-        self.classic.contains_key(group_id)
+        self.classic.contains_key(group_id) || self.consumer.contains_key(group_id)
     }
 
     fn ids(&self) -> impl Iterator<Item = &String> {
-        self.classic.keys()
+        self.classic.keys().chain(self.consumer.keys())
     }
 
     fn has_members(&self, group_id: &str) -> bool {
         self.classic.get(group_id).is_some_and(|group| group.state != GroupState::Empty)
+            || self.consumer.get(group_id).is_some_and(|group| !group.is_empty())
     }
 
     fn generation(&self, group_id: &str) -> i32 {
@@ -335,6 +235,7 @@ struct Context<'a> {
     now: TimestampMs,
     config: &'a GroupLimits,
     mirrored: &'a dyn MirroredPartitions,
+    metadata: &'a dyn ClusterMetadata,
     offsets: &'a mut OffsetStore,
     pending: &'a mut BTreeMap<Token, Pending>,
     last_token: &'a mut u64,
@@ -382,10 +283,15 @@ impl Context<'_> {
 impl GroupMachine {
     /// An empty machine.
     #[must_use]
-    pub fn new(config: GroupLimits, mirrored: Box<dyn MirroredPartitions>) -> GroupMachine {
+    pub fn new(
+        config: GroupLimits,
+        mirrored: Box<dyn MirroredPartitions>,
+        metadata: Box<dyn ClusterMetadata>,
+    ) -> GroupMachine {
         GroupMachine {
             config,
             mirrored,
+            metadata,
             groups: Groups::default(),
             offsets: OffsetStore::default(),
             pending: BTreeMap::new(),
@@ -395,9 +301,10 @@ impl GroupMachine {
 
     /// Splits the shard's state, so that a group and the rest can change together.
     fn split(&mut self, now: TimestampMs) -> (&mut Groups, Context<'_>) {
-        let GroupMachine { config, mirrored, groups, offsets, pending, last_token } = self;
-        let (mirrored, out) = (&**mirrored, Vec::new());
-        (groups, Context { now, config, mirrored, offsets, pending, last_token, out })
+        let GroupMachine { config, mirrored, metadata, groups, offsets, pending, last_token } =
+            self;
+        let (mirrored, metadata, out) = (&**mirrored, &**metadata, Vec::new());
+        (groups, Context { now, config, mirrored, metadata, offsets, pending, last_token, out })
     }
 
     /// The committed offsets of a group: topic, partition, offset. For tests and diagnosis.
@@ -410,6 +317,7 @@ impl GroupMachine {
     fn on_group_appended(
         &mut self,
         now: TimestampMs,
+        token: Token,
         pending: Pending,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
@@ -428,6 +336,9 @@ impl GroupMachine {
             Pending::StaticMember { group_id, old, new_id, answer } => {
                 let group = groups.classic.get_mut(&group_id);
                 join::on_static_member_appended(group, &mut cx, *old, &new_id, answer, result);
+            }
+            Pending::Journal { group_id } => {
+                groups.on_journal_appended(&mut cx, &group_id, token, result)
             }
             Pending::Offsets { group_id, to, commit } => {
                 offsets::on_appended(&mut cx, &group_id, to, commit, result);
@@ -449,6 +360,9 @@ impl Machine for GroupMachine {
     type Timer = GroupTimer;
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
+        if self.groups.replay_consumer(key, value)? {
+            return Ok(());
+        }
         records::replay(&mut self.groups, &mut self.offsets, key, value)
     }
 
@@ -473,6 +387,7 @@ impl Machine for GroupMachine {
                 cx.set_timer(group.member_timer(&member.id), member.session_timeout_ms);
             }
         }
+        groups.start_consumer_groups(&mut cx);
         cx.out
     }
 
@@ -491,6 +406,16 @@ impl Machine for GroupMachine {
             GroupCommand::Heartbeat(body) => self.on_heartbeat(now, request, &body),
             GroupCommand::LeaveGroup { request: body, api_version } => {
                 self.on_leave(now, request, &body, api_version)
+            }
+            GroupCommand::ConsumerHeartbeat(body) => {
+                self.on_consumer_heartbeat(now, request, *body)
+            }
+            GroupCommand::DescribeConsumerGroup { group_id } => {
+                let group = self.describe_consumer_group(now, group_id);
+                vec![Effect::Reply {
+                    to: request,
+                    response: GroupResponse::DescribeConsumerGroup(group),
+                }]
             }
             GroupCommand::CommitOffsets { request: body, api_version } => {
                 self.on_commit(now, request, body, api_version, None)
@@ -534,7 +459,7 @@ impl Machine for GroupMachine {
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         match self.pending.remove(&token) {
-            Some(pending) => self.on_group_appended(now, pending, result),
+            Some(pending) => self.on_group_appended(now, token, pending, result),
             None => Vec::new(),
         }
     }
@@ -545,7 +470,17 @@ impl Machine for GroupMachine {
             GroupTimer::Member { group_id, member_id } => {
                 if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_member_timeout(&mut cx, &member_id);
+                } else {
+                    groups.expel(&mut cx, &group_id, &member_id);
                 }
+                group_id
+            }
+            GroupTimer::Rebalance { group_id, member_id } => {
+                groups.on_rebalance_timeout(&mut cx, &group_id, &member_id);
+                group_id
+            }
+            GroupTimer::Retry { group_id } => {
+                groups.on_retry_timeout(&mut cx, &group_id);
                 group_id
             }
             GroupTimer::Join { group_id } => {
@@ -576,9 +511,14 @@ impl Machine for GroupMachine {
                 member.answer_waiting(&mut cx, code);
             }
         }
+        for journal in groups.journals.values_mut() {
+            journal.refuse_all(&mut cx, code);
+        }
         for pending in pending.into_values() {
             match pending {
-                Pending::Assignment { .. } | Pending::EmptyGeneration { leave: None } => {}
+                Pending::Assignment { .. }
+                | Pending::Journal { .. }
+                | Pending::EmptyGeneration { leave: None } => {}
                 Pending::EmptyGeneration { leave: Some(answer) } => {
                     answer.after(Err(code), &mut cx);
                 }

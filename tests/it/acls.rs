@@ -135,6 +135,40 @@ fn produce_code(response: Option<Response>) -> i16 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
+    let fixture = secured("acl-regex", 1, LinkMode::Local, &[]).await;
+    fixture.create(TOPIC, 1, 1).await;
+    fixture.create("other", 1, 1).await;
+    let lookup =
+        FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()], ..Default::default() };
+    let _: FindCoordinatorResponse = fixture.ask(1, lookup).await;
+    grant(&fixture, "alice", &[(Group, Read)]).await;
+    grant(&fixture, "bob", &[(Group, Describe)]).await;
+    let [alice, bob] = ["alice", "bob"].map(|user| caller(fixture.any(), user, false));
+    let join = build(|it: &mut ConsumerGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.rebalance_timeout_ms) = (GROUP.into(), "a".into(), 60_000);
+        (it.subscribed_topic_regex, it.topic_partitions) = (Some("o.*".into()), Some(Vec::new()));
+    });
+    let is_assigned = async |expected: &[_]| {
+        let response = call(&alice, 1, join.clone().into()).await.unwrap();
+        let assignment = ConsumerGroupHeartbeatResponse::try_from(response).unwrap().assignment;
+        assignment.is_some_and(|it| it.topic_partitions.iter().map(|it| &it.topic_id).eq(expected))
+    };
+    eventually("a member without topics", async || is_assigned(&[]).await).await;
+    grant(&fixture, "alice", &[(Topic, Describe)]).await;
+    let allowed = [fixture.id(TOPIC, 0).topic_id.0];
+    eventually("only the allowed topic", async || is_assigned(&allowed).await).await;
+
+    let describe =
+        ConsumerGroupDescribeRequest { group_ids: vec![GROUP.into()], ..Default::default() };
+    for (user, code, members) in [(&alice, 0, 1), (&bob, 29, 0)] {
+        let response = call(user, 1, describe.clone().into()).await.unwrap();
+        let group = ConsumerGroupDescribeResponse::try_from(response).unwrap().groups.remove(0);
+        assert_eq!((group.error_code, group.members.len()), (code, members));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_connections_and_fetch_sessions_lose_revoked_rights() {
     let fixture = secured("acl-revoked", 1, LinkMode::Local, &[]).await;
     fixture.create(TOPIC, 1, 1).await;

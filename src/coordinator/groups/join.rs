@@ -70,7 +70,7 @@ impl Join {
         }
     }
 
-    fn member(&self, id: String) -> Member {
+    pub(super) fn member(&self, id: String) -> Member {
         // A member outlives its request: a slice of that would keep the whole frame in memory.
         let copied = |(name, metadata): (String, Bytes)| (name, Bytes::copy_from_slice(&metadata));
         Member {
@@ -87,6 +87,13 @@ impl Join {
         }
     }
 
+    /// Whether the sender must first get a member id, and then join again with it.
+    pub(super) fn needs_member_id(&self) -> bool {
+        self.request.member_id.is_empty()
+            && self.request.group_instance_id.is_none()
+            && self.api_version >= KNOWN_MEMBER_VERSION
+    }
+
     fn new_id(&self) -> String {
         let front = self.request.group_instance_id.as_ref().unwrap_or(&self.client.id);
         format!("{front}-{}", self.fresh_id)
@@ -101,8 +108,14 @@ impl GroupMachine {
             join.refuse(&mut cx, code);
             return cx.out;
         }
-        let group_is_new = !groups.contains(&group_id) && !cx.offsets.has_group(&group_id);
+        if groups.consumer.get(&group_id).is_some_and(|group| !group.is_empty()) {
+            groups.join_consumer_group(&mut cx, &join);
+            return cx.out;
+        }
+        let group_is_new = groups.consumer.contains_key(&group_id)
+            || !(groups.contains(&group_id) || cx.offsets.has_group(&group_id));
         if join.request.member_id.is_empty() {
+            groups.delete_consumer_group(&mut cx, &group_id);
             groups.classic.entry(group_id.clone()).or_insert_with(|| Group::new(&group_id, now));
         }
         match groups.classic.get_mut(&group_id) {
@@ -172,7 +185,7 @@ impl Group {
         if let Some(old_id) = instance_id.and_then(|id| self.static_members.get(id)).cloned() {
             return self.rejoin_static(cx, &join, &old_id, new_id);
         }
-        if instance_id.is_none() && join.api_version >= KNOWN_MEMBER_VERSION {
+        if join.needs_member_id() {
             self.pending_members.insert(new_id.clone());
             cx.set_timer(self.member_timer(&new_id), join.request.session_timeout_ms);
             let response = refusal(join.api_version, &new_id, ErrorCode::MemberIdRequired);

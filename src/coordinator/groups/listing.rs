@@ -11,10 +11,12 @@ use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use super::GroupMachine;
+use super::consumer::PROTOCOL_TYPE;
 use super::group::{Group, GroupState};
 
-/// The type of all groups here, as named in the types filter.
+/// The types of groups, as named in the types filter.
 const CLASSIC: &str = "classic";
+const CONSUMER: &str = "consumer";
 
 /// The first version in which a missing group is an error (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
@@ -24,7 +26,23 @@ impl GroupMachine {
     fn classic_group(&self, group_id: &str) -> Option<Cow<'_, Group>> {
         self.groups.classic.get(group_id).map(Cow::Borrowed).or_else(|| {
             let empty = || Cow::Owned(Group::new(group_id, TimestampMs::NONE));
-            self.offsets.has_group(group_id).then(empty)
+            (self.offsets.has_group(group_id) && !self.groups.contains(group_id)).then(empty)
+        })
+    }
+
+    fn listed(&self, group_id: &str) -> Option<ListedGroup> {
+        let (protocol_type, state, group_type) = match self.groups.consumer.get(group_id) {
+            Some(group) => (Some(PROTOCOL_TYPE.to_owned()), group.state_name(), CONSUMER),
+            None => {
+                let group = self.classic_group(group_id)?;
+                (group.protocol_type.clone(), group.state_name(), CLASSIC)
+            }
+        };
+        Some(ListedGroup {
+            group_id: group_id.to_owned(),
+            protocol_type: protocol_type.unwrap_or_default(),
+            group_state: state.to_owned(),
+            group_type: group_type.to_owned(),
         })
     }
 
@@ -35,25 +53,21 @@ impl GroupMachine {
         let ids: BTreeSet<&String> = self.groups.ids().chain(self.offsets.group_ids()).collect();
         let groups = ids
             .into_iter()
-            .filter_map(|id| self.classic_group(id))
-            .filter(|group| matches(&request.states_filter, group.state_name()))
-            .filter(|_| matches(&request.types_filter, CLASSIC))
-            .map(|group| ListedGroup {
-                group_id: group.id.clone(),
-                protocol_type: group.protocol_type.clone().unwrap_or_default(),
-                group_state: group.state_name().to_owned(),
-                group_type: CLASSIC.to_owned(),
-            })
+            .filter_map(|id| self.listed(id))
+            .filter(|group| matches(&request.states_filter, &group.group_state))
+            .filter(|group| matches(&request.types_filter, &group.group_type))
             .collect();
         ListGroupsResponse { groups, ..ListGroupsResponse::default() }
     }
 
     pub(super) fn describe(&self, group_id: &str, api_version: i16) -> DescribedGroup {
+        let fault =
+            if self.groups.contains(group_id) { "is not a classic group" } else { "not found" };
         match self.classic_group(group_id) {
             Some(group) => group.describe(),
             None if api_version >= NOT_FOUND_VERSION => DescribedGroup {
                 error_code: ErrorCode::GroupIdNotFound.code(),
-                error_message: Some(format!("Group {group_id} not found.")),
+                error_message: Some(format!("Group {group_id} {fault}.")),
                 group_id: group_id.to_owned(),
                 group_state: "Dead".to_owned(),
                 ..DescribedGroup::default()

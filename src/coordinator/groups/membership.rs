@@ -28,7 +28,7 @@ impl GroupMachine {
             Err(ErrorCode::InvalidGroupId)
         } else {
             match groups.classic.get(&request.group_id) {
-                None => Err(ErrorCode::UnknownMemberId),
+                None => groups.heartbeat_in_consumer_group(&mut cx, request),
                 Some(group) => group.on_heartbeat(&mut cx, request),
             }
         };
@@ -52,19 +52,27 @@ impl GroupMachine {
             [MemberIdentity { member_id: request.member_id.clone(), ..MemberIdentity::default() }];
         let leaving: &[MemberIdentity] =
             if api_version < MEMBERS_VERSION { &single } else { &request.members };
+        let respond = |members: Vec<MemberResponse>| {
+            let mut response = LeaveGroupResponse::default();
+            if request.group_id.is_empty() {
+                response.error_code = ErrorCode::InvalidGroupId.code();
+            } else if api_version < MEMBERS_VERSION {
+                response.error_code = members.first().map_or(0, |member| member.error_code);
+            } else {
+                response.members = members;
+            }
+            response
+        };
+        if groups.consumer.contains_key(&request.group_id) {
+            groups.leave_consumer_group(&mut cx, (to, &request.group_id), leaving, respond);
+            return cx.out;
+        }
         let members: Vec<MemberResponse> = match groups.classic.get_mut(&request.group_id) {
             _ if request.group_id.is_empty() => all(leaving, ErrorCode::InvalidGroupId),
             None => all(leaving, ErrorCode::UnknownMemberId),
             Some(group) => group.on_leave(&mut cx, leaving),
         };
-        let mut response = LeaveGroupResponse::default();
-        if request.group_id.is_empty() {
-            response.error_code = ErrorCode::InvalidGroupId.code();
-        } else if api_version < MEMBERS_VERSION {
-            response.error_code = members.first().map_or(0, |member| member.error_code);
-        } else {
-            response.members = members;
-        }
+        let response = respond(members);
         cx.answer_leave(LeaveAnswer { to, response }, last_token);
         let effects = cx.out;
         self.groups.drop_if_pristine(&request.group_id);
@@ -76,7 +84,7 @@ fn all(leaving: &[MemberIdentity], code: ErrorCode) -> Vec<MemberResponse> {
     leaving.iter().map(|identity| answer(identity, code)).collect()
 }
 
-fn answer(identity: &MemberIdentity, code: ErrorCode) -> MemberResponse {
+pub(super) fn answer(identity: &MemberIdentity, code: ErrorCode) -> MemberResponse {
     MemberResponse {
         member_id: identity.member_id.clone(),
         group_instance_id: identity.group_instance_id.clone(),

@@ -6,16 +6,12 @@ use std::collections::BTreeSet;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use protocol::messages::{ConsumerProtocolSubscription, Message};
-use protocol::reader::Reader;
 use uuid::Uuid;
 
-use super::group::{Group, GroupState, Member};
+use super::consumer::{ConsumerGroup, PROTOCOL_TYPE, parse_subscription};
+use super::group::{Group, GroupState};
 use super::{Context, Groups};
-use crate::record_form::{self, KEY_STRING_BYTES_MAX};
-
-/// The protocol type of consumers. Only their members say which topics they read.
-const CONSUMER: &str = "consumer";
+use crate::record_form::KEY_STRING_BYTES_MAX;
 
 /// The first version of OffsetCommit in which a missing group is GROUP_ID_NOT_FOUND (KIP-848).
 const GROUP_NOT_FOUND_VERSION: i16 = 9;
@@ -39,8 +35,9 @@ pub(super) enum Subscriptions {
 }
 
 impl Subscriptions {
-    fn none() -> Subscriptions {
-        Subscriptions::Topics(BTreeSet::new())
+    fn of(group: Option<&ConsumerGroup>) -> Subscriptions {
+        let topics = group.into_iter().flat_map(ConsumerGroup::subscribed_topics);
+        Subscriptions::Topics(topics.cloned().collect())
     }
 
     pub(super) fn contain(&self, topic: &str) -> bool {
@@ -66,10 +63,13 @@ impl Groups {
         &self,
         cx: &mut Context<'_>,
         committer: &Committer<'_>,
-        _partitions: impl Iterator<Item = (Uuid, i32)>,
+        partitions: impl Iterator<Item = (Uuid, i32)>,
     ) -> Result<(), ErrorCode> {
         if committer.group_id.len() > KEY_STRING_BYTES_MAX {
             return Err(ErrorCode::InvalidGroupId);
+        }
+        if let Some(group) = self.consumer.get(committer.group_id) {
+            return group.check_commit(committer, partitions);
         }
         match self.classic.get(committer.group_id) {
             Some(group) => {
@@ -90,8 +90,11 @@ impl Groups {
     }
 
     /// Whether the sender may fetch the group's offsets. Classic groups allow everybody.
-    pub(super) fn check_fetch(&self, _request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
-        Ok(())
+    pub(super) fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+        let group = self.consumer.get(&request.group_id);
+        group.map_or(Ok(()), |it| {
+            it.check_fetch(request.member_id.as_deref(), request.member_epoch)
+        })
     }
 
     /// The topics whose offsets may not be deleted.
@@ -104,7 +107,7 @@ impl Groups {
                 Err(ErrorCode::NonEmptyGroup)
             }
             Some(group) => Ok(group.subscriptions()),
-            None => Ok(Subscriptions::none()),
+            None => Ok(Subscriptions::of(self.consumer.get(group_id))),
         }
     }
 
@@ -112,7 +115,8 @@ impl Groups {
     pub(super) fn retention(&self, group_id: &str) -> Option<Retention> {
         let group = self.classic.get(group_id).filter(|group| group.protocol_type.is_some());
         let Some(group) = group else {
-            return Some(Retention { emptied: None, subscriptions: Subscriptions::none() });
+            let subscriptions = Subscriptions::of(self.consumer.get(group_id));
+            return Some(Retention { emptied: None, subscriptions });
         };
         let emptied = match group.state {
             GroupState::Empty => Some(group.state_since),
@@ -144,30 +148,18 @@ impl Group {
     }
 
     fn has_consumers(&self) -> bool {
-        self.protocol_type.as_deref() == Some(CONSUMER)
+        self.protocol_type.as_deref() == Some(PROTOCOL_TYPE)
     }
 
     fn subscriptions(&self) -> Subscriptions {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
-            match member.subscribed_topics(protocol) {
-                Some(read) => topics.extend(read),
+            match parse_subscription(&member.metadata(protocol)) {
+                Some(subscription) => topics.extend(subscription.topics),
                 None => return Subscriptions::Unknown,
             }
         }
         Subscriptions::Topics(topics)
-    }
-}
-
-impl Member {
-    /// The topics it reads; `None` if its metadata does not say.
-    fn subscribed_topics(&self, protocol: &str) -> Option<Vec<String>> {
-        let (version, fields) = record_form::split(&self.metadata(protocol));
-        let newest = *ConsumerProtocolSubscription::VERSIONS.end();
-        // Newer versions only add fields.
-        let version = Some(version.min(newest)).filter(|version| *version >= 0)?;
-        let subscription = ConsumerProtocolSubscription::decode(&mut Reader::new(fields), version);
-        subscription.ok().map(|subscription| subscription.topics)
     }
 }

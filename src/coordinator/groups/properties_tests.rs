@@ -16,8 +16,13 @@ use protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, SyncGroupRequest,
+};
 use uuid::Uuid;
 
+use super::cluster_metadata::FakeCluster;
 use super::group::GroupState;
 use super::*;
 
@@ -123,7 +128,11 @@ struct World {
 impl World {
     fn new() -> World {
         World {
-            machine: GroupMachine::new(limits(), Box::new(mirrored::FakeMirror::default())),
+            machine: GroupMachine::new(
+                limits(),
+                Box::new(mirrored::FakeMirror::default()),
+                Box::new(FakeCluster::default()),
+            ),
             now: TimestampMs(1),
             next_request: 0,
             unanswered: BTreeSet::new(),
@@ -270,7 +279,11 @@ impl World {
     }
 
     fn reloaded(&self) -> GroupMachine {
-        let mut machine = GroupMachine::new(limits(), Box::new(mirrored::FakeMirror::default()));
+        let mut machine = GroupMachine::new(
+            limits(),
+            Box::new(mirrored::FakeMirror::default()),
+            Box::new(FakeCluster::default()),
+        );
         for record in &self.committed {
             machine.replay(&record.key, record.value.as_ref()).expect("own records are readable");
         }

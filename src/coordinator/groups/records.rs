@@ -1,8 +1,8 @@
 //! Encodes groups and offsets as records of `__consumer_offsets`, in Kafka's own formats, and
 //! decodes them. Owns the record types; never decides what is written.
 //!
-//! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Others belong to protocols
-//! that are not supported.
+//! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Consumer groups have
+//! their own types, in `consumer/records.rs`.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,12 @@ pub(super) fn replay(
 ) -> Result<(), UnreadableRecord> {
     match GroupRecord::parse(key, value)? {
         GroupRecord::Offset { key, value, .. } => replay_offset(offsets, key, value),
-        GroupRecord::Group { key, value } => replay_group(&mut groups.classic, &key.group, value),
+        GroupRecord::Group { key, value } => {
+            if value.is_some() {
+                groups.on_classic_group_replayed(&key.group);
+            }
+            replay_group(&mut groups.classic, &key.group, value);
+        }
     }
     Ok(())
 }

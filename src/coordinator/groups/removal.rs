@@ -90,6 +90,7 @@ impl Context<'_> {
             Pending::Assignment { .. }
             | Pending::EmptyGeneration { .. }
             | Pending::StaticMember { .. }
+            | Pending::Journal { .. }
             | Pending::Marker { .. }
             | Pending::Removal { .. } => Vec::new(),
         });
@@ -152,6 +153,7 @@ impl GroupMachine {
             removal.offsets.extend(offsets.map(|(place, _)| name_of(group_id, place)));
             // These are committed before the tombstones.
             removal.offsets.extend(pending.into_iter().filter(|(id, ..)| id == group_id));
+            groups.delete_consumer_group(&mut cx, group_id);
             cx.remove(removal, answer);
         }
         cx.out
@@ -216,11 +218,16 @@ impl GroupMachine {
             let keeps_none = expired.len() == cx.offsets.of(group_id).count()
                 && !pending.iter().any(|(id, ..)| id == group_id);
             let generation = groups.generation(group_id);
-            let is_stored = generation > 0 || cx.offsets.has_group(group_id);
+            let is_stored = generation > 0
+                || cx.offsets.has_group(group_id)
+                || groups.consumer.contains_key(group_id);
             if !groups.has_members(group_id) && keeps_none && is_stored {
                 removal.groups.insert(group_id.clone(), generation);
             }
             removal.offsets.extend(expired);
+        }
+        for group_id in removal.groups.keys() {
+            groups.delete_consumer_group(&mut cx, group_id);
         }
         cx.remove(removal, RemovalAnswer::Nobody);
         cx.out

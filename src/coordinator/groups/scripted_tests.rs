@@ -3,12 +3,17 @@
 //!
 //! A member's random id `00000000-…-0000000n` is written `#n`.
 
-use std::collections::{BTreeMap, VecDeque};
+#[path = "scripted_consumer_tests.rs"]
+mod consumer_groups;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use protocol::control::EndTransactionMarker;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
+use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::offset_commit_request::{
@@ -17,14 +22,21 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
+use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use protocol::messages::{ConsumerProtocolSubscription, Message};
+use protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, SyncGroupRequest,
+};
+use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
+use super::cluster_metadata::FakeCluster;
 use super::mirrored::FakeMirror;
 use super::*;
-use crate::{GOLDEN, TransactionalAppend};
+use crate::{GOLDEN, TransactionalAppend, TransactionalProducer};
 
 const ZEROS: &str = "00000000-0000-0000-0000-00000000000";
 
@@ -89,6 +101,8 @@ enum Batch {
 struct Script {
     machine: GroupMachine,
     mirror: FakeMirror,
+    cluster: FakeCluster,
+    shows_sessions: bool,
     now: TimestampMs,
     request: u64,
     fresh: u128,
@@ -100,7 +114,13 @@ impl Script {
     fn new(delay: i32) -> Script {
         let config = GroupLimits { initial_rebalance_delay_ms: delay, ..GroupLimits::default() };
         Script {
-            machine: GroupMachine::new(config, Box::new(FakeMirror::default())),
+            machine: GroupMachine::new(
+                config,
+                Box::new(FakeMirror::default()),
+                Box::new(FakeCluster::default()),
+            ),
+            cluster: FakeCluster::default(),
+            shows_sessions: true,
             mirror: FakeMirror::default(),
             now: TimestampMs(0),
             request: 0,
@@ -113,7 +133,12 @@ impl Script {
     fn command(&mut self, text: &str) -> String {
         let words = Words::new(text);
         self.machine.mirrored = Box::new(self.mirror.clone());
+        self.machine.metadata = Box::new(self.cluster.clone());
         match words.name {
+            "topic" | "set" => {
+                self.change_cluster(&words);
+                String::new()
+            }
             "at" => {
                 self.now = TimestampMs(words.plain[0].parse().expect("a time"));
                 String::new()
@@ -130,6 +155,10 @@ impl Script {
             "mirror-until" => {
                 self.mirror.stop = Some(TimestampMs(words.plain[0].parse().expect("a time")));
                 String::new()
+            }
+            "flush" => {
+                let appended = || (!self.appends.is_empty()).then(|| self.appended(""));
+                std::iter::from_fn(appended).collect()
             }
             "appended" => self.appended(&words.at(0)),
             "reload" => self.reload(),
@@ -167,8 +196,11 @@ impl Script {
     }
 
     fn reload(&mut self) -> String {
-        self.machine =
-            GroupMachine::new(self.machine.config.clone(), Box::new(self.mirror.clone()));
+        self.machine = GroupMachine::new(
+            self.machine.config.clone(),
+            Box::new(self.mirror.clone()),
+            Box::new(self.cluster.clone()),
+        );
         self.appends.clear();
         let machine = &mut self.machine;
         for batch in &self.committed {
@@ -216,6 +248,9 @@ impl Script {
                     writeln!(out, "reply to {}: {}", to.0, show(response))
                         .expect("writing to a String cannot fail");
                 }
+                Effect::SetTimer { timer: GroupTimer::Member { .. }, .. }
+                | Effect::CancelTimer { timer: GroupTimer::Member { .. } }
+                    if !self.shows_sessions => {}
                 Effect::SetTimer { timer, after_ms } => {
                     let at = TimestampMs(self.now.0 + i64::from(after_ms));
                     writeln!(out, "set {timer:?} at {at}")
@@ -244,7 +279,7 @@ impl Script {
                     .filter_map(|pair| pair.split_once(':'))
                     .map(|(member, bytes)| SyncGroupRequestAssignment {
                         member_id: member.to_owned(),
-                        assignment: Bytes::copy_from_slice(bytes.as_bytes()),
+                        assignment: consumer_groups::assignment(bytes),
                     })
                     .collect(),
                 ..SyncGroupRequest::default()
@@ -267,6 +302,8 @@ impl Script {
                 },
                 api_version: words.version(5),
             },
+            "beat" => consumer_groups::heartbeat(words, self.cluster.version),
+            "members" => GroupCommand::DescribeConsumerGroup { group_id: words.at(0) },
             "commit" => commit(words),
             "fetch" => GroupCommand::FetchOffsets(fetch(words)),
             "fetch-stable" => GroupCommand::FetchStableOffsets(fetch(words)),
@@ -293,7 +330,7 @@ impl Script {
         self.fresh += 1;
         let protocols = words.text("protocols").unwrap_or_else(|| "range".into());
         let metadata = match words.text("reads") {
-            Some(topic) => subscription(topic),
+            Some(_) => consumer_groups::subscription(words),
             None => Bytes::from(format!("{}!", words.at(1))),
         };
         GroupCommand::JoinGroup {
@@ -330,7 +367,8 @@ fn fetch(words: &Words<'_>) -> OffsetFetchRequestGroup {
     OffsetFetchRequestGroup {
         group_id: words.at(0),
         topics: words.text("topic").map(|name| vec![topic(name)]),
-        ..OffsetFetchRequestGroup::default()
+        member_id: words.text("id"),
+        member_epoch: words.number("generation", -1),
     }
 }
 
@@ -350,18 +388,6 @@ fn delete_offsets(words: &Words<'_>) -> GroupCommand {
         [0, 1].map(|partition_index| OffsetDeleteRequestPartition { partition_index });
     let topic = OffsetDeleteRequestTopic { name: words.at(1), partitions: partitions.into() };
     GroupCommand::DeleteOffsets(OffsetDeleteRequest { group_id: words.at(0), topics: vec![topic] })
-}
-
-/// The metadata of a consumer that reads this topic.
-fn subscription(topic: String) -> Bytes {
-    let mut metadata = BytesMut::new();
-    metadata.put_i16(0);
-    let subscription = ConsumerProtocolSubscription {
-        topics: vec![topic],
-        ..ConsumerProtocolSubscription::default()
-    };
-    subscription.encode(&mut metadata, 0).expect("a short name");
-    metadata.freeze()
 }
 
 fn commit(words: &Words<'_>) -> GroupCommand {
@@ -400,6 +426,8 @@ fn timer(words: &Words<'_>) -> GroupTimer {
     let group_id = words.at(1);
     match words.plain[0] {
         "member" => GroupTimer::Member { group_id, member_id: words.id(2) },
+        "rebalance" => GroupTimer::Rebalance { group_id, member_id: words.id(2) },
+        "retry" => GroupTimer::Retry { group_id },
         "join" => GroupTimer::Join { group_id },
         "expiry" => GroupTimer::Expiry,
         _ => GroupTimer::Sync { group_id },
@@ -435,7 +463,11 @@ fn show(response: GroupResponse) -> String {
             )
         }
         GroupResponse::SyncGroup(sync) => {
-            format!("sync {} assignment={}", code(sync.error_code), text(&sync.assignment))
+            format!(
+                "sync {} assignment={}",
+                code(sync.error_code),
+                consumer_groups::show_assignment(&sync.assignment)
+            )
         }
         GroupResponse::Heartbeat(heartbeat) => {
             format!("heartbeat {}", code(heartbeat.error_code))
@@ -454,6 +486,9 @@ fn show(response: GroupResponse) -> String {
             format!("commit [{}]", codes.join(", "))
         }
         GroupResponse::EndTransaction(code) => format!("marker {code:?}"),
+        GroupResponse::ConsumerHeartbeat(beat) => consumer_groups::show_heartbeat(&beat),
+        GroupResponse::ResolveRegex(regex) => format!("resolve {regex}"),
+        GroupResponse::DescribeConsumerGroup(group) => consumer_groups::show_group(&group),
         GroupResponse::FetchOffsets(fetch) => show_offsets(&fetch),
         GroupResponse::ListGroups(list) => {
             let groups: Vec<String> = list

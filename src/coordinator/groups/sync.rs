@@ -33,6 +33,10 @@ impl GroupMachine {
             cx.reply(to, refusal(ErrorCode::InvalidGroupId));
             return cx.out;
         }
+        if groups.consumer.contains_key(&request.group_id) {
+            groups.sync_consumer_group(&mut cx, to, &request);
+            return cx.out;
+        }
         match groups.classic.get_mut(&request.group_id) {
             None => cx.reply(to, refusal(ErrorCode::UnknownMemberId)),
             Some(group) => match group.check_sync(&request) {

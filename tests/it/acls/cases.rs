@@ -39,8 +39,10 @@ pub fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>)
 
 /// The cases of one version of an API.
 pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
-    let areas =
-        [records, offsets, topics, metadata, groups, commits, configs, cluster, mirrors, nodes];
+    let areas = [
+        records, offsets, topics, metadata, groups, consumers, commits, configs, cluster, mirrors,
+        nodes,
+    ];
     let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
     all.filter(|case| case.request.api_key() == api).collect()
 }
@@ -242,6 +244,19 @@ fn groups(of: &Inputs) -> Vec<Case> {
         cases.push(case(&[(Cluster, ClusterAction)], find(3, &[MIRROR.to_owned()])));
     }
     cases
+}
+
+fn consumers(of: &Inputs) -> Vec<Case> {
+    let heartbeat = build(|it: &mut ConsumerGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
+        it.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
+    });
+    let group_ids = of.groups.clone();
+    let describe = ConsumerGroupDescribeRequest { group_ids, include_authorized_operations: true };
+    vec![
+        case(&[(Group, Read), (Topic, Describe)], heartbeat),
+        case(&[(Group, Describe)], describe),
+    ]
 }
 
 fn commits(of: &Inputs) -> Vec<Case> {

@@ -1,12 +1,15 @@
-//! Gives coordinators what they need to know of mirror partitions and features, from the node's
-//! current image.
+//! Gives coordinators what they need to know of topics, groups, mirror partitions and features,
+//! from the node's current image.
 
 use std::sync::Arc;
 
 use coordinator::MirroredPartitions;
+use coordinator::groups::{ClusterMetadata, GroupTiming};
 use coordinator::transactions::TransactionMetadata;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition, TopicPartition};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
+use uuid::Uuid;
 
+use crate::clock::wire_millis;
 use crate::host::Host;
 
 #[derive(Debug)]
@@ -52,5 +55,29 @@ impl TransactionMetadata for CurrentImage {
         let topic = image.topics.by_name(&at.topic);
         let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
         partition.map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+    }
+}
+
+impl ClusterMetadata for CurrentImage {
+    fn version(&self) -> i64 {
+        self.0.image_version().cast_signed()
+    }
+
+    fn topic(&self, name: &str) -> Option<(Uuid, i32)> {
+        self.0.image().topics.by_name(name).map(|topic| (topic.id.0, topic.partition_count()))
+    }
+
+    fn topic_name(&self, id: Uuid) -> Option<String> {
+        self.0.image().topics.name_of(TopicId(id)).map(ToString::to_string)
+    }
+
+    fn timing(&self, group_id: &str) -> GroupTiming {
+        let (config, own) =
+            (&self.0.config.groups.consumer, self.0.image().group_settings(group_id));
+        GroupTiming {
+            session_timeout_ms: wire_millis(config.session_timeout_of(&own)),
+            heartbeat_interval_ms: wire_millis(config.heartbeat_interval_of(&own)),
+            assignment_interval_ms: wire_millis(config.assignment_interval_of(&own)),
+        }
     }
 }

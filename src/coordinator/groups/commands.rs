@@ -1,0 +1,153 @@
+//! The requests to a group coordinator, and its responses.
+
+use std::collections::BTreeSet;
+
+use protocol::control::EndTransactionMarker;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::describe_groups_response::DescribedGroup;
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::{
+    ConsumerGroupHeartbeatResponse, HeartbeatRequest, HeartbeatResponse, JoinGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
+    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse, consumer_group_describe_response,
+};
+use protocol::transaction::TransactionGuard;
+use uuid::Uuid;
+
+use super::ConsumerHeartbeat;
+use crate::machine::TransactionalProducer;
+
+/// The sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientIdentity {
+    /// The client id in the request's header; empty if there is none.
+    pub id: String,
+    /// The peer's address as Kafka shows it, with a leading `/`.
+    pub host: String,
+}
+
+/// A request to a group coordinator. The caller has already checked permissions and topics.
+#[derive(Clone, Debug, PartialEq)]
+pub enum GroupCommand {
+    /// JoinGroup.
+    JoinGroup {
+        /// The request.
+        request: JoinGroupRequest,
+        /// Its version: from 4 on a new member first gets an id, from 9 on a leader can be asked
+        /// to skip the assignment.
+        api_version: i16,
+        /// The sender.
+        client: ClientIdentity,
+        /// A fresh random id, in case a member id must be generated.
+        fresh_id: Uuid,
+    },
+    /// SyncGroup.
+    SyncGroup(SyncGroupRequest),
+    /// Heartbeat.
+    Heartbeat(HeartbeatRequest),
+    /// LeaveGroup.
+    LeaveGroup {
+        /// The request.
+        request: LeaveGroupRequest,
+        /// Its version: below 3 it names one member at the top level.
+        api_version: i16,
+    },
+    /// ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
+    /// ConsumerGroupDescribe: one group.
+    DescribeConsumerGroup {
+        /// The group.
+        group_id: String,
+    },
+    /// OffsetCommit for partitions that exist; each topic has its name and its id.
+    CommitOffsets {
+        /// The request.
+        request: OffsetCommitRequest,
+        /// Its version: from 9 on a missing group has a code of its own.
+        api_version: i16,
+    },
+    /// TxnOffsetCommit, in the form of `CommitOffsets` and with the response and the codes of its
+    /// newest version.
+    CommitInTransaction {
+        /// The offsets.
+        request: OffsetCommitRequest,
+        /// Whose transaction it is.
+        producer: TransactionalProducer,
+    },
+    /// WriteTxnMarkers: commits or discards the offsets of a transaction.
+    EndTransaction {
+        /// The marker.
+        marker: EndTransactionMarker,
+        /// What the log checks.
+        guard: TransactionGuard,
+    },
+    /// OffsetFetch of one group; [`offset_fetch`] splits requests for several. Each topic has its
+    /// name and its id, which is nil if the topic does not exist.
+    FetchOffsets(OffsetFetchRequestGroup),
+    /// Like `FetchOffsets`, but an offset that an open transaction may change is an error (KIP-447).
+    FetchStableOffsets(OffsetFetchRequestGroup),
+    /// ListGroups: this shard's part of the response.
+    ListGroups(ListGroupsRequest),
+    /// DescribeGroups: one group.
+    DescribeGroup {
+        /// The group.
+        group_id: String,
+        /// The request's version: from 6 on a missing group is an error.
+        api_version: i16,
+    },
+    /// DeleteGroups: one group.
+    DeleteGroup {
+        /// The group.
+        group_id: String,
+    },
+    /// OffsetDelete.
+    DeleteOffsets(OffsetDeleteRequest),
+    /// Topics were deleted: their offsets are removed.
+    TopicsDeleted {
+        /// Their names and ids.
+        topics: BTreeSet<(String, Uuid)>,
+        /// Later commits stay: they belong to a topic that came back under the same id, as mirror
+        /// topics do.
+        until: TimestampMs,
+    },
+}
+
+/// A group coordinator's response.
+#[derive(Clone, Debug, PartialEq)]
+pub enum GroupResponse {
+    /// To JoinGroup.
+    JoinGroup(JoinGroupResponse),
+    /// To SyncGroup.
+    SyncGroup(SyncGroupResponse),
+    /// To Heartbeat.
+    Heartbeat(HeartbeatResponse),
+    /// To LeaveGroup.
+    LeaveGroup(LeaveGroupResponse),
+    /// To ConsumerHeartbeat.
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// To ConsumerHeartbeat, which had no effect: the caller repeats it with the topics that match
+    /// this regular expression. Only the caller knows which of them the member may describe.
+    ResolveRegex(String),
+    /// To DescribeConsumerGroup.
+    DescribeConsumerGroup(consumer_group_describe_response::DescribedGroup),
+    /// To CommitOffsets.
+    CommitOffsets(OffsetCommitResponse),
+    /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
+    EndTransaction(ErrorCode),
+    /// To FetchOffsets.
+    FetchOffsets(OffsetFetchResponseGroup),
+    /// To ListGroups.
+    ListGroups(ListGroupsResponse),
+    /// To DescribeGroup.
+    DescribeGroup(DescribedGroup),
+    /// To DeleteGroup.
+    DeleteGroup(ErrorCode),
+    /// To DeleteOffsets.
+    DeleteOffsets(OffsetDeleteResponse),
+    /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
+    /// retries.
+    TopicsDeleted(ErrorCode),
+}

@@ -1,0 +1,65 @@
+//! Consumer groups (KIP-848), in which the coordinator assigns the partitions.
+//!
+//! A change of members, subscriptions or topics raises the *group epoch*. An assignor then computes
+//! the *target assignment* for that epoch, and each member moves towards its share with its own
+//! heartbeats: first it gives up partitions, then it reaches the epoch, and it gets each new
+//! partition once nobody else holds it.
+//!
+//! A group changes in memory at once, and its responses wait until the log has caught up.
+
+mod assignor;
+#[cfg(test)]
+mod assignor_tests;
+mod classic_members;
+mod describe;
+mod group;
+mod heartbeat;
+mod journal;
+mod member;
+mod migration;
+#[cfg(test)]
+mod ownership_tests;
+mod records;
+mod target;
+
+use protocol::error_code::ErrorCode;
+
+pub use assignor::Assignor;
+pub(super) use classic_members::parse_subscription;
+pub(super) use group::ConsumerGroup;
+pub use heartbeat::{ConsumerHeartbeat, RegexMatches};
+pub(super) use journal::Journal;
+
+/// The protocol type of consumers, in both kinds of group.
+pub(super) const PROTOCOL_TYPE: &str = "consumer";
+
+/// The limits of consumer groups, each with the name of its Kafka setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerLimits {
+    /// `group.consumer.max.size`
+    pub group_size_max: usize,
+    /// `group.consumer.assignors`; the first is the default.
+    pub assignors: Vec<Assignor>,
+    /// `group.consumer.migration.policy`: a classic group with members may become a consumer group.
+    pub allows_upgrade: bool,
+    /// The same, in the other direction.
+    pub allows_downgrade: bool,
+    /// `group.consumer.regex.refresh.interval.ms`
+    pub regex_refresh_interval_ms: i32,
+}
+
+impl Default for ConsumerLimits {
+    fn default() -> ConsumerLimits {
+        ConsumerLimits {
+            group_size_max: usize::MAX,
+            assignors: vec![Assignor::Uniform, Assignor::Range],
+            allows_upgrade: true,
+            allows_downgrade: true,
+            regex_refresh_interval_ms: 600_000,
+        }
+    }
+}
+
+/// Why a request is refused, with a message for the APIs that carry one.
+#[derive(Debug)]
+struct Refusal(ErrorCode, String);

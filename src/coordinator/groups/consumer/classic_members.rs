@@ -1,0 +1,300 @@
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group that is being migrated.
+//!
+//! A classic member's generation is its member epoch. It is reconciled when it joins, learns its
+//! partitions when it syncs, and is asked to rejoin whenever it can take another step. It is never
+//! the leader.
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+use protocol::messages::consumer_group_member_metadata_value::{
+    ClassicMemberMetadata, ClassicProtocol,
+};
+use protocol::messages::consumer_protocol_assignment::TopicPartition;
+use protocol::messages::leave_group_request::MemberIdentity;
+use protocol::messages::leave_group_response::MemberResponse;
+use protocol::messages::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupResponse,
+    LeaveGroupResponse, Message, SyncGroupRequest, SyncGroupResponse,
+};
+use protocol::reader::Reader;
+
+use super::group::{ConsumerGroup, Duty};
+use super::journal::Answer;
+use super::member::{Member, MemberState, Partitions, Profile, by_topic, of_topic, sorted};
+use super::{PROTOCOL_TYPE, Refusal, records};
+use crate::groups::group::Member as ClassicMember;
+use crate::groups::join::{self, Join};
+use crate::groups::{Context, Groups, membership, sync};
+use crate::machine::RequestId;
+use crate::record_form;
+
+impl From<Refusal> for ErrorCode {
+    fn from(refusal: Refusal) -> ErrorCode {
+        refusal.0
+    }
+}
+
+/// Decodes what classic consumers exchange: a version, then fields. Newer versions only add some.
+pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
+    let (version, fields) = record_form::split(bytes);
+    let version = Some(version.min(*M::VERSIONS.end())).filter(|version| *version >= 0)?;
+    M::decode(&mut Reader::new(fields), version).ok()
+}
+
+pub(in crate::groups) fn parse_subscription(
+    bytes: &Bytes,
+) -> Option<ConsumerProtocolSubscription> {
+    parse(bytes)
+}
+
+/// The partitions of a topic that a classic member names, if the topic exists.
+pub(super) fn partitions_of(cx: &Context<'_>, topic: &str, indexes: &[i32]) -> Partitions {
+    cx.metadata.topic(topic).into_iter().flat_map(|(id, _)| of_topic(id, indexes)).collect()
+}
+
+pub(super) fn owned(cx: &Context<'_>, subscription: &ConsumerProtocolSubscription) -> Partitions {
+    let topics = subscription.owned_partitions.iter();
+    topics.flat_map(|it| partitions_of(cx, &it.topic, &it.partitions)).collect()
+}
+
+pub(super) fn profile(member: &ClassicMember, sent: &ConsumerProtocolSubscription) -> Profile {
+    let protocols = member.protocols.iter().cloned();
+    let protocols = protocols.map(|(name, metadata)| ClassicProtocol { name, metadata });
+    Profile {
+        instance_id: member.instance_id.clone(),
+        rack_id: sent.rack_id.clone().filter(|rack| !rack.is_empty()),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        subscribed_topic_names: sorted(sent.topics.clone()),
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        classic_member_metadata: Some(ClassicMemberMetadata {
+            session_timeout_ms: member.session_timeout_ms,
+            supported_protocols: protocols.collect(),
+        }),
+        ..Member::default().profile
+    }
+}
+
+/// The protocol that a classic member is told to use: the one it prefers.
+fn protocol_of(member: &Member) -> Option<&ClassicProtocol> {
+    member.classic()?.supported_protocols.first()
+}
+
+/// A classic member's partitions, in the version of its subscription.
+pub(super) fn assignment(cx: &Context<'_>, member: &Member) -> Bytes {
+    let topics = by_topic(member.progress.assigned.keys()).filter_map(|(id, partitions)| {
+        Some(TopicPartition { topic: cx.metadata.topic_name(id)?, partitions })
+    });
+    let fields =
+        ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
+    let version = protocol_of(member).map_or(0, |it| record_form::split(&it.metadata).0);
+    record_form::value(version.clamp(0, *ConsumerProtocolAssignment::VERSIONS.end()), &fields)
+}
+
+impl Groups {
+    pub(in crate::groups) fn join_consumer_group(&mut self, cx: &mut Context<'_>, join: &Join) {
+        let (group_id, api_version) = (&join.request.group_id, join.api_version);
+        let Some(group) = self.consumer.get_mut(group_id) else { return };
+        let is_unnamed = join.request.member_id.is_empty();
+        let id =
+            if is_unnamed { join.fresh_id.to_string() } else { join.request.member_id.clone() };
+        let mut response = match group.on_classic_join(cx, join, &id) {
+            Ok(response) => response,
+            Err(code) => {
+                let id = if code == ErrorCode::MemberIdRequired { id.as_str() } else { "" };
+                return cx.reply(join.to, join::refusal(api_version, id, code));
+            }
+        };
+        // A static member may have replaced the last one of the new protocol.
+        self.downgrade_if_all_classic(cx, group_id);
+        if let Some(classic) = self.classic.get(group_id) {
+            response.protocol_name = classic.protocol.clone();
+        }
+        self.store(cx, group_id, Some((join.to, Answer::Join { api_version, response })));
+    }
+
+    pub(in crate::groups) fn sync_consumer_group(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: RequestId,
+        request: &SyncGroupRequest,
+    ) {
+        let Some(group) = self.consumer.get_mut(&request.group_id) else { return };
+        match group.on_classic_sync(cx, request) {
+            Ok(response) => self.store(cx, &request.group_id, Some((to, Answer::Sync(response)))),
+            Err(code) => cx.reply(to, sync::refusal(code)),
+        }
+    }
+
+    pub(in crate::groups) fn heartbeat_in_consumer_group(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ErrorCode> {
+        let group = self.consumer.get_mut(&request.group_id).ok_or(ErrorCode::UnknownMemberId)?;
+        let result = group.on_classic_heartbeat(cx, request);
+        self.store(cx, &request.group_id, None);
+        result
+    }
+
+    /// An administrator may remove members of either protocol this way.
+    pub(in crate::groups) fn leave_consumer_group(
+        &mut self,
+        cx: &mut Context<'_>,
+        (to, group_id): (RequestId, &str),
+        leaving: &[MemberIdentity],
+        respond: impl FnOnce(Vec<MemberResponse>) -> LeaveGroupResponse,
+    ) {
+        let Some(group) = self.consumer.get_mut(group_id) else { return };
+        let members = leaving.iter().map(|identity| {
+            let code = group.on_classic_leave(cx, identity).err().unwrap_or(ErrorCode::None);
+            membership::answer(identity, code)
+        });
+        let response = respond(members.collect());
+        self.downgrade_if_all_classic(cx, group_id);
+        self.store(cx, group_id, Some((to, Answer::Leave(response))));
+    }
+}
+
+impl ConsumerGroup {
+    /// The classic members need a protocol in common, for when the group becomes theirs again.
+    fn supports(&self, protocol_type: &str, joining: &ClassicMember) -> bool {
+        let mut common: std::collections::BTreeSet<&String> =
+            joining.protocols.iter().map(|(name, _)| name).collect();
+        for classic in self.members().values().filter_map(Member::classic) {
+            let known = classic.supported_protocols.iter();
+            common = known.filter_map(|protocol| common.take(&protocol.name)).collect();
+        }
+        protocol_type == PROTOCOL_TYPE && !common.is_empty()
+    }
+
+    fn on_classic_join(
+        &mut self,
+        cx: &mut Context<'_>,
+        join: &Join,
+        id: &str,
+    ) -> Result<JoinGroupResponse, ErrorCode> {
+        let instance_id = join.request.group_instance_id.as_deref();
+        let (joining, known) = (join.member(id.to_owned()), self.predecessor(id, instance_id));
+        self.check_room(cx, known.is_none())?;
+        let limits = &cx.config.consumer;
+        let may_mix = limits.allows_upgrade
+            || limits.allows_downgrade
+            || known.is_some_and(|member| member.classic().is_some());
+        let subscription = joining.protocols.first().and_then(|(_, it)| parse_subscription(it));
+        let subscription = subscription
+            .filter(|_| may_mix && self.supports(&join.request.protocol_type, &joining))
+            .ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let profile = profile(&joining, &subscription);
+        records::check_size(&profile)?;
+        if join.needs_member_id() {
+            return Err(ErrorCode::MemberIdRequired);
+        }
+        if instance_id.is_some() && !join.request.member_id.is_empty() {
+            self.member(id, instance_id)?;
+        } else if let Some(old_id) = self.static_member(instance_id).cloned() {
+            self.replace_member(cx, &old_id, id);
+        }
+        let is_outdated = self.update_member(cx, id, profile);
+        self.refresh(cx, is_outdated);
+        let owned = owned(cx, &subscription);
+        self.reconcile(cx, id, Some(&owned));
+        self.touch(cx, id);
+        self.set_duty(cx, id, Some(Duty::Sync));
+        let member = &self.members()[id];
+        Ok(JoinGroupResponse {
+            generation_id: member.progress.epoch,
+            protocol_type: Some(PROTOCOL_TYPE.to_owned()),
+            protocol_name: protocol_of(member).map(|protocol| protocol.name.clone()),
+            member_id: id.to_owned(),
+            ..JoinGroupResponse::default()
+        })
+    }
+
+    fn classic_member(
+        &self,
+        id: &str,
+        instance_id: Option<&str>,
+        generation: i32,
+    ) -> Result<&Member, ErrorCode> {
+        let member = self.member(id, instance_id)?;
+        if member.classic().is_none() {
+            return Err(ErrorCode::UnknownMemberId);
+        }
+        (member.progress.epoch == generation).then_some(member).ok_or(ErrorCode::IllegalGeneration)
+    }
+
+    fn ask_to_rejoin(&mut self, cx: &mut Context<'_>, id: &str) -> ErrorCode {
+        if self.duties.get(id) != Some(&Duty::Join) {
+            self.set_duty(cx, id, Some(Duty::Join));
+        }
+        ErrorCode::RebalanceInProgress
+    }
+
+    fn on_classic_sync(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &SyncGroupRequest,
+    ) -> Result<SyncGroupResponse, ErrorCode> {
+        let (id, instance_id) = (&request.member_id, request.group_instance_id.as_deref());
+        let member = self.classic_member(id, instance_id, request.generation_id)?;
+        let name = protocol_of(member).map(|protocol| &protocol.name);
+        if request.protocol_type.as_ref().is_some_and(|sent| sent != PROTOCOL_TYPE)
+            || request.protocol_name.as_ref().is_some_and(|sent| Some(sent) != name)
+        {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
+        // A member that must revoke partitions learns which from this response.
+        let progress = &member.progress;
+        if progress.epoch != self.assignment_epoch && progress.state != MemberState::Unrevoked {
+            return Err(self.ask_to_rejoin(cx, id));
+        }
+        let assignment = assignment(cx, member);
+        if self.duties.get(id) == Some(&Duty::Sync) {
+            self.set_duty(cx, id, None);
+        }
+        self.touch(cx, id);
+        Ok(SyncGroupResponse {
+            protocol_type: request.protocol_type.clone(),
+            protocol_name: request.protocol_name.clone(),
+            assignment,
+            ..SyncGroupResponse::default()
+        })
+    }
+
+    fn on_classic_heartbeat(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &HeartbeatRequest,
+    ) -> Result<(), ErrorCode> {
+        let (id, instance_id) = (&request.member_id, request.group_instance_id.as_deref());
+        self.classic_member(id, instance_id, request.generation_id)?;
+        self.touch(cx, id);
+        self.refresh(cx, false);
+        let Member { progress, target, .. } = &self.members()[id];
+        let mut awaited = target.iter().filter(|it| !progress.assigned.contains_key(it));
+        let can_advance = match progress.state {
+            MemberState::Stable => false,
+            MemberState::Unrevoked => true,
+            MemberState::Unreleased => !awaited.any(|partition| self.is_held(partition)),
+        };
+        if can_advance || progress.epoch != self.assignment_epoch {
+            return Err(self.ask_to_rejoin(cx, id));
+        }
+        Ok(())
+    }
+
+    fn on_classic_leave(
+        &mut self,
+        cx: &mut Context<'_>,
+        identity: &MemberIdentity,
+    ) -> Result<(), ErrorCode> {
+        let instance_id = identity.group_instance_id.as_deref();
+        let by_instance =
+            self.static_member(instance_id).filter(|_| identity.member_id.is_empty());
+        let id = by_instance.unwrap_or(&identity.member_id).clone();
+        self.member(&id, instance_id)?;
+        self.remove_member(cx, &id);
+        Ok(())
+    }
+}

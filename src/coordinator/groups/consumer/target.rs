@@ -1,0 +1,153 @@
+//! When the epoch of a consumer group rises, and how it gets the target assignment for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
+
+use super::RegexMatches;
+use super::assignor::{Assignor, Subscriber};
+use super::group::{ConsumerGroup, Resolution};
+use super::member::{Member, Profile, regex_of};
+use super::records::Key;
+use crate::groups::Context;
+
+/// The subscribed topics that exist, by name: each with its id and number of partitions.
+type Topics<'a> = BTreeMap<&'a String, (Uuid, i32)>;
+
+impl ConsumerGroup {
+    pub(super) fn raise_epoch(&mut self) {
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.changed.insert(Key::Epoch);
+    }
+
+    pub(super) fn on_subscriptions_changed(&mut self) {
+        self.hashed_version = None;
+        let used: BTreeSet<&str> =
+            self.members().values().filter_map(|member| regex_of(&member.profile)).collect();
+        let unused = self.regexes.keys().filter(|regex| !used.contains(regex.as_str()));
+        for regex in unused.cloned().collect::<Vec<_>>() {
+            self.regexes.remove(&regex);
+            self.changed.insert(Key::Regex(regex));
+        }
+    }
+
+    /// Stores what a member says about itself, and adds it if it is new. Returns whether the target
+    /// assignment depends on the change.
+    pub(super) fn update_member(&mut self, cx: &Context<'_>, id: &str, profile: Profile) -> bool {
+        let known = self.members().get(id).map(|member| &member.profile);
+        if known == Some(&profile) {
+            return false;
+        }
+        let before: BTreeSet<&String> = known.iter().flat_map(|it| self.topics_of(it)).collect();
+        let has_other_topics = before != self.topics_of(&profile).collect();
+        let assignor = self.assignor(cx);
+        self.set_profile(id, profile);
+        self.on_subscriptions_changed();
+        has_other_topics || assignor != self.assignor(cx)
+    }
+
+    /// Whether the topics or the rights to them may have changed since `regex` was resolved.
+    pub(super) fn must_resolve(&self, cx: &Context<'_>, regex: &str) -> bool {
+        let interval = 0..i64::from(cx.config.consumer.regex_refresh_interval_ms);
+        self.regexes.get(regex).is_none_or(|resolution| {
+            resolution.version != cx.metadata.version()
+                || !interval.contains(&cx.now.0.saturating_sub(resolution.timestamp.0))
+        })
+    }
+
+    /// Returns whether other topics match than before.
+    pub(super) fn resolve(&mut self, cx: &Context<'_>, matches: RegexMatches) -> bool {
+        let RegexMatches { regex, version, topics } = matches;
+        let known = self.regexes.get(&regex);
+        // Another member's lookup may have overtaken this one.
+        if known.is_some_and(|it| it.version > version && it.version <= cx.metadata.version()) {
+            return false;
+        }
+        let differs = known.map_or(!topics.is_empty(), |known| known.topics != topics);
+        if differs || known.is_none() {
+            self.changed.insert(Key::Regex(regex.clone()));
+            self.hashed_version = None;
+        }
+        self.regexes.insert(regex, Resolution { topics, version, timestamp: cx.now });
+        differs
+    }
+
+    /// Raises the epoch if the target `is_outdated` or the topics have changed, and computes the
+    /// target if it is due.
+    pub(super) fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
+        let version = Some(cx.metadata.version());
+        if self.hashed_version != version {
+            let hash = hash(&self.topics(cx));
+            is_outdated |= hash != self.metadata_hash;
+            (self.metadata_hash, self.hashed_version) = (hash, version);
+        }
+        if is_outdated {
+            self.raise_epoch();
+        }
+        if self.epoch == self.assignment_epoch {
+            return;
+        }
+        // Changes in quick succession share one assignment (KIP-1263).
+        let pause = 0..i64::from(cx.metadata.timing(&self.id).assignment_interval_ms);
+        if self.assigned_at.0 == 0 || !pause.contains(&cx.now.0.saturating_sub(self.assigned_at.0))
+        {
+            self.assign(cx);
+        }
+    }
+
+    fn topics(&self, cx: &Context<'_>) -> Topics<'_> {
+        let names = self.subscribed_topics().into_iter();
+        names.filter_map(|name| Some((name, cx.metadata.topic(name)?))).collect()
+    }
+
+    /// The assignor that most members ask for, or the default.
+    pub(super) fn assignor(&self, cx: &Context<'_>) -> Assignor {
+        let votes = |assignor: &Assignor| {
+            let wishes = self.members().values().map(|it| it.profile.server_assignor.as_deref());
+            wishes.filter(|wish| *wish == Some(assignor.name())).count()
+        };
+        // Of several with the most votes, `max_by_key` takes the last.
+        let assignors = cx.config.consumer.assignors.iter().copied().rev();
+        assignors.max_by_key(votes).unwrap_or(Assignor::Uniform)
+    }
+
+    fn assign(&mut self, cx: &Context<'_>) {
+        let topics = self.topics(cx);
+        let (ids, sizes): (Vec<Uuid>, Vec<i32>) = topics.values().copied().unzip();
+        let by_name: BTreeMap<&String, usize> = topics.keys().copied().zip(0..).collect();
+        let by_id: BTreeMap<Uuid, usize> = ids.iter().copied().zip(0..).collect();
+        let subscriber = |member: &Member| {
+            let names = self.topics_of(&member.profile);
+            let topics: BTreeSet<usize> =
+                names.filter_map(|it| by_name.get(it).copied()).collect();
+            let target = member.target.iter();
+            let previous = target.filter_map(|(id, index)| Some((*by_id.get(id)?, *index)));
+            Subscriber { topics: topics.into_iter().collect(), previous: previous.collect() }
+        };
+        // Static members keep their order, and so their ranges, when they return under new ids.
+        let mut members: Vec<(&String, &Member)> = self.members().iter().collect();
+        members
+            .sort_by_key(|&(_, it)| (it.profile.instance_id.is_none(), &it.profile.instance_id));
+        let (member_ids, subscribers): (Vec<String>, Vec<Subscriber>) =
+            members.into_iter().map(|(id, member)| (id.clone(), subscriber(member))).unzip();
+        // The topics may have changed since they were hashed.
+        self.metadata_hash = hash(&topics);
+        let shares = self.assignor(cx).assign(&sizes, &subscribers);
+        for (id, share) in member_ids.iter().zip(shares) {
+            let target = share.into_iter().map(|(topic, index)| (ids[topic], index));
+            self.set_target(id, target.collect());
+        }
+        (self.assignment_epoch, self.assigned_at) = (self.epoch, cx.now);
+        self.changed.extend([Key::Epoch, Key::AssignmentEpoch]);
+    }
+}
+
+/// FNV-1a, which is the same in every build; 0 without topics.
+fn hash(topics: &Topics<'_>) -> i64 {
+    if topics.is_empty() {
+        return 0;
+    }
+    let fields = |(id, size): &(Uuid, i32)| id.into_bytes().into_iter().chain(size.to_be_bytes());
+    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    topics.values().flat_map(fields).fold(0xcbf2_9ce4_8422_2325, step).cast_signed()
+}
