@@ -126,8 +126,12 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
             assert drain.interrupt() == 1 and "Nothing was stopped." in drain.tail()
     assert mirrored.states() == {"MIRRORING"}
     producer.commit_transaction(30)
-    report = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")
-    assert f"need group.protocol=classic to run here: {topic}" in "".join(report["notes"])
+    # This member has committed nothing, so only its subscription shows that it does not count.
+    other = create_topic(source, unique("other"), 1)
+    with member(source, other, **{"group.protocol": "consumer"}) as consumer:
+        read(consumer, [], consumer.assignment)
+        report = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")
+    assert "group.protocol" not in "".join(report["notes"])
     [row] = report["partitions"]
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
 

@@ -96,7 +96,8 @@ def check_group(source, synced, unique, protocol):
     harness.eventually(lambda: committed(synced, topic, group) == 30, 30, "the second offset")
     # After the failover, the group's offsets belong to this cluster.
     cli.stop(mirror, topic)
-    assert consume(synced, topic, group, 5) == [str(number) for number in range(30, 35)]
+    values = consume(synced, topic, group, 5, **{"group.protocol": protocol})
+    assert values == [str(number) for number in range(30, 35)]
     consume(source, topic, group, 40, **{"group.protocol": protocol})
     time.sleep(2.5)
     assert committed(synced, topic, group) == 35

@@ -1,21 +1,24 @@
 //! Finds the source's groups that use some topics. Groups that the mirror excludes are left out.
 //!
-//! DescribeGroups shows only the subscriptions of classic groups. The members of any other group
-//! count unless all its committed offsets belong to other topics.
+//! The subscriptions of classic and consumer groups can be described. The members of any other
+//! group count unless all its committed offsets belong to other topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
 use futures_util::future::try_join_all;
-use mirror::patterns::TopicPatterns;
+use mirror::patterns::{PatternSet, TopicPatterns};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicName};
+use protocol::messages::consumer_group_describe_response::DescribedGroup as ConsumerGroup;
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::describe_mirrors_response::SourceGroupStatus;
+use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::{
-    ConsumerProtocolSubscription, DescribeGroupsRequest, DescribeGroupsResponse,
-    ListGroupsRequest, ListGroupsResponse, MetadataResponse,
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolSubscription,
+    DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse,
+    MetadataResponse,
 };
 use protocol::{Message, Reader};
 use tokio::time::timeout_at;
@@ -75,16 +78,7 @@ impl SourceChecker<'_> {
         let names: Vec<String> = listed.iter().map(|group| group.group_id.clone()).collect();
         // Sources before Kafka 2.6 list no states, so all their groups are described.
         listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
-        let groups: Vec<String> = listed.into_iter().map(|group| group.group_id).collect();
-        let mut subscribed: BTreeMap<String, Option<bool>> =
-            groups.iter().map(|name| (name.clone(), None)).collect();
-        if !groups.is_empty() {
-            let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
-            let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
-            for group in described.groups {
-                subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics));
-            }
-        }
+        let subscribed = self.subscribed(broker, listed, topics).await?;
         let committed = fetch(&self.client, broker, &names).await?;
         let ids: BTreeSet<TopicId> = topics.values().copied().collect();
         let statuses = committed.into_iter().filter_map(|group| {
@@ -92,6 +86,38 @@ impl SourceChecker<'_> {
             status(group, subscribed, topics, &ids)
         });
         Ok(statuses.collect())
+    }
+
+    /// For each group, whether a member may read one of the topics, if that can be known.
+    async fn subscribed(
+        &self,
+        broker: i32,
+        listed: Vec<ListedGroup>,
+        topics: &Topics,
+    ) -> Result<BTreeMap<String, Option<bool>>, String> {
+        let mut subscribed = BTreeMap::new();
+        let (mut group_ids, mut groups) = (Vec::new(), Vec::new());
+        for group in listed {
+            subscribed.insert(group.group_id.clone(), None);
+            let is_consumer = group.group_type.eq_ignore_ascii_case("consumer");
+            if is_consumer { &mut group_ids } else { &mut groups }.push(group.group_id);
+        }
+        if !groups.is_empty() {
+            let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
+            let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
+            for group in described.groups {
+                subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics));
+            }
+        }
+        if !group_ids.is_empty() {
+            let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
+            let described: ConsumerGroupDescribeResponse =
+                self.call(broker, request.into()).await?;
+            for group in described.groups {
+                subscribed.insert(group.group_id.clone(), has_subscriber(&group, topics));
+            }
+        }
+        Ok(subscribed)
     }
 }
 
@@ -114,6 +140,24 @@ fn is_subscribed(group: &DescribedGroup, topics: &Topics) -> Option<bool> {
             names.iter().any(|name| topics.contains_key(&TopicName::from(name.as_str())))
         })
     }))
+}
+
+/// The same for a consumer group; `None` if it also reads topics that the mirror may not describe.
+fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
+    match ErrorCode::from_code(group.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed => return None,
+        _ => return Some(true),
+    }
+    let members = || group.members.iter();
+    let assigned = members().flat_map(|member| &member.assignment.topic_partitions);
+    let mut names = members()
+        .flat_map(|member| &member.subscribed_topic_names)
+        .chain(assigned.map(|topic| &topic.topic_name));
+    let regexes: BTreeSet<&String> = members().flat_map(|it| &it.subscribed_topic_regex).collect();
+    let may_match = PatternSet::new(&Vec::from_iter(regexes))
+        .map_or(true, |patterns| topics.keys().any(|name| patterns.matches(name)));
+    Some(may_match || names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
 }
 
 /// The topics in a member's metadata. Every version begins like the first.

@@ -32,8 +32,8 @@ const MANY_GROUPS_VERSION: i16 = 8;
 /// The protocol types of groups that commit offsets; groups that never had members have none.
 const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 
-/// The group types whose offsets are copied, but whose members cannot join here.
-const NEWER_TYPES: [&str; 2] = ["consumer", "streams"];
+/// The type of groups whose offsets are copied, but whose members cannot join here as they are.
+const STREAMS_TYPE: &str = "streams";
 
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]
@@ -41,8 +41,8 @@ pub(super) struct SourceGroups {
     pub(super) offsets: GroupOffsets,
     /// Groups of other types, such as share groups, each with its type.
     pub(super) skipped: Vec<String>,
-    /// Groups in `offsets` that use a newer group protocol.
-    pub(super) not_classic: Vec<String>,
+    /// Groups in `offsets` that use the streams protocol.
+    pub(super) streams: Vec<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
 }
@@ -64,8 +64,8 @@ pub(super) async fn read(
         sees_groups |= !listed.is_empty();
         let mut names = Vec::new();
         for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
-            if NEWER_TYPES.iter().any(|name| group.group_type.eq_ignore_ascii_case(name)) {
-                groups.not_classic.push(group.group_id.clone());
+            if group.group_type.eq_ignore_ascii_case(STREAMS_TYPE) {
+                groups.streams.push(group.group_id.clone());
             }
             if COMMITTING.contains(&group.protocol_type.as_str()) {
                 names.push(group.group_id);
@@ -89,8 +89,8 @@ pub(super) async fn read(
         return Err(error.to_owned());
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
-    groups.not_classic.retain(|name| groups.offsets.contains_key(name));
-    groups.not_classic.sort_unstable();
+    groups.streams.retain(|name| groups.offsets.contains_key(name));
+    groups.streams.sort_unstable();
     groups.skipped.sort_unstable();
     Ok(groups)
 }

@@ -65,7 +65,7 @@ async fn copy(
     };
     let waiting = committed.incomplete.iter().filter_map(name).collect();
     let remarks = join([
-        sentence("group(s) need group.protocol=classic to run here", source.not_classic),
+        sentence("streams group(s) need group.protocol=classic to run here", source.streams),
         sentence("group(s) of other types are skipped", source.skipped),
         sentence("partition(s) get no offsets until they are MIRRORING", waiting),
     ]);
