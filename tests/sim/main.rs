@@ -25,6 +25,7 @@ mod nemesis;
 mod acknowledged_is_kept;
 mod broken_actors;
 mod clock_jumps;
+mod consumer_groups;
 mod failing_logs;
 mod formats;
 mod lost_records;

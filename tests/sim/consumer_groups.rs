@@ -1,0 +1,242 @@
+//! The promise of consumer groups (KIP-848), whatever happens to nodes and links, and while members
+//! come, leave and crash: no partition has two owners, and in the end each has one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actors::entropy::Entropy;
+use protocol::api::Response;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
+use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use protocol::messages::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest,
+};
+use tokio::time::{Instant, sleep};
+use tracing::Level;
+
+use crate::client::{Client, partition_id};
+use crate::nemesis::{self, Options};
+use crate::simulation::{PATIENCE, Simulation, in_virtual_time, seeds};
+
+const GROUP: &str = "readers";
+const TOPIC: &str = "input";
+const PARTITIONS: usize = 12;
+const MEMBERS: usize = 4;
+
+const SETTINGS: [(&str, &str); 4] = [
+    ("offsets.topic.num.partitions", "1"),
+    ("group.consumer.min.session.timeout.ms", "7000"),
+    ("group.consumer.session.timeout.ms", "7000"),
+    ("group.consumer.assignment.interval.ms", "200"),
+];
+
+/// How long a member keeps its partitions after it sent its last successful heartbeat. It is
+/// shorter than a session by more than a node can be cut off: as in Kafka, a coordinator that was
+/// replaced answers heartbeats until it finds out.
+const LEASE: Duration = Duration::from_secs(3);
+
+/// What the members own, and until when.
+#[derive(Default)]
+struct Owners {
+    leases: BTreeMap<String, (BTreeSet<i32>, Instant)>,
+    acquisitions: usize,
+}
+
+impl Owners {
+    fn claim(
+        &mut self,
+        member: &str,
+        owned: &BTreeSet<i32>,
+        until: Instant,
+    ) -> Result<(), String> {
+        let before = self.leases.remove(member).map(|(owned, _)| owned).unwrap_or_default();
+        self.leases.retain(|_, (_, until)| *until > Instant::now());
+        for (other, (theirs, _)) in &self.leases {
+            if let Some(partition) = theirs.intersection(owned).next() {
+                return Err(format!("{other} and {member} both own partition {partition}"));
+            }
+        }
+        self.acquisitions += owned.difference(&before).count();
+        self.leases.insert(member.to_owned(), (owned.clone(), until));
+        Ok(())
+    }
+
+    fn is_balanced(&self) -> bool {
+        let shares = self.leases.values().filter(|(_, until)| *until > Instant::now());
+        shares.filter(|(owned, _)| owned.len() == PARTITIONS / MEMBERS).count() == MEMBERS
+    }
+}
+
+/// One consumer process after another. Number 0 is static, and number 1 uses a regular expression.
+struct Member {
+    client: Client,
+    number: usize,
+    topic_id: TopicId,
+    owners: Arc<Mutex<Owners>>,
+    id: String,
+    epoch: i32,
+    assigned: BTreeSet<i32>,
+    owned: BTreeSet<i32>,
+    lease_end: Instant,
+}
+
+impl Member {
+    async fn run(mut self, is_calm: Arc<AtomicBool>) {
+        loop {
+            self.id = format!("{}-{:x}", self.number, self.client.random.next_u64());
+            while is_calm.load(Ordering::Relaxed) || !self.happens(40) {
+                self.heartbeat().await;
+                sleep(Duration::from_millis(50 + self.client.random.next_u64() % 150)).await;
+                if self.happens(2) {
+                    self.own(self.assigned.clone());
+                }
+            }
+            self.give_up();
+            // Otherwise it crashes.
+            if !self.happens(4) {
+                self.send(if self.number == 0 { -2 } else { -1 }).await;
+            }
+        }
+    }
+
+    fn happens(&self, one_in: u64) -> bool {
+        self.client.random.next_u64().is_multiple_of(one_in)
+    }
+
+    fn own(&mut self, owned: BTreeSet<i32>) {
+        if owned != self.owned {
+            self.client.note(&format!("{} owns {owned:?} in epoch {}", self.id, self.epoch));
+        }
+        self.owned = owned;
+        if self.lease_end > Instant::now() {
+            let claim = self.owners.lock().unwrap().claim(&self.id, &self.owned, self.lease_end);
+            claim.unwrap();
+        }
+    }
+
+    fn give_up(&mut self) {
+        (self.epoch, self.assigned) = (0, BTreeSet::new());
+        self.own(BTreeSet::new());
+    }
+
+    async fn heartbeat(&mut self) {
+        let sent_at = Instant::now();
+        if sent_at >= self.lease_end {
+            self.give_up();
+        }
+        let Some(response) = self.send(self.epoch).await else { return };
+        match ErrorCode::from_code(response.error_code) {
+            ErrorCode::None if self.happens(10) => self.client.note("lost a response"),
+            ErrorCode::None => {
+                (self.epoch, self.lease_end) = (response.member_epoch, sent_at + LEASE);
+                let topics = response.assignment.unwrap().topic_partitions;
+                self.assigned = topics.into_iter().flat_map(|topic| topic.partitions).collect();
+                self.own(&self.owned | &self.assigned);
+            }
+            ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::UnreleasedInstanceId => {}
+            // Its lease ends before its session, so nothing else is a reason to fence it.
+            code => panic!("{} in epoch {} got {code:?}", self.id, self.epoch),
+        }
+    }
+
+    async fn send(&self, member_epoch: i32) -> Option<ConsumerGroupHeartbeatResponse> {
+        let Some(coordinator) = self.client.leader(raft::CONSUMER_OFFSETS, 0).await else {
+            // The lookup creates the topic.
+            let coordinator_keys = vec![GROUP.to_owned()];
+            let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
+            self.client.call(self.client.any_node().await.host.node_id(), request).await;
+            return None;
+        };
+        let partitions = Vec::from_iter(self.owned.iter().copied());
+        let owned = TopicPartitions { topic_id: self.topic_id.0, partitions };
+        let request = ConsumerGroupHeartbeatRequest {
+            group_id: GROUP.to_owned(),
+            member_id: self.id.clone(),
+            member_epoch,
+            instance_id: (self.number == 0).then(|| "static".to_owned()),
+            rebalance_timeout_ms: 60_000,
+            subscribed_topic_names: (self.number != 1).then(|| vec![TOPIC.to_owned()]),
+            subscribed_topic_regex: (self.number == 1).then(|| "in.*".to_owned()),
+            topic_partitions: Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))),
+            ..ConsumerGroupHeartbeatRequest::default()
+        };
+        match self.client.call(coordinator.node, request).await? {
+            Response::ConsumerGroupHeartbeat(response) => Some(response),
+            _ => panic!("the response is not for this request"),
+        }
+    }
+}
+
+async fn story(simulation: &mut Simulation) {
+    let client = |name: &str| {
+        let random = Entropy::seeded(simulation.random.next_u64());
+        Client::new(name, &simulation.running, random, &simulation.trace)
+    };
+    let (admin, partitions) = (client("admin"), PARTITIONS.try_into().unwrap());
+    admin.create(TOPIC, partitions, 1, &[]).await;
+    admin.wait_for_topic(TOPIC, partitions).await;
+    let topic_id = partition_id(&*admin.any_node().await, TOPIC, 0).topic_id;
+    let (owners, is_calm) = (Arc::<Mutex<Owners>>::default(), Arc::new(AtomicBool::new(false)));
+    let members = Vec::from_iter((0..MEMBERS).map(|number| {
+        let member = Member {
+            client: client(&format!("member {number}")),
+            number,
+            topic_id,
+            owners: Arc::clone(&owners),
+            id: String::new(),
+            epoch: 0,
+            assigned: BTreeSet::new(),
+            owned: BTreeSet::new(),
+            lease_end: Instant::now(),
+        };
+        tokio::spawn(Box::pin(member.run(Arc::clone(&is_calm))))
+    }));
+    nemesis::run(simulation, Options { faults: 8, power_cuts: false }).await;
+    is_calm.store(true, Ordering::Relaxed);
+    let deadline = Instant::now() + PATIENCE;
+    while !owners.lock().unwrap().is_balanced() && Instant::now() < deadline {
+        sleep(Duration::from_millis(100)).await;
+    }
+    for member in members {
+        member.abort();
+        assert!(member.await.is_err_and(|error| error.is_cancelled()), "a member failed");
+    }
+    let owners = owners.lock().unwrap();
+    assert!(owners.is_balanced(), "the group does not settle: {:?}", owners.leases);
+    assert!(owners.acquisitions > PARTITIONS, "no partition ever moved");
+}
+
+fn run(seed: u64) {
+    in_virtual_time(seed, Level::DEBUG, async |trace| {
+        let mut simulation = Simulation::start(seed, 3, &SETTINGS, trace).await;
+        Box::pin(story(&mut simulation)).await;
+        trace.end();
+        simulation.end().await;
+    });
+}
+
+#[test]
+fn no_partition_has_two_owners_under_faults() {
+    seeds(2).for_each(run);
+}
+
+#[test]
+#[ignore = "long: many seeds"]
+fn no_partition_has_two_owners_under_faults_with_many_seeds() {
+    seeds(100).for_each(|seed| run(1_000 + seed));
+}
+
+#[test]
+fn the_check_finds_two_owners() {
+    let (mut owners, until) = (Owners::default(), Instant::now() + PATIENCE);
+    assert_eq!(owners.claim("a", &BTreeSet::from([1, 2]), until), Ok(()));
+    assert!(owners.claim("b", &BTreeSet::from([2]), until).is_err());
+    assert_eq!(owners.claim("a", &BTreeSet::from([1]), until), Ok(()));
+    assert_eq!(owners.claim("b", &BTreeSet::from([2]), until), Ok(()));
+}
