@@ -58,24 +58,21 @@ macro_rules! apis {
             $($api:ident, $callers:ident, $rule:ident $(($($of:ident),+))?: $answer:expr;)*
         }
     ) => {
-        /// Who may call an API; `None` if it is not served. As in Kafka, a request for an unknown
-        /// API closes the connection.
-        pub fn callers(key: ApiKey) -> Option<Callers> {
+        /// Who may call an API.
+        pub fn callers(key: ApiKey) -> Callers {
             match key {
-                $(ApiKey::$early => Some(Callers::$early_callers),)*
-                $(ApiKey::$api => Some(Callers::$callers),)*
-                _ => None,
+                $(ApiKey::$early => Callers::$early_callers,)*
+                $(ApiKey::$api => Callers::$callers,)*
             }
         }
 
-        /// The rights that an API needs; `None` if it is not served.
-        pub fn rule(key: ApiKey) -> Option<Rule> {
+        /// The rights that an API needs.
+        pub fn rule(key: ApiKey) -> Rule {
             use Operation::*;
             use ResourceType::*;
             match key {
-                $(ApiKey::$early => Some(Rule::InHandler $right),)*
-                $(ApiKey::$api => Some(Rule::$rule $(($($of),+))?),)*
-                _ => None,
+                $(ApiKey::$early => Rule::InHandler $right,)*
+                $(ApiKey::$api => Rule::$rule $(($($of),+))?,)*
             }
         }
 
@@ -275,7 +272,7 @@ apis! {
 /// Runs a request to completion, as far as the caller's rights go. `None` for those that start on
 /// arrival, and for a denial that the response cannot express.
 pub async fn answer(mut context: RequestContext, request: Request) -> Option<Response> {
-    let rule = rule(request.api_key())?;
+    let rule = rule(request.api_key());
     authorization::recognize_mirror(&mut context, request.api_key());
     let is_checked_here = !matches!(rule, Rule::Anyone | Rule::InHandler(..));
     let (rest, refusals) = if is_checked_here && !context.access().is_unrestricted() {
@@ -292,7 +289,7 @@ pub async fn answer(mut context: RequestContext, request: Request) -> Option<Res
 /// Whether the listener that a request came in on serves this key.
 pub fn serves(context: &RequestContext, key: ApiKey) -> bool {
     let listener = context.listener;
-    callers(key).is_some_and(|callers| match callers {
+    match callers(key) {
         Callers::Everybody => true,
         Callers::Clients => listener != ListenerPurpose::Controller,
         Callers::MirrorAdmins => {
@@ -301,7 +298,7 @@ pub fn serves(context: &RequestContext, key: ApiKey) -> bool {
         Callers::Brokers => listener == ListenerPurpose::InterBroker,
         Callers::Nodes => listener == ListenerPurpose::Controller,
         Callers::BrokersAndNodes => listener != ListenerPurpose::Client,
-    })
+    }
 }
 
 /// The response to a request of cluster mirroring while that feature is disabled.

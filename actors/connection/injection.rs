@@ -29,7 +29,7 @@ const MESSAGE: &str = "A chaos rule injected this error.";
 /// The APIs that rules can hit.
 pub fn client_apis() -> impl Iterator<Item = ApiKey> {
     let all = ApiKey::ALL.iter().copied();
-    all.filter(|api| apis::callers(*api).is_some_and(|callers| !callers.are_nodes()))
+    all.filter(|api| !apis::callers(*api).are_nodes())
 }
 
 /// Finds out from a connection's first frame who has connected, and sets the route. The listener

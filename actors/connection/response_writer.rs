@@ -15,7 +15,7 @@ use protocol::fetch_response::fetch_response_chunks;
 use protocol::frame::{put_frame, response_frame};
 use tokio::io::AsyncWrite;
 
-use super::apis::{Callers, callers};
+use super::apis::callers;
 use super::broker::Broker;
 use super::sasl::BARE_VERSION;
 use super::started_request::Answer;
@@ -101,10 +101,7 @@ fn admit(
     };
     let bytes = chunks.iter().map(Bytes::len).sum();
     let key = response.api_key();
-    if key == ApiKey::Fetch
-        || callers(key).is_some_and(Callers::are_nodes)
-        || bytes < COUNTED_BYTES_MIN
-    {
+    if key == ApiKey::Fetch || callers(key).are_nodes() || bytes < COUNTED_BYTES_MIN {
         return Ok(Admitted { chunks, loan: None, fault: None });
     }
     match budget.lend_all(bytes) {

@@ -142,8 +142,7 @@ fn user(rights: &[Right]) -> String {
 /// Every version of every API that needs rights. Deletions come last: listings would differ while
 /// they take effect.
 fn rows() -> Vec<(ApiKey, i16)> {
-    let served = ApiKey::ALL.iter().filter(|api| apis::rule(**api).is_some());
-    let guarded = served.filter(|api| !OPEN.contains(api));
+    let guarded = ApiKey::ALL.iter().filter(|api| !OPEN.contains(api));
     let mut rows = Vec::from_iter(guarded.flat_map(|api| api.versions().map(|v| (*api, v))));
     rows.sort_by_key(|(api, _)| *api == ApiKey::DeleteTopics);
     rows
@@ -211,7 +210,7 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
     for (api, version) in rows() {
         let [single, mixed] = [1, 2].map(|items| cases_with(&ids, api, version, items));
         assert!(!single.is_empty(), "{api:?} needs a case in cases.rs");
-        if let Some(Rule::InHandler(of, operation)) = apis::rule(api) {
+        if let Rule::InHandler(of, operation) = apis::rule(api) {
             assert_eq!(single[0].needs[0], (of, operation), "the table's rule for {api:?}");
         }
         for (number, (case, mixed)) in single.iter().zip(&mixed).enumerate() {

@@ -4,6 +4,8 @@
 //! partitions when it syncs, and is asked to rejoin whenever it can take another step. It is never
 //! the leader.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::messages::consumer_group_member_metadata_value::{
@@ -159,7 +161,7 @@ impl Groups {
 impl ConsumerGroup {
     /// The classic members need a protocol in common, for when the group becomes theirs again.
     fn supports(&self, protocol_type: &str, joining: &ClassicMember) -> bool {
-        let mut common: std::collections::BTreeSet<&String> =
+        let mut common: BTreeSet<&String> =
             joining.protocols.iter().map(|(name, _)| name).collect();
         for classic in self.members().values().filter_map(Member::classic) {
             let known = classic.supported_protocols.iter();
@@ -181,15 +183,16 @@ impl ConsumerGroup {
         let may_mix = limits.allows_upgrade
             || limits.allows_downgrade
             || known.is_some_and(|member| member.classic().is_some());
-        let subscription = joining.protocols.first().and_then(|(_, it)| parse_subscription(it));
-        let subscription = subscription
-            .filter(|_| may_mix && self.supports(&join.request.protocol_type, &joining))
-            .ok_or(ErrorCode::InconsistentGroupProtocol)?;
-        let profile = profile(&joining, &subscription);
-        records::check_size(&profile)?;
+        if !may_mix || !self.supports(&join.request.protocol_type, &joining) {
+            return Err(ErrorCode::InconsistentGroupProtocol);
+        }
         if join.needs_member_id() {
             return Err(ErrorCode::MemberIdRequired);
         }
+        let subscription = joining.protocols.first().and_then(|(_, it)| parse_subscription(it));
+        let subscription = subscription.ok_or(ErrorCode::InconsistentGroupProtocol)?;
+        let profile = profile(&joining, &subscription);
+        records::check_size(&profile)?;
         if instance_id.is_some() && !join.request.member_id.is_empty() {
             self.member(id, instance_id)?;
         } else if let Some(old_id) = self.static_member(instance_id).cloned() {
