@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::transactions::{Producer, ProducerRequest, TransactionProtocol};
 use coordinator::{TransactionCommand, TransactionResponse};
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{TopicName, TopicPartition};
+use protocol::ids::{PartitionIndex, TopicName, TopicPartition};
 use protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -23,6 +23,13 @@ use crate::connection::context::RequestContext;
 /// First version that brokers send.
 pub const BROKERS_FROM: i16 = 4;
 
+/// How many transactions of one request are in progress at a time.
+const CONCURRENT_MAX: usize = 256;
+
+/// The partitions of a request by topic. Names may be long until they are known to exist, so
+/// nothing is done with one for each partition before that.
+type Topics<'a> = BTreeMap<&'a str, BTreeSet<i32>>;
+
 /// Handles an AddPartitionsToTxn request.
 pub async fn add_partitions(
     context: &RequestContext,
@@ -32,8 +39,8 @@ pub async fn add_partitions(
         let results_by_topic_v3_and_below = add(context, of_client(request)).await.topic_results;
         return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
     }
-    let results = request.transactions.into_iter().map(|transaction| add(context, transaction));
-    let results_by_transaction = join_all(results).await;
+    let results = stream::iter(request.transactions).map(|transaction| add(context, transaction));
+    let results_by_transaction = results.buffered(CONCURRENT_MAX).collect().await;
     AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() }
 }
 
@@ -47,7 +54,7 @@ pub fn refused(
         return AddPartitionsToTxnResponse { error_code, ..Default::default() };
     }
     let results_by_topic_v3_and_below =
-        results(&partitions_of(&of_client(request)), |_| error_code);
+        results(&topics_of(&of_client(request)), |_| move |_| error_code);
     AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() }
 }
 
@@ -61,70 +68,82 @@ fn of_client(request: AddPartitionsToTxnRequest) -> AddPartitionsToTxnTransactio
     }
 }
 
-fn partitions_of(transaction: &AddPartitionsToTxnTransaction) -> BTreeSet<TopicPartition> {
-    let partitions = transaction.topics.iter().flat_map(|topic| {
-        let name = TopicName::from(&topic.name);
-        topic.partitions.iter().map(move |index| TopicPartition::new(name.clone(), *index))
-    });
-    partitions.collect()
+fn topics_of(transaction: &AddPartitionsToTxnTransaction) -> Topics<'_> {
+    let mut topics = Topics::new();
+    for topic in transaction.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
+        topics.entry(&topic.name).or_default().extend(&topic.partitions);
+    }
+    topics
 }
 
 async fn add(
     context: &RequestContext,
     transaction: AddPartitionsToTxnTransaction,
 ) -> AddPartitionsToTxnResult {
-    let partitions = partitions_of(&transaction);
-    let refusals = refusals(context, &partitions);
-    let topic_results = if refusals.is_empty() {
-        let outcome = add_or_verify(context, &transaction, &partitions).await;
-        results(&partitions, |at| match &outcome {
-            Ok(missing) if missing.contains(at) => ErrorCode::TransactionAbortable.code(),
-            Ok(_) => ErrorCode::None.code(),
-            Err(code) => versioned(*code, context.version >= FENCED_FROM).code(),
-        })
-    } else {
-        results(&partitions, |at| {
-            refusals.get(at).copied().unwrap_or(ErrorCode::OperationNotAttempted).code()
-        })
+    let topic_results = match joining(context, &topics_of(&transaction)) {
+        Ok(partitions) => {
+            let outcome = add_or_verify(context, &transaction, partitions).await;
+            let code_of = |topic: &str, index| match &outcome {
+                Ok(missing) if missing.contains(&TopicPartition::new(topic, index)) => {
+                    ErrorCode::TransactionAbortable
+                }
+                Ok(_) => ErrorCode::None,
+                Err(code) => versioned(*code, context.version >= FENCED_FROM),
+            };
+            results(&topics_of(&transaction), |topic| move |index| code_of(topic, index).code())
+        }
+        Err(refusals) => refusals,
     };
     AddPartitionsToTxnResult { transactional_id: transaction.transactional_id, topic_results }
 }
 
-/// The partitions that cannot join a transaction, and why.
-fn refusals<'a>(
+/// The partitions if all can join a transaction, or else the results that say why not.
+fn joining(
     context: &RequestContext,
-    partitions: &'a BTreeSet<TopicPartition>,
-) -> BTreeMap<&'a TopicPartition, ErrorCode> {
+    topics: &Topics<'_>,
+) -> Result<BTreeSet<TopicPartition>, Vec<AddPartitionsToTxnTopicResult>> {
     let (access, image) = (context.access(), context.broker.host.image());
-    let may_write = |topic: &str| match context.version >= BROKERS_FROM {
-        true => topic == raft::CONSUMER_OFFSETS || !raft::is_internal(topic),
-        false => {
-            !raft::is_internal(topic)
-                && access.check(Operation::Write, ResourceType::Topic, topic).is_ok()
+    let not_attempted = ErrorCode::OperationNotAttempted;
+    let refusals = results(topics, |name| {
+        let may_write = match context.version >= BROKERS_FROM {
+            true => name == raft::CONSUMER_OFFSETS || !raft::is_internal(name),
+            false => {
+                !raft::is_internal(name)
+                    && access.check(Operation::Write, ResourceType::Topic, name).is_ok()
+            }
+        };
+        let (image, id) = (&image, image.topics.id_of(name));
+        move |index| {
+            let code = match id.and_then(|id| image.mirror_of(id, PartitionIndex(index))) {
+                _ if !may_write => ErrorCode::TopicAuthorizationFailed,
+                None => ErrorCode::UnknownTopicOrPartition,
+                Some(role) if role.is_read_only() => ErrorCode::PolicyViolation,
+                Some(_) => not_attempted,
+            };
+            code.code()
         }
-    };
-    let refusal = |at: &TopicPartition| {
-        if !may_write(&at.topic) {
-            return Some(ErrorCode::TopicAuthorizationFailed);
-        }
-        match image.topics.id_of(&at.topic).and_then(|id| image.mirror_of(id, at.partition)) {
-            Some(role) => role.is_read_only().then_some(ErrorCode::PolicyViolation),
-            None => Some(ErrorCode::UnknownTopicOrPartition),
-        }
-    };
-    partitions.iter().filter_map(|at| Some((at, refusal(at)?))).collect()
+    });
+    let mut all = refusals.iter().flat_map(|topic| &topic.results_by_partition);
+    if all.any(|result| result.partition_error_code != not_attempted.code()) {
+        return Err(refusals);
+    }
+    let partitions = topics.iter().flat_map(|(name, indexes)| {
+        let name = TopicName::from(*name);
+        indexes.iter().map(move |index| TopicPartition::new(name.clone(), *index))
+    });
+    Ok(partitions.collect())
 }
 
 /// Returns the partitions that are not in the transaction afterwards.
 async fn add_or_verify(
     context: &RequestContext,
     transaction: &AddPartitionsToTxnTransaction,
-    partitions: &BTreeSet<TopicPartition>,
+    partitions: BTreeSet<TopicPartition>,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
     let id = &transaction.transactional_id;
     let producer = Producer::new(transaction.producer_id, transaction.producer_epoch);
     if transaction.verify_only {
-        let (transactional_id, partitions) = (id.clone(), partitions.clone());
+        let transactional_id = id.clone();
         let command = TransactionCommand::Verify { transactional_id, producer, partitions };
         return match call_coordinator(context, id, command).await? {
             TransactionResponse::Verified { missing } => Ok(missing),
@@ -141,18 +160,19 @@ async fn add_or_verify(
     change(context, id, add).await.map(|_| BTreeSet::new())
 }
 
-fn results(
-    partitions: &BTreeSet<TopicPartition>,
-    code_of: impl Fn(&TopicPartition) -> i16,
+/// A result for each partition. `codes_of` is called once for each topic.
+fn results<'a, F: Fn(i32) -> i16>(
+    topics: &Topics<'a>,
+    codes_of: impl Fn(&'a str) -> F,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let partitions: Vec<&TopicPartition> = partitions.iter().collect();
-    let topics = partitions.chunk_by(|left, right| left.topic == right.topic).map(|same| {
-        let results = same.iter().map(|at| AddPartitionsToTxnPartitionResult {
-            partition_index: at.partition.0,
-            partition_error_code: code_of(at),
+    let results = topics.iter().map(|(name, indexes)| {
+        let code_of = codes_of(name);
+        let results = indexes.iter().map(|index| AddPartitionsToTxnPartitionResult {
+            partition_index: *index,
+            partition_error_code: code_of(*index),
         });
-        let name = same[0].topic.to_string();
+        let name = (*name).to_owned();
         AddPartitionsToTxnTopicResult { name, results_by_partition: results.collect() }
     });
-    topics.collect()
+    results.collect()
 }
