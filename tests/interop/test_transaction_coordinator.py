@@ -177,8 +177,7 @@ def test_kafkas_tool_shows_transactions_and_aborts_a_hanging_one():
         topic = harness.create_topic(cluster, "orders", 1)
         partition = ["--topic", topic, "--partition", "0"]
         client = begin(producer(cluster, "app"), "open", topic)
-        stray = batches.batch(producer=(77_001, 0, 0), attributes=batches.TRANSACTIONAL,
-                              timestamp=1_000)
+        stray = batches.batch(producer=(77_001, 0, 0), attributes=batches.TRANSACTIONAL)
         with wire.Connection(cluster.bootstrap) as connection:
             assert batches.produce(connection, topic, 0, stray, transaction="stray") == (0, 1)
 
@@ -191,10 +190,11 @@ def test_kafkas_tool_shows_transactions_and_aborts_a_hanging_one():
                   for row in tool("describe-producers", *partition)}
         assert starts == {listed["ProducerId"]: "0", "77001": "1"}
 
-        [hanging] = tool("find-hanging", "--broker-id", "1")
+        find_hanging = ["find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"]
+        [hanging] = tool(*find_hanging)
         assert (hanging["ProducerId"], hanging["StartOffset"]) == ("77001", "1")
         tool("abort", *partition, "--start-offset", "1")
-        assert tool("find-hanging", "--broker-id", "1") == []
+        assert tool(*find_hanging) == []
 
         tool("forceTerminateTransaction", "--transactionalId", "app")
         assert_fenced(client)
