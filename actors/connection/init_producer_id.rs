@@ -1,6 +1,6 @@
 //! InitProducerId, versions 0 to 5: a new id for every idempotent producer, and the next epoch for
-//! a transactional one. As in Kafka, version 6 is not served, so a client that is set up for
-//! two-phase commit (KIP-939) fails at once.
+//! a transactional one. As in Kafka, version 6 is not served, so no client can ask for two-phase
+//! commit (KIP-939).
 
 use coordinator::transactions::{Producer, ProducerRequest};
 use protocol::error_code::ErrorCode;
