@@ -92,7 +92,8 @@ def test_members_share_topics_that_appear_grow_and_vanish(sut, unique):
         group.wait_read(200)
 
 
-@pytest.mark.parametrize("strategy", ["cooperative-sticky", "range"])
+@pytest.mark.parametrize("strategy",
+                         ["cooperative-sticky", pytest.param("range", marks=pytest.mark.long)])
 def test_live_group_migrates_from_the_classic_protocol_and_back(sut, unique, strategy):
     topic = harness.create_topic(sut, unique("migrated"), 4)
     produce(sut, topic, 100)
@@ -112,6 +113,7 @@ def test_live_group_migrates_from_the_classic_protocol_and_back(sut, unique, str
         group.wait_read(300)
 
 
+@pytest.mark.long
 def test_java_consumer_reads_and_commits(sut, unique):
     topic = harness.create_topic(sut, unique("java"), 1)
     produce(sut, topic, 20)

@@ -155,6 +155,27 @@ def test_drain_waits_for_members_here_that_block_the_copy(source, destination, u
         assert here.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
 
 
+@pytest.mark.long
+def test_drain_sees_consumer_groups_of_heliograph(single, destination, unique, tmp_path):
+    mirrored = Mirrored(single, destination, unique("newer"))
+    topic, settings = mirrored.topic, {"enable.auto.commit": False, "group.protocol": "consumer"}
+    with (member(destination, topic, **settings) as here,
+          member(single, topic, **settings) as there):
+        read(here, [], here.assignment)
+        read(there, [], there.assignment)
+        commit(there, topic, 90)
+        with mirrored.draining(tmp_path) as drain:
+            wait_shown(drain, f"groups with members: {topic}")
+            there.close()
+            wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
+            here.close()
+            assert drain.child.wait(60) == 0, drain.tail()
+    with member(destination, topic, **settings) as here:
+        keys = []
+        read(here, keys, lambda: keys)
+        assert keys == [-10]
+
+
 def test_stop_reports_misspelt_names_and_repetition(source, destination, unique):
     mirrored = Mirrored(source, destination, unique("spelt"))
     topic, cli = mirrored.topic, mirrored.cli
