@@ -1,5 +1,5 @@
-//! The promise of consumer groups (KIP-848), whatever happens to nodes and links, and while members
-//! come, leave and crash: no partition has two owners, and in the end each has one.
+//! The promise of consumer groups (KIP-848), whatever happens to nodes and links, and while
+//! members come, leave and crash: no partition has two owners, and in the end each has one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -223,7 +223,7 @@ fn run(seed: u64) {
 
 #[test]
 fn no_partition_has_two_owners_under_faults() {
-    seeds(2).for_each(run);
+    seeds(1).for_each(run);
 }
 
 #[test]

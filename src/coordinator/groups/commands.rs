@@ -87,7 +87,8 @@ pub enum GroupCommand {
     /// OffsetFetch of one group; [`offset_fetch`] splits requests for several. Each topic has its
     /// name and its id, which is nil if the topic does not exist.
     FetchOffsets(OffsetFetchRequestGroup),
-    /// Like `FetchOffsets`, but an offset that an open transaction may change is an error (KIP-447).
+    /// Like `FetchOffsets`, but an offset that an open transaction may change is an error
+    /// (KIP-447).
     FetchStableOffsets(OffsetFetchRequestGroup),
     /// ListGroups: this shard's part of the response.
     ListGroups(ListGroupsRequest),

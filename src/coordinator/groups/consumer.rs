@@ -1,9 +1,9 @@
 //! Consumer groups (KIP-848), in which the coordinator assigns the partitions.
 //!
-//! A change of members, subscriptions or topics raises the *group epoch*. An assignor then computes
-//! the *target assignment* for that epoch, and each member moves towards its share with its own
-//! heartbeats: first it gives up partitions, then it reaches the epoch, and it gets each new
-//! partition once nobody else holds it.
+//! A change of members, subscriptions or topics raises the *group epoch*. An assignor then
+//! computes the *target assignment* for that epoch, and each member moves towards its share with
+//! its own heartbeats: first it gives up partitions, then it reaches the epoch, and it gets each
+//! new partition once nobody else holds it.
 //!
 //! A group changes in memory at once, and its responses wait until the log has caught up.
 
@@ -40,7 +40,8 @@ pub struct ConsumerLimits {
     pub group_size_max: usize,
     /// `group.consumer.assignors`; the first is the default.
     pub assignors: Vec<Assignor>,
-    /// `group.consumer.migration.policy`: a classic group with members may become a consumer group.
+    /// `group.consumer.migration.policy`: a classic group with members may become a consumer
+    /// group.
     pub allows_upgrade: bool,
     /// The same, in the other direction.
     pub allows_downgrade: bool,

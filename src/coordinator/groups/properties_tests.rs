@@ -420,13 +420,14 @@ proptest! {
         for group in GROUPS {
             prop_assert_eq!(world.machine.committed(group), reloaded.committed(group));
             let generation = |machine: &GroupMachine| {
-                let empty = machine.groups.classic.get(group).filter(|g| g.state == GroupState::Empty);
+                let found = machine.groups.classic.get(group);
+                let empty = found.filter(|g| g.state == GroupState::Empty);
                 empty.map(|group| group.generation)
             };
             if let Some(generation) = generation(&world.machine)
                 && !world.has_failed
             {
-                let stored = reloaded.groups.classic.get(group).map_or(0, |group| group.generation);
+                let stored = reloaded.groups.generation(group);
                 prop_assert_eq!(generation, stored, "an empty group is stored as it is");
             }
         }

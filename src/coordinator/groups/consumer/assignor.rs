@@ -21,8 +21,8 @@ pub enum Assignor {
     /// Gives all members the same number of partitions, as far as their subscriptions allow, and
     /// moves as few as that takes.
     Uniform,
-    /// Gives each subscriber of a topic a range of its partitions. Members with equal subscriptions
-    /// get the same partitions of topics of equal size, as joins need.
+    /// Gives each subscriber of a topic a range of its partitions. Members with equal
+    /// subscriptions get the same partitions of topics of equal size, as joins need.
     Range,
 }
 

@@ -39,7 +39,8 @@ pub(in crate::groups) struct ConsumerGroup {
     pub(super) epoch: i32,
     /// A hash of the subscribed topics that exist, as of `epoch`.
     pub(super) metadata_hash: i64,
-    /// The metadata version that the hash was last compared with, if no subscription changed since.
+    /// The metadata version that the hash was last compared with, if no subscription changed
+    /// since.
     pub(super) hashed_version: Option<i64>,
     /// The epoch that the members' targets were computed for.
     pub(super) assignment_epoch: i32,

@@ -85,7 +85,8 @@ impl Groups {
         self.journals.entry(group_id.to_owned()).or_default().next.keys.extend(keys);
     }
 
-    /// Writes the group's changes, and sends the answer once the log has them and all earlier ones.
+    /// Writes the group's changes, and sends the answer once the log has them and all earlier
+    /// ones.
     pub(super) fn store(
         &mut self,
         cx: &mut Context<'_>,
@@ -106,8 +107,8 @@ impl Groups {
         }
     }
 
-    /// Appends without waiting for an append in progress, which this one then repeats and replaces.
-    /// That keeps it ahead of the records of a classic group or a deletion.
+    /// Appends without waiting for an append in progress, which this one then repeats and
+    /// replaces. That keeps it ahead of the records of a classic group or a deletion.
     pub(super) fn append_now(&mut self, cx: &mut Context<'_>, group_id: &str) {
         let Some(Journal { appending, mut next }) = self.journals.remove(group_id) else { return };
         let mut batch = appending.map(|(_, batch)| batch).unwrap_or_default();

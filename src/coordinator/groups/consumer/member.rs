@@ -125,8 +125,8 @@ impl Progress {
         }
     }
 
-    /// The next step towards `target`, the assignment of `target_epoch`. `owned` is what the member
-    /// says it has, if it says so. `None` while it has not given up what it was told to.
+    /// The next step towards `target`, the assignment of `target_epoch`. `owned` is what the
+    /// member says it has, if it says so. `None` while it has not given up what it was told to.
     pub(super) fn advance(
         &self,
         (target_epoch, target): (i32, &Partitions),

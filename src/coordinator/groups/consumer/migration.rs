@@ -1,5 +1,6 @@
-//! Converts a classic group with its members into a consumer group when the first member of the new
-//! protocol joins, and back when the last one has gone. Generations and epochs continue each other.
+//! Converts a classic group with its members into a consumer group when the first member of the
+//! new protocol joins, and back when the last one has gone. Generations and epochs continue each
+//! other.
 
 use std::collections::BTreeSet;
 
@@ -27,9 +28,8 @@ impl Groups {
         let mut group = match self.classic.get(group_id) {
             Some(classic) if !classic.members.is_empty() => {
                 upgraded(cx, classic).map_err(|reason| {
-                    let message = format!(
-                        "Cannot upgrade classic group {group_id} to consumer group because {reason}"
-                    );
+                    let step = format!("classic group {group_id} to consumer group");
+                    let message = format!("Cannot upgrade {step} because {reason}");
                     Refusal(ErrorCode::GroupIdNotFound, message)
                 })?
             }

@@ -40,7 +40,8 @@ enum Step {
     Append {
         succeeds: bool,
     },
-    /// The new coordinator finds this many of the appends in progress, and perhaps a compacted log.
+    /// The new coordinator finds this many of the appends in progress, and perhaps a compacted
+    /// log.
     Move {
         appends: usize,
         is_compacted: bool,
@@ -59,7 +60,8 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(client, topics)| Step::Subscribe { client, topics }),
         1 => (0..CLIENTS).prop_map(Step::Leave),
         1 => (0..CLIENTS).prop_map(Step::Crash),
-        1 => (0..2_usize, 0..6_i32).prop_map(|(topic, partitions)| Step::Topic { topic, partitions }),
+        1 => (0..2_usize, 0..6_i32)
+            .prop_map(|(topic, partitions)| Step::Topic { topic, partitions }),
         10 => proptest::bool::weighted(0.75).prop_map(|succeeds| Step::Append { succeeds }),
         2 => (0..3_usize, any::<bool>())
             .prop_map(|(appends, is_compacted)| Step::Move { appends, is_compacted }),

@@ -31,8 +31,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Stores what a member says about itself, and adds it if it is new. Returns whether the target
-    /// assignment depends on the change.
+    /// Stores what a member says about itself, and adds it if it is new. Returns whether the
+    /// target assignment depends on the change.
     pub(super) fn update_member(&mut self, cx: &Context<'_>, id: &str, profile: Profile) -> bool {
         let known = self.members().get(id).map(|member| &member.profile);
         if known == Some(&profile) {
