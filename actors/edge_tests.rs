@@ -205,11 +205,7 @@ async fn kafkas_unregister_controller_is_refused_as_not_served() {
     tokio::spawn(connection.run());
     // Key 94, version 0, flexible header; controller id 3001 and no tagged fields.
     send_frame(&mut client, &[0, 94, 0, 0, 0, 0, 0, 5, 0, 1, b'x', 0, 0, 0, 0x0b, 0xb9, 0]).await;
-    let answer = read_frame(&mut client).await;
-    let Some(answer) = answer else {
-        assert!(crate::connection::apis::callers(ApiKey::CreateMirror).is_none());
-        return;
-    };
+    let answer = read_frame(&mut client).await.unwrap();
     let (_, response) = read_answer(answer, ApiKey::CreateMirror, 0);
     let mut body = BytesMut::new();
     response.encode(0, &mut body).unwrap();

@@ -41,7 +41,7 @@ fn leads(host: &Host) -> bool {
 pub(in crate::connection) async fn on_forward(
     context: &RequestContext,
     forward: ForwardRequest,
-    rule_of: fn(ApiKey) -> Option<Rule>,
+    rule_of: fn(ApiKey) -> Rule,
 ) -> Response {
     let is_enforced = context.broker.host.config.authorizer.is_some();
     let Some(principal) = forward.principal.as_deref().filter(|_| is_enforced).map(Arc::from)
@@ -57,7 +57,7 @@ async fn serve_as(
     principal: Arc<str>,
     context: &RequestContext,
     forward: ForwardRequest,
-    rule_of: fn(ApiKey) -> Option<Rule>,
+    rule_of: fn(ApiKey) -> Rule,
 ) -> Result<Response, Error> {
     if !leads(&context.broker.host) {
         return Err(Refusal::NotController.into());
@@ -75,7 +75,7 @@ async fn serve_as(
         return Ok(quorum::on_forward(context, forward).await);
     }
     let key = ApiKey::from_i16(forward.api_key).ok_or_else(invalid)?;
-    let rule = rule_of(key).ok_or_else(invalid)?;
+    let rule = rule_of(key);
     let mut reader = Reader::new(forward.body.clone()).with_legal_budget();
     let request = Request::decode(key, version, &mut reader).map_err(codec_error)?;
     let (rest, refusals) = authorize(&sender, rule, request).await;
