@@ -23,7 +23,12 @@ const TOPIC: &str = "output";
 const PARTITIONS: i32 = 3;
 const APPLICATIONS: i32 = 3;
 
-async fn story(simulation: &mut Simulation) {
+/// The longest pauses of applications, in milliseconds. With short ones, faults hit more
+/// transactions that are ending, but a run takes several times as long.
+const LONG_PAUSES: u64 = 200;
+const SHORT_PAUSES: u64 = 10;
+
+async fn story(simulation: &mut Simulation, pause_max: u64) {
     let client = |name: &str| {
         let random = Entropy::seeded(simulation.random.next_u64());
         Client::new(name, &simulation.running, random, &simulation.trace)
@@ -34,7 +39,7 @@ async fn story(simulation: &mut Simulation) {
     let [stops, has_ended] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
     let applications = Vec::from_iter((0..APPLICATIONS).map(|number| {
         let name = format!("application-{number}");
-        let application = Application::new(client(&name), name, number > 0);
+        let application = Application::new(client(&name), name, number > 0, pause_max);
         tokio::spawn(Box::pin(application.run(Arc::clone(&stops))))
     }));
     let consumers = Vec::from_iter((0..PARTITIONS).map(|partition| {
@@ -60,8 +65,8 @@ async fn story(simulation: &mut Simulation) {
     assert!(committed > 10, "only {committed} transactions were committed");
 }
 
-/// Compares what was read from each partition with what the applications did. Returns the number of
-/// committed transactions.
+/// Compares what was read from each partition with what the applications did. Returns the number
+/// of committed transactions.
 fn compare(histories: &[Vec<Transaction>], read: &[Vec<String>]) -> Result<usize, String> {
     let mut places = BTreeMap::new();
     for (values, partition) in read.iter().zip(0..) {
@@ -96,12 +101,12 @@ fn compare(histories: &[Vec<Transaction>], read: &[Vec<String>]) -> Result<usize
     places.keys().next().map_or(Ok(committed), |value| Err(format!("nobody committed {value}")))
 }
 
-fn run(seed: u64) {
+fn run(seed: u64, pause_max: u64) {
     let settings =
         [("offsets.topic.num.partitions", "2"), ("transaction.state.log.num.partitions", "2")];
     in_virtual_time(seed, Level::DEBUG, async |trace| {
         let mut simulation = Simulation::start(seed, 3, &settings, trace).await;
-        Box::pin(story(&mut simulation)).await;
+        Box::pin(story(&mut simulation, pause_max)).await;
         trace.end();
         simulation.end().await;
     });
@@ -109,13 +114,15 @@ fn run(seed: u64) {
 
 #[test]
 fn transactions_are_atomic_under_faults() {
-    seeds(2).for_each(run);
+    seeds(2).for_each(|seed| run(seed, LONG_PAUSES));
 }
 
 #[test]
 #[ignore = "long: many seeds"]
 fn transactions_are_atomic_under_faults_with_many_seeds() {
-    seeds(150).for_each(|seed| run(1_000 + seed));
+    for seed in seeds(40) {
+        run(1_000 + seed, if seed % 4 == 0 { SHORT_PAUSES } else { LONG_PAUSES });
+    }
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The transactional batches of a Produce request: they go to their partitions once those are known
-//! to be part of the transaction.
+//! The transactional batches of a Produce request: they go to their partitions once those are
+//! known to be part of the transaction.
 
 use futures_util::future::join_all;
 use protocol::batch::RecordBatch;
@@ -23,8 +23,8 @@ pub(super) struct TransactionalBatch {
     pub(super) batch: RecordBatch,
 }
 
-/// Verifies the batches with at most one call to the coordinator. Returns the guard or the error of
-/// each.
+/// Verifies the batches with at most one call to the coordinator. Returns the guard or the error
+/// of each.
 pub(super) async fn verify(
     context: &RequestContext,
     transactional_id: &str,
@@ -79,8 +79,8 @@ async fn begin(
     Ok(verification)
 }
 
-/// Producers expect no errors of coordinators here. As in Kafka they get NOT_ENOUGH_REPLICAS, which
-/// all of them retry, and without asking for metadata first.
+/// Producers expect no errors of coordinators here. As in Kafka they get NOT_ENOUGH_REPLICAS,
+/// which all of them retry, and without asking for metadata first.
 fn refusal(code: ErrorCode, protocol: TransactionProtocol) -> Error {
     let is_temporary = code == ErrorCode::CoordinatorNotAvailable
         || (code == ErrorCode::ConcurrentTransactions

@@ -33,7 +33,8 @@ struct FirstBatch {
 }
 
 impl FirstBatches {
-    /// Notes a batch, unless an earlier one is missing. `known` is its producer's state in the log.
+    /// Notes a batch, unless an earlier one is missing. `known` is its producer's state in the
+    /// log.
     fn begin(
         &mut self,
         batch: &BatchHeader,

@@ -20,8 +20,8 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// How long a count may take: longer than most do, and shorter than its caller waits.
 pub const COUNT_TIME: Duration = Duration::from_secs(10);
 
-/// The clients' records in a part of a log: all but control records, and those of transactions that
-/// are aborted or open. A start aborts the open ones.
+/// The clients' records in a part of a log: all but control records, and those of transactions
+/// that are aborted or open. A start aborts the open ones.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LocalRecords {
     /// How many there are.

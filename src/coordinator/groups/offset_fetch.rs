@@ -133,8 +133,8 @@ fn partition_response(
 }
 
 impl GroupMachine {
-    /// A commit that is still being appended counts as well: it has passed the check of its member,
-    /// so it may take effect although its partition has a new owner.
+    /// A commit that is still being appended counts as well: it has passed the check of its
+    /// member, so it may take effect although its partition has a new owner.
     pub(super) fn fetch_stable_offsets(
         &self,
         request: &OffsetFetchRequestGroup,

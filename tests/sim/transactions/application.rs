@@ -1,7 +1,7 @@
 //! An application that writes to several partitions in each transaction, and commits the
 //! transaction's number as its group's offset. It aborts some transactions, abandons others, and
-//! restarts after an error. Where it got no answer, the group's offset tells it the outcome, so the
-//! check of the output also shows that offsets and output commit together.
+//! restarts after an error. Where it got no answer, the group's offset tells it the outcome, so
+//! the check of the output also shows that offsets and output commit together.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,6 +48,8 @@ pub struct Application {
     name: String,
     /// Whether it uses `transaction.version` 2.
     has_own_epochs: bool,
+    /// The longest pause after a record, in milliseconds.
+    pause_max: u64,
     id: i64,
     epoch: i16,
     sequences: BTreeMap<i32, i32>,
@@ -55,12 +57,22 @@ pub struct Application {
 }
 
 impl Application {
-    pub fn new(client: Client, name: String, has_own_epochs: bool) -> Application {
+    pub fn new(client: Client, name: String, has_own_epochs: bool, pause_max: u64) -> Application {
         let (sequences, history) = Default::default();
-        Application { client, name, has_own_epochs, id: -1, epoch: -1, sequences, history }
+        Application {
+            client,
+            name,
+            has_own_epochs,
+            pause_max,
+            id: -1,
+            epoch: -1,
+            sequences,
+            history,
+        }
     }
 
-    /// Runs transactions until it is stopped, and returns them. The last one is left to its timeout.
+    /// Runs transactions until it is stopped, and returns them. The last one is left to its
+    /// timeout.
     pub async fn run(mut self, stops: Arc<AtomicBool>) -> Vec<Transaction> {
         self.restart(false).await;
         while !stops.load(Ordering::Relaxed) {
@@ -80,7 +92,8 @@ impl Application {
         self.history
     }
 
-    /// Gets a new epoch, which ends the open transaction. `may_commit` says that its commit was sent.
+    /// Gets a new epoch, which ends the open transaction. `may_commit` says that its commit was
+    /// sent.
     async fn restart(&mut self, may_commit: bool) {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.name.clone()),
@@ -128,6 +141,7 @@ impl Application {
             let value = format!("{} {number}.{index}", self.name);
             self.history[number].values.push(value.clone());
             self.send(random.try_into().unwrap(), &value).await?;
+            sleep(Duration::from_millis(self.client.random.next_u64() % self.pause_max)).await;
         }
         self.send_offset(number.try_into().unwrap()).await
     }

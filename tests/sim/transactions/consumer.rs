@@ -30,7 +30,8 @@ impl Consumer {
         Consumer { client, partition, position: 0, values: Vec::new() }
     }
 
-    /// Reads until the applications have ended and it has reached the log's end. Returns the values.
+    /// Reads until the applications have ended and it has reached the log's end. Returns the
+    /// values.
     pub async fn run(mut self, has_ended: Arc<AtomicBool>) -> Vec<String> {
         while !has_ended.load(Ordering::Relaxed) {
             self.poll().await;
