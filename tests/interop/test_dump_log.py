@@ -2,7 +2,6 @@
 ours, and the records of mirror states."""
 
 import json
-import re
 import shutil
 import subprocess
 
@@ -28,20 +27,13 @@ def must(files, *options):
     return done.stdout
 
 
-# Records of the new group protocol, which the other tests of this source may have used.
-NEW_GROUPS = re.compile(r'key: \{"type":"([3-9]|1\d)"')
-
-
 def assert_like_kafkas(files, *options):
     """Compares line by line with Kafka's tool. Returns the lines."""
     theirs = harness.tool("DumpLogSegments", *options, "--files", ",".join(map(str, files)))
     ours = must(files, *options).splitlines()
     assert len(ours) == len(theirs.splitlines()), options
     for ours_line, theirs_line in zip(ours, theirs.splitlines()):
-        if "skipping. unknown record type" in ours_line:
-            assert NEW_GROUPS.search(theirs_line), theirs_line
-        else:
-            assert ours_line == theirs_line, options
+        assert ours_line == theirs_line, options
     return ours
 
 
@@ -64,11 +56,39 @@ def consume(cluster, topic, group, count):
     consumer.close()
 
 
-def offsets_logs(cluster):
-    """The segments of __consumer_offsets that have records."""
+def change_protocol(cluster, topic, group):
+    """A classic group gets a member of the new protocol, which subscribes by a pattern."""
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": group, "log_level": 0}
+    old = Consumer({**settings, "heartbeat.interval.ms": 100})
+    new = Consumer({**settings, "group.protocol": "consumer"})
+    old.subscribe([topic])
+    harness.eventually(lambda: old.poll(0.05) is None and old.assignment())
+    new.subscribe([f"^{topic}$"])
+
+    def has_regex():
+        old.poll(0), new.poll(0)
+        return f'"topics":["{topic}"],"version"' in must(logs_of(cluster), "--offsets-decoder")
+    harness.eventually(has_regex)
+    new.close()
+    old.close()
+
+
+def commit_and_abort(cluster, topic):
+    client = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": topic,
+                       "log_level": 0})
+    client.init_transactions(20)
+    for end in (client.commit_transaction, client.abort_transaction):
+        client.begin_transaction()
+        client.produce(topic, value="in a transaction")
+        assert client.flush(20) == 0
+        end(20)
+
+
+def logs_of(cluster, topic="__consumer_offsets"):
+    """The segments of an internal topic that have records."""
     logs = sorted(log for log in cluster.data(1).rglob("*.log")
-                  if log.parent.name.startswith("__consumer_offsets-") and log.stat().st_size)
-    assert logs, "no offsets are stored"
+                  if log.parent.name.startswith(f"{topic}-") and log.stat().st_size)
+    assert logs, f"{topic} is empty"
     return logs
 
 
@@ -102,7 +122,12 @@ def test_our_files_are_printed_as_by_kafkas_tool(ours, unique):
     assert_like_kafkas(logs + sealed + files(folder, "snapshot"), "--print-data-log")
     assert_like_kafkas(logs[:1] + sealed, "--index-sanity-check")
     assert must(sealed, "--verify-index-only").splitlines() == [f"Dumping {f}" for f in sealed]
-    lines = assert_like_kafkas(offsets_logs(ours), "--offsets-decoder")
+    commit_and_abort(ours, topic)
+    change_protocol(ours, topic, "mixed")
+    lines = assert_like_kafkas(logs_of(ours, "__transaction_state"), "--transaction-log-decoder")
+    assert any(f'"topic":"{topic}","partitionIds":[0]' in line for line in lines)
+    lines = assert_like_kafkas(logs_of(ours), "--offsets-decoder")
+    assert any('"supportedProtocols":[{"name":"range"' in line for line in lines)
     assert any('"group":"readers"' in line and '"protocolType":"consumer"' in line
                for line in lines)
 
@@ -111,14 +136,8 @@ def test_kafkas_files_are_printed_as_by_its_own_tool(source, unique):
     """The files of a running Kafka, with the markers of transactions."""
     topic = create_topic(source, unique("theirs"), 1)
     write_variety(source, topic)
-    client = Producer({"bootstrap.servers": source.bootstrap, "transactional.id": topic,
-                       "log_level": 0})
-    client.init_transactions(20)
-    for end in (client.commit_transaction, client.abort_transaction):
-        client.begin_transaction()
-        client.produce(topic, value="in a transaction")
-        assert client.flush(20) == 0
-        end(20)
+    commit_and_abort(source, topic)
+    change_protocol(source, topic, unique("their-mixed"))
     consume(source, topic, unique("their-readers"), 100)
     folder, = segments.folders(source.data(1), topic, 0)
     harness.eventually(lambda: must(files(folder, "log"), "--deep-iteration")
@@ -127,7 +146,8 @@ def test_kafkas_files_are_printed_as_by_its_own_tool(source, unique):
     assert any("endTxnMarker: ABORT coordinatorEpoch: 0" in line for line in lines)
     assert any(line.startswith("version: 0 producerId: ") for line in lines)
     must(files(folder, "index", "timeindex"))  # preallocated, which Kafka's tool complains about
-    assert_like_kafkas(offsets_logs(source), "--offsets-decoder")
+    assert_like_kafkas(logs_of(source), "--offsets-decoder")
+    assert_like_kafkas(logs_of(source, "__transaction_state"), "--transaction-log-decoder")
 
 
 def mirror_states(cluster):

@@ -7,6 +7,18 @@ use protocol::messages::{TransactionLogKey, TransactionLogValue};
 
 use super::json::{Decoded, Object, array, decode_with};
 
+/// Kafka's names of the states, by their numbers in the log.
+const STATES: [&str; 8] = [
+    "Empty",
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+    "Dead",
+    "PrepareEpochFence",
+];
+
 /// Decodes a record.
 pub(super) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Decoded, UnreadableRecord> {
     match record_form::split(key).0 {
@@ -27,6 +39,7 @@ fn transaction(value: TransactionLogValue) -> Object {
     });
     let (previous_id, next_id) = (value.previous_producer_id, value.next_producer_id);
     let (next_epoch, version) = (value.next_producer_epoch, value.client_transaction_version);
+    let state = usize::try_from(value.transaction_status).ok().and_then(|at| STATES.get(at));
     Object::new()
         .field("producerId", value.producer_id)
         .field_if(previous_id != -1, "previousProducerId", previous_id)
@@ -34,7 +47,7 @@ fn transaction(value: TransactionLogValue) -> Object {
         .field("producerEpoch", value.producer_epoch)
         .field_if(next_epoch != -1, "nextProducerEpoch", next_epoch)
         .field("transactionTimeoutMs", value.transaction_timeout_ms)
-        .field("transactionStatus", value.transaction_status)
+        .field("transactionStatus", state.unwrap_or(&"Unknown"))
         .json("transactionPartitions", topics)
         .field("transactionLastUpdateTimestampMs", value.transaction_last_update_timestamp_ms)
         .field("transactionStartTimestampMs", value.transaction_start_timestamp_ms)
