@@ -24,6 +24,7 @@ mod delete_records;
 pub mod describe_cluster;
 pub mod describe_configs;
 mod describe_log_dirs;
+mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod epochs;
@@ -44,7 +45,9 @@ pub mod quorum;
 pub mod sasl;
 mod scram_credentials;
 pub mod serving_replica;
+mod write_txn_markers;
 
+mod group_changes;
 mod holding;
 mod item_errors;
 pub mod items;
@@ -56,7 +59,9 @@ mod response_writer;
 mod store_changes;
 mod throttle;
 mod traffic;
+mod transactions;
 mod validation;
+mod verification;
 
 use std::net::SocketAddr;
 use std::pin::pin;

@@ -10,17 +10,19 @@ pub mod mirror_states;
 pub mod served_states;
 
 pub mod coordinator_shard;
+pub mod shard_machine;
 
 mod appends;
+mod current_image;
 mod load;
-mod mirrored;
+mod markers;
 mod stale;
 mod timers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator::{GroupMachine, MirrorStateMachine};
+use coordinator::{GroupMachine, MirrorStateMachine, TransactionMachine};
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use raft::{MetadataDelta, MetadataImage};
@@ -36,6 +38,7 @@ use coordinator_shard::{CoordinatorShard, CoordinatorShardArgs};
 pub use handle::{CoordinatorShardHandle, ShardHandle};
 use load::LoadSource;
 pub use locate::Shards;
+use markers::MarkerSender;
 use stale::{Stale, StaleTopics};
 
 /// Which machine a shard runs.
@@ -45,20 +48,25 @@ pub enum ShardKind {
     Group,
     /// States of mirror partitions, on `__mirror_state`.
     MirrorState,
+    /// Transactions, on `__transaction_state`.
+    Transaction,
 }
 
 impl ShardKind {
+    const ALL: [ShardKind; 3] = [ShardKind::Group, ShardKind::MirrorState, ShardKind::Transaction];
+
     /// The topic it keeps its records in.
     pub const fn topic(self) -> &'static str {
         match self {
             ShardKind::Group => raft::CONSUMER_OFFSETS,
             ShardKind::MirrorState => raft::MIRROR_STATE,
+            ShardKind::Transaction => raft::TRANSACTION_STATE,
         }
     }
 
     /// The kind that keeps its records in `topic`.
     pub fn of_topic(topic: &str) -> Option<ShardKind> {
-        [ShardKind::Group, ShardKind::MirrorState].into_iter().find(|kind| kind.topic() == topic)
+        ShardKind::ALL.into_iter().find(|kind| kind.topic() == topic)
     }
 }
 
@@ -132,6 +140,7 @@ pub struct CoordinatorsState {
     led: BTreeMap<ShardId, LedPartition>,
     /// Outlives the shards: a restarted shard waits for its predecessor's appends.
     in_flight: BTreeMap<ShardId, InFlight>,
+    markers: MarkerSender,
 }
 
 impl Actor for Coordinators {
@@ -156,6 +165,7 @@ impl Actor for Coordinators {
             CoordinatorsMsg::Child,
         );
         let mut state = CoordinatorsState {
+            markers: MarkerSender::new(Arc::clone(&host)),
             host,
             partitions,
             shards,
@@ -204,7 +214,7 @@ impl CoordinatorsState {
             self.shards.remove(&id);
         }
         let image = self.host.image();
-        for kind in [ShardKind::Group, ShardKind::MirrorState] {
+        for kind in ShardKind::ALL {
             let Some(topic) = image.topics.by_name(kind.topic()) else {
                 continue;
             };
@@ -297,7 +307,7 @@ impl CoordinatorsState {
             leader_epoch: led.leader_epoch,
             in_flight,
         };
-        let args = CoordinatorShardArgs { source };
+        let args = CoordinatorShardArgs { source, markers: self.markers.clone() };
         // Returns at once: the shard loads after its start.
         let change = match id.kind {
             ShardKind::Group => {
@@ -310,6 +320,11 @@ impl CoordinatorsState {
                 let name = format!("mirror-coordinator/{}", id.partition);
                 self.children.spawn_and_wait(id, &name, shard, args).await
             }
+            ShardKind::Transaction => {
+                let shard = CoordinatorShard::<TransactionMachine>::default();
+                let name = format!("transaction-coordinator/{}", id.partition);
+                self.children.spawn_and_wait(id, &name, shard, args).await
+            }
         };
         change.map_or(Ok(()), |change| self.on_start(change))
     }
@@ -318,7 +333,12 @@ impl CoordinatorsState {
         match change {
             Change::Running(id, cell) => {
                 let in_flight = self.in_flight.entry(id).or_default().clone();
-                self.shards.insert(id, ShardHandle::new(id.kind, cell, in_flight));
+                let handle = match id.kind {
+                    ShardKind::Group => ShardHandle::new::<GroupMachine>,
+                    ShardKind::MirrorState => ShardHandle::new::<MirrorStateMachine>,
+                    ShardKind::Transaction => ShardHandle::new::<TransactionMachine>,
+                };
+                self.shards.insert(id, handle(cell, in_flight));
                 Ok(())
             }
             Change::Ended(ended) => {

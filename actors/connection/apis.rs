@@ -7,16 +7,18 @@ use raft::acl::{Operation, ResourceType};
 use super::authorization::{self, Rule, authorize, controller};
 use super::await_topics::await_topics;
 use super::context::RequestContext;
-use super::groups::{deletion, offsets};
+use super::groups::{consumer, deletion, offsets, txn_offsets};
 use super::link;
 use super::listener_purpose::ListenerPurpose;
 use super::mirrors::summary::Summary;
 use super::started_request::{Answer, StartedRequest};
+use super::transactions::{self, add_partitions, listing};
 use super::{
     acls, admin, api_versions, delegation_tokens, delete_records, describe_cluster,
-    describe_configs, describe_log_dirs, describe_quorum, describe_topic_partitions, epochs,
-    fetch, find_coordinator, groups, init_producer_id, list_config_resources, list_offsets,
-    locate_offsets, metadata, mirrors, produce, quorum, sasl, scram_credentials,
+    describe_configs, describe_log_dirs, describe_producers, describe_quorum,
+    describe_topic_partitions, epochs, fetch, find_coordinator, groups, init_producer_id,
+    list_config_resources, list_offsets, locate_offsets, metadata, mirrors, produce, quorum, sasl,
+    scram_credentials, write_txn_markers,
 };
 use crate::coordinators::served_states;
 
@@ -56,24 +58,21 @@ macro_rules! apis {
             $($api:ident, $callers:ident, $rule:ident $(($($of:ident),+))?: $answer:expr;)*
         }
     ) => {
-        /// Who may call an API; `None` if it is not served. As in Kafka, a request for an unknown
-        /// API closes the connection.
-        pub fn callers(key: ApiKey) -> Option<Callers> {
+        /// Who may call an API.
+        pub fn callers(key: ApiKey) -> Callers {
             match key {
-                $(ApiKey::$early => Some(Callers::$early_callers),)*
-                $(ApiKey::$api => Some(Callers::$callers),)*
-                _ => None,
+                $(ApiKey::$early => Callers::$early_callers,)*
+                $(ApiKey::$api => Callers::$callers,)*
             }
         }
 
-        /// The rights that an API needs; `None` if it is not served.
-        pub fn rule(key: ApiKey) -> Option<Rule> {
+        /// The rights that an API needs.
+        pub fn rule(key: ApiKey) -> Rule {
             use Operation::*;
             use ResourceType::*;
             match key {
-                $(ApiKey::$early => Some(Rule::InHandler $right),)*
-                $(ApiKey::$api => Some(Rule::$rule $(($($of),+))?),)*
-                _ => None,
+                $(ApiKey::$early => Rule::InHandler $right,)*
+                $(ApiKey::$api => Rule::$rule $(($($of),+))?,)*
             }
         }
 
@@ -131,6 +130,11 @@ apis! {
         ListOffsets, Clients, Topics(Describe): list_offsets::list_offsets(context, request).await;
         OffsetForLeaderEpoch, Clients, TopicsOrCluster(Describe, ClusterAction):
             epochs::offset_for_leader_epoch(&context, &request);
+        DescribeProducers, Clients, Topics(Read):
+            describe_producers::describe_producers(&context.broker, request);
+        // Besides coordinators, operators send it to abort a hanging transaction.
+        WriteTxnMarkers, Clients, ClusterOrNode(Alter):
+            write_txn_markers::write_txn_markers(&context.broker, request).await;
 
         DescribeCluster, Everybody, ClusterIfController(Alter):
             describe_cluster::describe_cluster(&context, &request);
@@ -181,16 +185,35 @@ apis! {
         SyncGroup, Clients, Groups(Read): groups::sync(&context, request).await;
         Heartbeat, Clients, Groups(Read): groups::heartbeat(&context, request).await;
         LeaveGroup, Clients, Groups(Read): groups::leave(&context, request).await;
+        // Both also need DESCRIBE on the topics that they name.
+        ConsumerGroupHeartbeat, Clients, Groups(Read):
+            consumer::heartbeat(&context, request).await;
+        ConsumerGroupDescribe, Clients, Groups(Describe):
+            consumer::describe(&context, request).await;
         // Or DESCRIBE on the cluster.
         ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;
         OffsetCommit, Clients, GroupAndTopics(Read, Read):
             offsets::commit(&context, request).await;
+        TxnOffsetCommit, Clients, TransactionGroupAndTopics(Write, Read, Read):
+            txn_offsets::commit(&context, request).await;
         // Also DESCRIBE on each topic.
         OffsetFetch, Clients, InHandler(Group, Describe): offsets::fetch(&context, request).await;
         DeleteGroups, Clients, Groups(Delete): deletion::delete_groups(&context, request).await;
         OffsetDelete, Clients, GroupAndTopics(Delete, Read):
             deletion::delete_offsets(&context, request).await;
+
+        // A client also needs WRITE on each topic.
+        AddPartitionsToTxn, Clients, TransactionOrCluster(Write, ClusterAction):
+            add_partitions::add_partitions(&context, request).await;
+        AddOffsetsToTxn, Clients, TransactionAndGroup(Write, Read):
+            transactions::add_offsets(&context, request).await;
+        EndTxn, Clients, Transaction(Write): transactions::end(&context, request).await;
+        // Topics that the caller may not describe are left out.
+        DescribeTransactions, Clients, InHandler(TransactionalId, Describe):
+            listing::describe(&context, request).await;
+        ListTransactions, Clients, InHandler(TransactionalId, Describe):
+            listing::list(&context, request).await;
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.
@@ -249,7 +272,7 @@ apis! {
 /// Runs a request to completion, as far as the caller's rights go. `None` for those that start on
 /// arrival, and for a denial that the response cannot express.
 pub async fn answer(mut context: RequestContext, request: Request) -> Option<Response> {
-    let rule = rule(request.api_key())?;
+    let rule = rule(request.api_key());
     authorization::recognize_mirror(&mut context, request.api_key());
     let is_checked_here = !matches!(rule, Rule::Anyone | Rule::InHandler(..));
     let (rest, refusals) = if is_checked_here && !context.access().is_unrestricted() {
@@ -266,7 +289,7 @@ pub async fn answer(mut context: RequestContext, request: Request) -> Option<Res
 /// Whether the listener that a request came in on serves this key.
 pub fn serves(context: &RequestContext, key: ApiKey) -> bool {
     let listener = context.listener;
-    callers(key).is_some_and(|callers| match callers {
+    match callers(key) {
         Callers::Everybody => true,
         Callers::Clients => listener != ListenerPurpose::Controller,
         Callers::MirrorAdmins => {
@@ -275,7 +298,7 @@ pub fn serves(context: &RequestContext, key: ApiKey) -> bool {
         Callers::Brokers => listener == ListenerPurpose::InterBroker,
         Callers::Nodes => listener == ListenerPurpose::Controller,
         Callers::BrokersAndNodes => listener != ListenerPurpose::Client,
-    })
+    }
 }
 
 /// The response to a request of cluster mirroring while that feature is disabled.

@@ -5,13 +5,15 @@
 //! Joins and syncs wait for other members. They end with their connection, or at a deadline long
 //! after the rebalance should have finished.
 
+pub mod consumer;
 pub mod deletion;
 pub mod offsets;
+pub mod txn_offsets;
 
 use std::time::Duration;
 
 use coordinator::groups::ClientIdentity;
-use coordinator::{GroupCommand, GroupResponse};
+use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::{
@@ -58,16 +60,20 @@ fn check_group_id(group_id: &str) -> Result<(), ErrorCode> {
     if group_id.is_empty() { Err(ErrorCode::InvalidGroupId) } else { Ok(()) }
 }
 
+fn client_identity(context: &RequestContext) -> ClientIdentity {
+    ClientIdentity {
+        id: context.client_id.clone().unwrap_or_default(),
+        host: context.client_host.to_string(),
+    }
+}
+
 /// Handles a JoinGroup request.
 pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGroupResponse {
     let (group_id, member_id) = (request.group_id.clone(), request.member_id.clone());
     let timeout_ms = request.rebalance_timeout_ms.max(request.session_timeout_ms).max(0);
     let timeout = Duration::from_millis(u64::from(timeout_ms.unsigned_abs()));
     let delay = context.broker.host.config.groups.initial_rebalance_delay;
-    let client = ClientIdentity {
-        id: context.client_id.clone().unwrap_or_default(),
-        host: context.client_host.to_string(),
-    };
+    let client = client_identity(context);
     let fresh_id = context.broker.host.entropy.next_uuid();
     let api_version = context.version;
     let command = GroupCommand::JoinGroup { request, api_version, client, fresh_id };
@@ -155,7 +161,7 @@ pub async fn leave(context: &RequestContext, request: LeaveGroupRequest) -> Leav
 /// incomplete while a shard is loading, so it returns that error instead.
 pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListGroupsResponse {
     let mut groups = Vec::new();
-    let (shards, mut code) = match locate::group_shards(&context.broker.shards) {
+    let (shards, mut code) = match locate::all_shards::<GroupMachine>(&context.broker.shards) {
         Ok(shards) => (shards, ErrorCode::None),
         Err(refusal) => (Vec::new(), refusal.code()),
     };

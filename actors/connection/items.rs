@@ -16,9 +16,6 @@ use crate::connection::context::RequestContext;
 use crate::connection::fetch;
 use crate::connection::find_coordinator::{GROUP_TYPE, MANY_KEYS_VERSION, TRANSACTION_TYPE};
 
-/// The resource type of groups in requests about settings.
-const GROUP_RESOURCE: i8 = 32;
-
 /// The filters that can match the items of an API.
 pub fn filters(api: ApiKey) -> &'static [&'static str] {
     use ApiKey::*;
@@ -26,6 +23,7 @@ pub fn filters(api: ApiKey) -> &'static [&'static str] {
         Produce | Fetch | ListOffsets | OffsetForLeaderEpoch | DeleteRecords | ElectLeaders => {
             &["topic", "partition"]
         }
+        DescribeProducers | WriteTxnMarkers => &["topic", "partition"],
         Metadata
         | DescribeTopicPartitions
         | CreateTopics
@@ -34,9 +32,18 @@ pub fn filters(api: ApiKey) -> &'static [&'static str] {
         | DescribeConfigs
         | AlterConfigs
         | IncrementalAlterConfigs => &["topic"],
-        OffsetCommit | OffsetFetch | OffsetDelete => &["topic", "partition", "group"],
-        FindCoordinator | JoinGroup | SyncGroup | Heartbeat | LeaveGroup | DescribeGroups
-        | DeleteGroups => &["group"],
+        OffsetCommit | TxnOffsetCommit | OffsetFetch | OffsetDelete => {
+            &["topic", "partition", "group"]
+        }
+        FindCoordinator
+        | JoinGroup
+        | SyncGroup
+        | Heartbeat
+        | LeaveGroup
+        | DescribeGroups
+        | DeleteGroups
+        | ConsumerGroupHeartbeat
+        | ConsumerGroupDescribe => &["group"],
         _ => &[],
     }
 }
@@ -78,7 +85,7 @@ fn resource(kind: i8, name: &str) -> Item<'_> {
     let resource = match ResourceKind::from_code(kind) {
         Some(ResourceKind::Topic) => return topic(name),
         Some(ResourceKind::Mirror) => (ResourceType::ClusterMirror, name),
-        _ if kind == GROUP_RESOURCE => (ResourceType::Group, name),
+        Some(ResourceKind::Group) => (ResourceType::Group, name),
         _ => (ResourceType::Cluster, CLUSTER_NAME),
     };
     Item { resource: Some(resource), ..Item::default() }
@@ -162,6 +169,12 @@ pub(super) fn select(
         Request::DeleteRecords(it) => {
             partitions!(whole, &mut it.topics, name, partitions.partition_index)
         }
+        Request::DescribeProducers(it) => {
+            partitions!(whole, &mut it.topics, name, partition_indexes)
+        }
+        Request::WriteTxnMarkers(it) => retain(&mut it.markers, |marker| {
+            partitions!(whole, &mut marker.topics, name, partition_indexes)
+        }),
         Request::ElectLeaders(it) => match &mut it.topic_partitions {
             Some(topics) => partitions!(whole, topics, topic, partitions),
             // Version 0 has error codes only for partitions.
@@ -191,6 +204,10 @@ pub(super) fn select(
             let group = group(&it.group_id);
             partitions!(group, &mut it.topics, name or topic_id, partitions.partition_index)
         }
+        Request::TxnOffsetCommit(it) => {
+            let group = group(&it.group_id);
+            partitions!(group, &mut it.topics, name or topic_id, partitions.partition_index)
+        }
         Request::OffsetDelete(it) => {
             let group = group(&it.group_id);
             partitions!(group, &mut it.topics, name, partitions.partition_index)
@@ -216,6 +233,8 @@ pub(super) fn select(
         }
         Request::DescribeGroups(it) => retain(&mut it.groups, |id| keep(group(id))),
         Request::DeleteGroups(it) => retain(&mut it.groups_names, |id| keep(group(id))),
+        Request::ConsumerGroupDescribe(it) => retain(&mut it.group_ids, |id| keep(group(id))),
+        Request::ConsumerGroupHeartbeat(it) => keep(group(&it.group_id)),
         Request::JoinGroup(it) => keep(group(&it.group_id)),
         Request::SyncGroup(it) => keep(group(&it.group_id)),
         Request::Heartbeat(it) => keep(group(&it.group_id)),

@@ -11,23 +11,21 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{
-    CoordinatorRecord, Effect, GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine,
-    MirrorStateCommand, MirrorStateMachine, MirrorStateResponse, RequestId, Token,
-};
+use bytes::Bytes;
+use coordinator::{Effect, Machine, Markers, RequestId, Token};
 use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
-use ractor::{Actor, ActorProcessingErr, ActorRef, Message, RpcReplyPort};
+use protocol::transaction::TransactionGuard;
+use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use storage::Origin;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::ShardKind;
 use super::appends::{self, InFlight, Outcome, Reports};
 use super::load::{self, LoadSource};
-use super::mirrored::CurrentImage;
-use super::stale::{self, Stale};
+use super::markers::MarkerSender;
+use super::shard_machine::ShardMachine;
+use super::stale::Stale;
 use super::timers::Timers;
 use crate::admission::AppendPermit;
-use crate::clock::millis;
 use crate::error::{Error, Refusal};
 use crate::host::Host;
 use crate::mailbox::respond;
@@ -37,74 +35,6 @@ use crate::runtimes::AbortOnDrop;
 /// Pause before another attempt to remove stale data. It doubles with each failure.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(1);
 const REMOVAL_PAUSE_MAX: Duration = Duration::from_secs(60);
-
-/// A state machine that a shard can run.
-pub trait ShardMachine:
-    Machine<Command: Message, Response: Message, Timer: Message> + Send + 'static
-{
-    /// Which kind of shard runs it.
-    const KIND: ShardKind;
-
-    /// An empty state machine with this node's settings.
-    fn start(host: &Arc<Host>) -> Self;
-
-    /// The command that removes stale data, if this machine may have any.
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<Self::Command>;
-
-    /// Whether this is the response to such a command, and stale data is left.
-    fn is_stale_left(response: &Self::Response) -> bool;
-}
-
-impl ShardMachine for GroupMachine {
-    const KIND: ShardKind = ShardKind::Group;
-
-    fn start(host: &Arc<Host>) -> GroupMachine {
-        let groups = &host.config.groups;
-        let limits = GroupLimits {
-            session_timeout_min_ms: as_millis(groups.min_session_timeout),
-            session_timeout_max_ms: as_millis(groups.max_session_timeout),
-            initial_rebalance_delay_ms: as_millis(groups.initial_rebalance_delay),
-            group_size_max: groups.max_size,
-            offset_metadata_bytes_max: groups.offset_metadata_max_bytes,
-            offsets_retention_ms: i64::try_from(groups.offsets_retention.as_millis())
-                .unwrap_or(i64::MAX),
-            offsets_retention_check_interval_ms: as_millis(
-                groups.offsets_retention_check_interval,
-            ),
-            ..GroupLimits::default()
-        };
-        GroupMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
-    }
-
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
-        stale::remove_offsets(self, &host.image(), host.clock.wall_time(), stale)
-    }
-
-    fn is_stale_left(response: &GroupResponse) -> bool {
-        stale::are_offsets_left(response)
-    }
-}
-
-impl ShardMachine for MirrorStateMachine {
-    const KIND: ShardKind = ShardKind::MirrorState;
-
-    fn start(_host: &Arc<Host>) -> MirrorStateMachine {
-        MirrorStateMachine::new()
-    }
-
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<MirrorStateCommand> {
-        stale::remove_rows(self, &host.image(), stale)
-    }
-
-    fn is_stale_left(response: &MirrorStateResponse) -> bool {
-        stale::are_rows_left(response)
-    }
-}
-
-/// A duration in milliseconds, capped at what the protocol can carry.
-fn as_millis(duration: Duration) -> i32 {
-    i32::try_from(millis(duration)).unwrap_or(i32::MAX)
-}
 
 /// Receives the response to a request.
 pub type ShardReply<M> = RpcReplyPort<Result<<M as Machine>::Response, Error>>;
@@ -119,6 +49,11 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         permit: OwnedSemaphorePermit,
         /// Receives the response, at once or much later.
         reply: ShardReply<M>,
+    },
+    /// Reply whether the log has been loaded.
+    IsLoaded {
+        /// Receives the answer.
+        reply: RpcReplyPort<bool>,
     },
     /// The log has been loaded.
     Loaded {
@@ -135,6 +70,13 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
         token: Token,
         /// Its outcome.
         outcome: Outcome,
+    },
+    /// The markers of a transaction are written.
+    MarkersWritten {
+        /// The generation in which they were sent.
+        generation: u64,
+        /// Which markers.
+        token: Token,
     },
     /// The earliest timer is due.
     TimerTimeout {
@@ -160,8 +102,10 @@ impl<M: ShardMachine> fmt::Debug for CoordinatorShardMsg<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             CoordinatorShardMsg::Request { .. } => "Request",
+            CoordinatorShardMsg::IsLoaded { .. } => "IsLoaded",
             CoordinatorShardMsg::Loaded { .. } => "Loaded",
             CoordinatorShardMsg::AppendEnded { .. } => "AppendEnded",
+            CoordinatorShardMsg::MarkersWritten { .. } => "MarkersWritten",
             CoordinatorShardMsg::TimerTimeout { .. } => "TimerTimeout",
             CoordinatorShardMsg::LeaderEpochChanged { .. } => "LeaderEpochChanged",
             CoordinatorShardMsg::RemoveStale(_) => "RemoveStale",
@@ -176,6 +120,8 @@ impl<M: ShardMachine> fmt::Debug for CoordinatorShardMsg<M> {
 pub struct CoordinatorShardArgs {
     /// Its partition, the epoch it leads in, and an earlier incarnation's appends in progress.
     pub source: LoadSource,
+    /// Sends transaction markers.
+    pub markers: MarkerSender,
 }
 
 /// The actor; everything mutable is in [`CoordinatorShardState`].
@@ -196,6 +142,7 @@ pub struct CoordinatorShardState<M: ShardMachine> {
     partition: TopicIdPartition,
     leader_epoch: LeaderEpoch,
     in_flight: InFlight,
+    markers: MarkerSender,
     myself: ActorRef<CoordinatorShardMsg<M>>,
     phase: Phase<M>,
     /// Load generation; events from earlier loads are ignored.
@@ -220,6 +167,8 @@ struct Serving<M: ShardMachine> {
     machine: M,
     timers: Timers<M::Timer>,
     reports: Reports,
+    /// The tasks that write markers. They end with the state machine that waits for them.
+    marker_tasks: BTreeMap<Token, AbortOnDrop>,
     /// The scheduled wake-up, and when it comes.
     wake: Option<(TimestampMs, AbortOnDrop)>,
 }
@@ -249,6 +198,7 @@ impl<M: ShardMachine> Actor for CoordinatorShard<M> {
             partition,
             leader_epoch,
             in_flight,
+            markers: args.markers,
             phase: start_load(args.source, myself.clone(), generation),
             myself,
             generation,
@@ -271,11 +221,17 @@ impl<M: ShardMachine> Actor for CoordinatorShard<M> {
             CoordinatorShardMsg::Request { command, permit, reply } => {
                 state.on_request(command, permit, reply);
             }
+            CoordinatorShardMsg::IsLoaded { reply } => {
+                respond(reply, matches!(state.phase, Phase::Serving(_)));
+            }
             CoordinatorShardMsg::Loaded { generation, machine } => {
                 state.on_loaded(generation, *machine);
             }
             CoordinatorShardMsg::AppendEnded { generation, token, outcome } => {
                 state.on_append_ended(generation, token, outcome);
+            }
+            CoordinatorShardMsg::MarkersWritten { generation, token } => {
+                state.on_markers_written(generation, token);
             }
             CoordinatorShardMsg::TimerTimeout { generation } => state.on_timer_timeout(generation),
             CoordinatorShardMsg::LeaderEpochChanged { leader_epoch, continued } => {
@@ -332,6 +288,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
             machine,
             timers: Timers::new(),
             reports: Reports::default(),
+            marker_tasks: BTreeMap::new(),
             wake: None,
         });
         let effects = serving.machine.on_loaded(self.host.clock.wall_time());
@@ -404,6 +361,16 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         }
     }
 
+    fn on_markers_written(&mut self, generation: u64, token: Token) {
+        if generation == self.generation
+            && let Phase::Serving(serving) = &mut self.phase
+        {
+            serving.marker_tasks.remove(&token);
+            let effects = serving.machine.on_markers_written(self.host.clock.wall_time(), token);
+            self.execute(effects);
+        }
+    }
+
     fn on_timer_timeout(&mut self, generation: u64) {
         if generation != self.generation {
             return;
@@ -464,8 +431,17 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
     fn execute(&mut self, effects: Vec<Effect<M::Response, M::Timer>>) {
         for effect in effects {
             match effect {
-                Effect::Append { records, token } => self.append(&records, token),
+                Effect::Append { records, token } => {
+                    let batches = appends::batches(&records, self.host.clock.wall_time());
+                    self.append(batches, TransactionGuard::None, token);
+                }
+                Effect::AppendTransactional { append, token } => {
+                    let (batches, guard) =
+                        appends::transactional(&append, self.host.clock.wall_time());
+                    self.append(batches, guard, token);
+                }
                 Effect::Reply { to, response } => self.reply(to, response),
+                Effect::WriteMarkers { markers, token } => self.write_markers(markers, token),
                 Effect::SetTimer { timer, after_ms } => {
                     if let Phase::Serving(serving) = &mut self.phase {
                         let at = TimestampMs(self.host.clock.now().0 + i64::from(after_ms));
@@ -482,17 +458,18 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.schedule_wake();
     }
 
-    fn append(&mut self, records: &[CoordinatorRecord], token: Token) {
+    fn append(&mut self, batches: Bytes, guard: TransactionGuard, token: Token) {
         let Phase::Serving(serving) = &mut self.phase else {
             return;
         };
         serving.reports.begin(token);
-        let guard = self.in_flight.begin();
+        let in_flight = self.in_flight.begin();
         let append = AppendRequest {
-            batches: appends::batches(records, self.host.clock.wall_time()),
+            batches,
             origin: Origin::Coordinator,
             acks: Acks::AllFailFast,
             expected_epoch: Some(self.leader_epoch),
+            guard,
             permit: AppendPermit::internal(),
             taken: None,
         };
@@ -505,12 +482,27 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
                 None => Err(Error::NoAnswer { what: "the coordinator's partition" }),
             };
             let outcome = Outcome::of(&result);
-            drop(guard);
+            drop(in_flight);
             let ended = CoordinatorShardMsg::AppendEnded { generation, token, outcome };
             if myself.cast(ended).is_err() {
                 tracing::trace!("the coordinator ended before its append");
             }
         });
+    }
+
+    fn write_markers(&mut self, markers: Markers, token: Token) {
+        let Phase::Serving(serving) = &mut self.phase else {
+            return;
+        };
+        let (sender, coordinator_epoch) = (self.markers.clone(), self.leader_epoch);
+        let (myself, generation) = (self.myself.clone(), self.generation);
+        let task = self.host.runtimes.spawn_data(async move {
+            sender.write(markers, coordinator_epoch).await;
+            if myself.cast(CoordinatorShardMsg::MarkersWritten { generation, token }).is_err() {
+                tracing::trace!("the coordinator ended before its markers were written");
+            }
+        });
+        serving.marker_tasks.insert(token, AbortOnDrop::new(task));
     }
 
     fn reply(&mut self, to: RequestId, response: M::Response) {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::partition_for;
+use coordinator::{GroupMachine, partition_for};
 use mirror::keys::{coordinator_of_mirror, coordinator_of_partition};
 use mirror::stored::StoredState;
 use protocol::api::{Request, Response};
@@ -14,7 +14,8 @@ use protocol::messages::CreateTopicsRequest;
 use protocol::messages::create_topics_request::CreatableTopic;
 use raft::{MetadataImage, PartitionImage};
 
-use super::handle::{GroupShardHandle, MirrorStateShardHandle, ShardHandle};
+use super::handle::{CoordinatorShardHandle, ShardHandle};
+use super::shard_machine::ShardMachine;
 use super::{ShardId, ShardKind};
 use crate::batcher::Batcher;
 use crate::controller_client::{self, Forwarding};
@@ -49,6 +50,16 @@ impl Shards {
 pub fn group_partition(image: &MetadataImage, group_id: &str) -> Option<PartitionIndex> {
     let count = partition_count(image, ShardKind::Group)?;
     Some(partition_for(group_id, count))
+}
+
+/// The partition of `__transaction_state` that coordinates a transactional id; `None` before the
+/// topic exists.
+pub fn transaction_partition(
+    image: &MetadataImage,
+    transactional_id: &str,
+) -> Option<PartitionIndex> {
+    let count = partition_count(image, ShardKind::Transaction)?;
+    Some(partition_for(transactional_id, count))
 }
 
 /// The partition of `__mirror_state` that keeps the state of a mirror partition; `None` before the
@@ -87,43 +98,40 @@ fn partition(image: &MetadataImage, id: ShardId) -> Option<&Arc<PartitionImage>>
 /// This node's coordinator of a group.
 ///
 /// # Errors
-/// [`Refusal::NotCoordinator`] if the group's partition has another leader, or none;
-/// [`Refusal::CoordinatorLoading`] while the shard is starting.
-pub fn group_shard(shards: &Shards, group_id: &str) -> Result<GroupShardHandle, Refusal> {
-    let partition =
-        group_partition(&shards.host.image(), group_id).ok_or(Refusal::NotCoordinator)?;
-    let id = ShardId { kind: ShardKind::Group, partition };
-    shard(shards, id)?.group().ok_or(Refusal::NotCoordinator)
+/// As [`shard`].
+pub fn group_shard(
+    shards: &Shards,
+    group_id: &str,
+) -> Result<CoordinatorShardHandle<GroupMachine>, Refusal> {
+    let partition = group_partition(&shards.host.image(), group_id);
+    shard(shards, partition.ok_or(Refusal::NotCoordinator)?)
 }
 
-/// This node's group coordinators: one for each partition of `__consumer_offsets` it leads.
+/// This node's coordinators of one kind: one for each partition of their topic that it leads.
 ///
 /// # Errors
 /// [`Refusal::CoordinatorLoading`] while one of them is starting.
-pub fn group_shards(shards: &Shards) -> Result<Vec<GroupShardHandle>, Refusal> {
+pub fn all_shards<M: ShardMachine>(
+    shards: &Shards,
+) -> Result<Vec<CoordinatorShardHandle<M>>, Refusal> {
     let image = shards.host.image();
-    let topic = image.topics.by_name(ShardKind::Group.topic());
+    let topic = image.topics.by_name(M::KIND.topic());
     let partitions = topic.into_iter().flat_map(|topic| topic.partitions.keys());
-    let found = partitions
-        .map(|partition| shard(shards, ShardId { kind: ShardKind::Group, partition: *partition }));
-    let here = found.filter(|found| !matches!(found, Err(Refusal::NotCoordinator)));
-    here.filter_map(|found| found.map(|shard| shard.group()).transpose()).collect()
+    let found = partitions.map(|partition| shard(shards, *partition));
+    found.filter(|found| !matches!(found, Err(Refusal::NotCoordinator))).collect()
 }
 
-/// This node's coordinator for one partition of `__mirror_state`.
+/// This node's coordinator for one partition of an internal topic.
 ///
 /// # Errors
-/// As [`group_shard`].
-pub fn mirror_state_shard(
+/// [`Refusal::NotCoordinator`] if the partition has another leader, or none;
+/// [`Refusal::CoordinatorLoading`] while the shard is starting.
+pub fn shard<M: ShardMachine>(
     shards: &Shards,
     partition: PartitionIndex,
-) -> Result<MirrorStateShardHandle, Refusal> {
-    let id = ShardId { kind: ShardKind::MirrorState, partition };
-    shard(shards, id)?.mirror_state().ok_or(Refusal::NotCoordinator)
-}
-
-fn shard(shards: &Shards, id: ShardId) -> Result<ShardHandle, Refusal> {
-    if let Some(shard) = shards.running.get(&id) {
+) -> Result<CoordinatorShardHandle<M>, Refusal> {
+    let id = ShardId { kind: M::KIND, partition };
+    if let Some(shard) = shards.running.get(&id).and_then(ShardHandle::of) {
         return Ok(shard);
     }
     if leader(&shards.host.image(), id) == Some(shards.host.node_id()) {
@@ -165,11 +173,18 @@ pub async fn ensure_topic(
 /// take precedence over the controller's, whose file may not have them.
 pub fn automatic_topic(config: &config::BrokerConfig, name: &str) -> CreatableTopic {
     let if_set = |setting, value| if config.is_set(setting) { value } else { -1 };
-    let groups = &config.groups;
+    let (groups, transactions) = (&config.groups, &config.transactions);
     let (num_partitions, replicas) = match name {
         raft::CONSUMER_OFFSETS => (
             if_set("offsets.topic.num.partitions", groups.offsets_topic_num_partitions),
             if_set("offsets.topic.replication.factor", groups.offsets_topic_replication_factor),
+        ),
+        raft::TRANSACTION_STATE => (
+            if_set("transaction.state.log.num.partitions", transactions.topic_num_partitions),
+            if_set(
+                "transaction.state.log.replication.factor",
+                transactions.topic_replication_factor,
+            ),
         ),
         // It must be the same as when the controller creates it along with the first mirror.
         raft::MIRROR_STATE => (-1, -1),
@@ -204,8 +219,12 @@ async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
         let why = why.unwrap_or_else(|| code.message().to_owned());
         host.log_limits.internal_topics.admit(host.clock.now(), |suppressed| {
             let topic = kind.topic();
+            let setting = match topic {
+                raft::TRANSACTION_STATE => "transaction.state.log.replication.factor",
+                _ => "offsets.topic.replication.factor",
+            };
             let advice = (code == ErrorCode::InvalidReplicationFactor)
-                .then_some("start more brokers, or lower 'offsets.topic.replication.factor'");
+                .then(|| format!("start more brokers, or lower '{setting}'"));
             tracing::warn!(topic, why, advice, suppressed, "the internal topic was not created");
         });
     }

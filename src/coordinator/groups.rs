@@ -1,12 +1,17 @@
-//! The group coordinator of one partition of `__consumer_offsets`: the classic group protocol and
-//! committed offsets. Owns the commands and the shard's state; each request has its own file.
+//! The group coordinator of one partition of `__consumer_offsets`: classic groups, consumer groups
+//! and committed offsets. Owns the shard's state; each request has its own file.
 
+mod cluster_metadata;
+mod commands;
+mod consumer;
 mod group;
 mod join;
 mod listing;
 mod membership;
 mod mirrored;
+mod offset_access;
 pub mod offset_fetch;
+mod offset_store;
 mod offsets;
 #[cfg(test)]
 mod properties_tests;
@@ -17,29 +22,27 @@ mod removal;
 mod scripted_tests;
 mod sync;
 mod topics_deleted;
+mod transactional_offsets;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
-use protocol::messages::describe_groups_response::DescribedGroup;
-use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest,
-    SyncGroupResponse,
-};
-use uuid::Uuid;
+use protocol::ids::{ProducerId, TimestampMs};
+use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
-use group::{Group, Member};
+pub use cluster_metadata::{ClusterMetadata, GroupTiming};
+pub use commands::{ClientIdentity, GroupCommand, GroupResponse};
+pub use consumer::{Assignor, ConsumerHeartbeat, ConsumerLimits, RegexMatches};
+use consumer::{ConsumerGroup, Journal};
+use group::{Group, GroupState, Member};
 use join::Join;
 pub use mirrored::MirroredPartitions;
+use offset_store::OffsetStore;
 use offsets::Commit;
 pub use records::GroupRecord;
 use removal::{Removal, RemovalAnswer};
@@ -63,6 +66,8 @@ pub struct GroupLimits {
     pub offsets_retention_check_interval_ms: i32,
     /// How long a new member may wait for its first response. Only after that can it heartbeat.
     pub new_member_timeout_ms: i32,
+    /// The limits of consumer groups.
+    pub consumer: ConsumerLimits,
 }
 
 impl Default for GroupLimits {
@@ -76,107 +81,9 @@ impl Default for GroupLimits {
             offsets_retention_ms: 7 * 24 * 60 * 60 * 1_000,
             offsets_retention_check_interval_ms: 10 * 60 * 1_000,
             new_member_timeout_ms: 300_000,
+            consumer: ConsumerLimits::default(),
         }
     }
-}
-
-/// The sender of a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClientIdentity {
-    /// The client id in the request's header; empty if there is none.
-    pub id: String,
-    /// The peer's address as Kafka shows it, with a leading `/`.
-    pub host: String,
-}
-
-/// A request to a group coordinator. The caller has already checked permissions and topics.
-#[derive(Clone, Debug, PartialEq)]
-pub enum GroupCommand {
-    /// JoinGroup.
-    JoinGroup {
-        /// The request.
-        request: JoinGroupRequest,
-        /// Its version: from 4 on a new member first gets an id, from 9 on a leader can be asked
-        /// to skip the assignment.
-        api_version: i16,
-        /// The sender.
-        client: ClientIdentity,
-        /// A fresh random id, in case a member id must be generated.
-        fresh_id: Uuid,
-    },
-    /// SyncGroup.
-    SyncGroup(SyncGroupRequest),
-    /// Heartbeat.
-    Heartbeat(HeartbeatRequest),
-    /// LeaveGroup.
-    LeaveGroup {
-        /// The request.
-        request: LeaveGroupRequest,
-        /// Its version: below 3 it names one member at the top level.
-        api_version: i16,
-    },
-    /// OffsetCommit for partitions that exist; each topic has its name and its id.
-    CommitOffsets {
-        /// The request.
-        request: OffsetCommitRequest,
-        /// Its version: from 9 on a missing group has a code of its own.
-        api_version: i16,
-    },
-    /// OffsetFetch of one group; [`offset_fetch`] splits requests for several. Each topic has its
-    /// name and its id, which is nil if the topic does not exist.
-    FetchOffsets(OffsetFetchRequestGroup),
-    /// ListGroups: this shard's part of the response.
-    ListGroups(ListGroupsRequest),
-    /// DescribeGroups: one group.
-    DescribeGroup {
-        /// The group.
-        group_id: String,
-        /// The request's version: from 6 on a missing group is an error.
-        api_version: i16,
-    },
-    /// DeleteGroups: one group.
-    DeleteGroup {
-        /// The group.
-        group_id: String,
-    },
-    /// OffsetDelete.
-    DeleteOffsets(OffsetDeleteRequest),
-    /// Topics were deleted: their offsets are removed.
-    TopicsDeleted {
-        /// Their names and ids.
-        topics: BTreeSet<(String, Uuid)>,
-        /// Later commits stay: they belong to a topic that came back under the same id, as mirror
-        /// topics do.
-        until: TimestampMs,
-    },
-}
-
-/// A group coordinator's response; one variant per command.
-#[derive(Clone, Debug, PartialEq)]
-pub enum GroupResponse {
-    /// To JoinGroup.
-    JoinGroup(JoinGroupResponse),
-    /// To SyncGroup.
-    SyncGroup(SyncGroupResponse),
-    /// To Heartbeat.
-    Heartbeat(HeartbeatResponse),
-    /// To LeaveGroup.
-    LeaveGroup(LeaveGroupResponse),
-    /// To CommitOffsets.
-    CommitOffsets(OffsetCommitResponse),
-    /// To FetchOffsets.
-    FetchOffsets(OffsetFetchResponseGroup),
-    /// To ListGroups.
-    ListGroups(ListGroupsResponse),
-    /// To DescribeGroup.
-    DescribeGroup(DescribedGroup),
-    /// To DeleteGroup.
-    DeleteGroup(ErrorCode),
-    /// To DeleteOffsets.
-    DeleteOffsets(OffsetDeleteResponse),
-    /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
-    /// retries.
-    TopicsDeleted(ErrorCode),
 }
 
 /// The timers of a group coordinator.
@@ -199,6 +106,18 @@ pub enum GroupTimer {
         /// The group.
         group_id: String,
     },
+    /// A member of a consumer group did not revoke its partitions, rejoin or sync in time.
+    Rebalance {
+        /// The group.
+        group_id: String,
+        /// The member.
+        member_id: String,
+    },
+    /// Time to repeat a consumer group's failed append.
+    Retry {
+        /// The group.
+        group_id: String,
+    },
     /// Time to look for expired offsets.
     Expiry,
 }
@@ -216,8 +135,12 @@ enum Pending {
     EmptyGeneration { leave: Option<LeaveAnswer> },
     /// A static member returned under a new id, and nothing else changed.
     StaticMember { group_id: String, old: Box<Member>, new_id: String, answer: JoinAnswer },
+    /// The changes of a consumer group.
+    Journal { group_id: String },
     /// Committed offsets.
     Offsets { group_id: String, to: RequestId, commit: Commit },
+    /// The end of a transaction.
+    Marker { to: RequestId, producer_id: ProducerId, end: TransactionEnd },
     /// Tombstones of offsets and groups.
     Removal { removal: Removal, answer: RemovalAnswer },
 }
@@ -252,9 +175,59 @@ impl LeaveAnswer {
 pub struct GroupMachine {
     config: GroupLimits,
     mirrored: Box<dyn MirroredPartitions>,
-    groups: BTreeMap<String, Group>,
+    metadata: Box<dyn ClusterMetadata>,
+    groups: Groups,
+    offsets: OffsetStore,
     pending: BTreeMap<Token, Pending>,
     last_token: u64,
+}
+
+/// The groups that have or had members. No id is in use for both kinds.
+#[derive(Debug, Default)]
+struct Groups {
+    classic: BTreeMap<String, Group>,
+    consumer: BTreeMap<String, ConsumerGroup>,
+    /// Only for groups whose records are out of date.
+    journals: BTreeMap<String, Journal>,
+}
+
+impl Groups {
+    fn contains(&self, group_id: &str) -> bool {
+        self.classic.contains_key(group_id) || self.consumer.contains_key(group_id)
+    }
+
+    fn ids(&self) -> impl Iterator<Item = &String> {
+        self.classic.keys().chain(self.consumer.keys())
+    }
+
+    fn has_members(&self, group_id: &str) -> bool {
+        self.classic.get(group_id).is_some_and(|group| group.state != GroupState::Empty)
+            || self.consumer.get(group_id).is_some_and(|group| !group.is_empty())
+    }
+
+    fn generation(&self, group_id: &str) -> i32 {
+        self.classic.get(group_id).map_or(0, |group| group.generation)
+    }
+
+    /// Removes a group that never had members.
+    fn drop_if_pristine(&mut self, group_id: &str) {
+        if self.classic.get(group_id).is_some_and(Group::is_pristine) {
+            self.classic.remove(group_id);
+        }
+    }
+
+    /// Removes a group whose tombstone is committed, unless it has had another generation since.
+    fn on_deleted(&mut self, group_id: &str, generation: i32, now: TimestampMs) {
+        if let Some(group) = self.classic.get_mut(group_id)
+            && group.state == GroupState::Empty
+            && group.generation == generation
+        {
+            // Member ids that were promised since remain.
+            let pending_members = std::mem::take(&mut group.pending_members);
+            *group = Group { pending_members, ..Group::new(group_id, now) };
+        }
+        self.drop_if_pristine(group_id);
+    }
 }
 
 /// What a group needs from its shard to handle one event.
@@ -262,6 +235,8 @@ struct Context<'a> {
     now: TimestampMs,
     config: &'a GroupLimits,
     mirrored: &'a dyn MirroredPartitions,
+    metadata: &'a dyn ClusterMetadata,
+    offsets: &'a mut OffsetStore,
     pending: &'a mut BTreeMap<Token, Pending>,
     last_token: &'a mut u64,
     out: Vec<Effect<GroupResponse, GroupTimer>>,
@@ -269,10 +244,15 @@ struct Context<'a> {
 
 impl Context<'_> {
     fn append(&mut self, records: Vec<CoordinatorRecord>, pending: Pending) -> Token {
+        let token = self.begin_append(pending);
+        self.out.push(Effect::Append { records, token });
+        token
+    }
+
+    fn begin_append(&mut self, pending: Pending) -> Token {
         *self.last_token += 1;
         let token = Token(*self.last_token);
         self.pending.insert(token, pending);
-        self.out.push(Effect::Append { records, token });
         token
     }
 
@@ -303,54 +283,48 @@ impl Context<'_> {
 impl GroupMachine {
     /// An empty machine.
     #[must_use]
-    pub fn new(config: GroupLimits, mirrored: Box<dyn MirroredPartitions>) -> GroupMachine {
+    pub fn new(
+        config: GroupLimits,
+        mirrored: Box<dyn MirroredPartitions>,
+        metadata: Box<dyn ClusterMetadata>,
+    ) -> GroupMachine {
         GroupMachine {
             config,
             mirrored,
-            groups: BTreeMap::new(),
+            metadata,
+            groups: Groups::default(),
+            offsets: OffsetStore::default(),
             pending: BTreeMap::new(),
             last_token: 0,
         }
     }
 
     /// Splits the shard's state, so that a group and the rest can change together.
-    fn split(&mut self, now: TimestampMs) -> (&mut BTreeMap<String, Group>, Context<'_>) {
-        let GroupMachine { config, mirrored, groups, pending, last_token } = self;
-        (
-            groups,
-            Context { now, config, mirrored: &**mirrored, pending, last_token, out: Vec::new() },
-        )
-    }
-
-    /// Removes a group that never had members or offsets.
-    fn drop_if_pristine(&mut self, group_id: &str) {
-        if self.groups.get(group_id).is_some_and(Group::is_pristine) {
-            self.groups.remove(group_id);
-        }
+    fn split(&mut self, now: TimestampMs) -> (&mut Groups, Context<'_>) {
+        let GroupMachine { config, mirrored, metadata, groups, offsets, pending, last_token } =
+            self;
+        let (mirrored, metadata, out) = (&**mirrored, &**metadata, Vec::new());
+        (groups, Context { now, config, mirrored, metadata, offsets, pending, last_token, out })
     }
 
     /// The committed offsets of a group: topic, partition, offset. For tests and diagnosis.
     #[must_use]
     pub fn committed(&self, group_id: &str) -> Vec<(String, i32, i64)> {
-        self.groups.get(group_id).map_or_else(Vec::new, |group| {
-            group
-                .offsets
-                .iter()
-                .map(|((topic, partition), offset)| (topic.clone(), *partition, offset.offset))
-                .collect()
-        })
+        let offsets = self.offsets.of(group_id);
+        offsets.map(|((topic, index), offset)| (topic.clone(), *index, offset.offset)).collect()
     }
 
     fn on_group_appended(
         &mut self,
         now: TimestampMs,
+        token: Token,
         pending: Pending,
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         match pending {
             Pending::Assignment { group_id, generation, assignments } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_assignment_appended(&mut cx, generation, assignments, result);
                 }
             }
@@ -360,11 +334,17 @@ impl GroupMachine {
                 }
             }
             Pending::StaticMember { group_id, old, new_id, answer } => {
-                let group = groups.get_mut(&group_id);
+                let group = groups.classic.get_mut(&group_id);
                 join::on_static_member_appended(group, &mut cx, *old, &new_id, answer, result);
             }
+            Pending::Journal { group_id } => {
+                groups.on_journal_appended(&mut cx, &group_id, token, result)
+            }
             Pending::Offsets { group_id, to, commit } => {
-                offsets::on_appended(groups, &mut cx, &group_id, to, commit, result);
+                offsets::on_appended(&mut cx, &group_id, to, commit, result);
+            }
+            Pending::Marker { to, producer_id, end } => {
+                offsets::on_marker_appended(&mut cx, to, producer_id, end, result);
             }
             Pending::Removal { removal, answer } => {
                 removal::on_appended(groups, &mut cx, removal, answer, result);
@@ -380,17 +360,34 @@ impl Machine for GroupMachine {
     type Timer = GroupTimer;
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
-        records::replay(&mut self.groups, key, value)
+        if self.groups.replay_consumer(key, value)? {
+            return Ok(());
+        }
+        records::replay(&mut self.groups, &mut self.offsets, key, value)
+    }
+
+    fn replay_in_transaction(
+        &mut self,
+        producer_id: ProducerId,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<(), UnreadableRecord> {
+        records::replay_in_transaction(&mut self.offsets, producer_id, key, value)
+    }
+
+    fn replay_marker(&mut self, producer_id: ProducerId, end: TransactionEnd) {
+        self.offsets.end_transaction(producer_id, end);
     }
 
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
-        for group in groups.values() {
+        for group in groups.classic.values() {
             for member in group.members.values() {
                 cx.set_timer(group.member_timer(&member.id), member.session_timeout_ms);
             }
         }
+        groups.start_consumer_groups(&mut cx);
         cx.out
     }
 
@@ -410,11 +407,31 @@ impl Machine for GroupMachine {
             GroupCommand::LeaveGroup { request: body, api_version } => {
                 self.on_leave(now, request, &body, api_version)
             }
+            GroupCommand::ConsumerHeartbeat(body) => {
+                self.on_consumer_heartbeat(now, request, *body)
+            }
+            GroupCommand::DescribeConsumerGroup { group_id } => {
+                let group = self.describe_consumer_group(now, group_id);
+                vec![Effect::Reply {
+                    to: request,
+                    response: GroupResponse::DescribeConsumerGroup(group),
+                }]
+            }
             GroupCommand::CommitOffsets { request: body, api_version } => {
-                self.on_commit(now, request, body, api_version)
+                self.on_commit(now, request, body, api_version, None)
+            }
+            GroupCommand::CommitInTransaction { request: body, producer } => {
+                self.on_commit(now, request, body, i16::MAX, Some(producer))
+            }
+            GroupCommand::EndTransaction { marker, guard } => {
+                self.on_end_transaction(now, request, marker, guard)
             }
             GroupCommand::FetchOffsets(body) => {
                 let response = GroupResponse::FetchOffsets(self.fetch_offsets(&body));
+                vec![Effect::Reply { to: request, response }]
+            }
+            GroupCommand::FetchStableOffsets(body) => {
+                let response = GroupResponse::FetchOffsets(self.fetch_stable_offsets(&body));
                 vec![Effect::Reply { to: request, response }]
             }
             GroupCommand::ListGroups(body) => {
@@ -442,7 +459,7 @@ impl Machine for GroupMachine {
         result: Result<(), ErrorCode>,
     ) -> Effects<Self> {
         match self.pending.remove(&token) {
-            Some(pending) => self.on_group_appended(now, pending, result),
+            Some(pending) => self.on_group_appended(now, token, pending, result),
             None => Vec::new(),
         }
     }
@@ -451,19 +468,29 @@ impl Machine for GroupMachine {
         let (groups, mut cx) = self.split(now);
         let group_id = match timer {
             GroupTimer::Member { group_id, member_id } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_member_timeout(&mut cx, &member_id);
+                } else {
+                    groups.expel(&mut cx, &group_id, &member_id);
                 }
                 group_id
             }
+            GroupTimer::Rebalance { group_id, member_id } => {
+                groups.on_rebalance_timeout(&mut cx, &group_id, &member_id);
+                group_id
+            }
+            GroupTimer::Retry { group_id } => {
+                groups.on_retry_timeout(&mut cx, &group_id);
+                group_id
+            }
             GroupTimer::Join { group_id } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_join_timeout(&mut cx);
                 }
                 group_id
             }
             GroupTimer::Sync { group_id } => {
-                if let Some(group) = groups.get_mut(&group_id) {
+                if let Some(group) = groups.classic.get_mut(&group_id) {
                     group.on_sync_timeout(&mut cx);
                 }
                 group_id
@@ -471,7 +498,7 @@ impl Machine for GroupMachine {
             GroupTimer::Expiry => return self.on_expiry_check(now),
         };
         let effects = cx.out;
-        self.drop_if_pristine(&group_id);
+        self.groups.drop_if_pristine(&group_id);
         effects
     }
 
@@ -479,14 +506,19 @@ impl Machine for GroupMachine {
         let pending = std::mem::take(&mut self.pending);
         let (groups, mut cx) = self.split(TimestampMs(0));
         let code = ErrorCode::NotCoordinator;
-        for group in groups.values_mut() {
+        for group in groups.classic.values_mut() {
             for member in group.members.values_mut() {
                 member.answer_waiting(&mut cx, code);
             }
         }
+        for journal in groups.journals.values_mut() {
+            journal.refuse_all(&mut cx, code);
+        }
         for pending in pending.into_values() {
             match pending {
-                Pending::Assignment { .. } | Pending::EmptyGeneration { leave: None } => {}
+                Pending::Assignment { .. }
+                | Pending::Journal { .. }
+                | Pending::EmptyGeneration { leave: None } => {}
                 Pending::EmptyGeneration { leave: Some(answer) } => {
                     answer.after(Err(code), &mut cx);
                 }
@@ -498,6 +530,7 @@ impl Machine for GroupMachine {
                     let response = GroupResponse::CommitOffsets(commit.answer(code));
                     cx.reply(to, response);
                 }
+                Pending::Marker { to, .. } => cx.reply(to, GroupResponse::EndTransaction(code)),
                 Pending::Removal { answer, .. } => answer.send(&mut cx, code),
             }
         }

@@ -4,14 +4,16 @@
 use std::fmt;
 
 use bytes::Bytes;
+use protocol::control::{EndTransactionMarker, TransactionEnd};
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
+use protocol::transaction::TransactionGuard;
 
 /// Identifies a request until it is answered. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// Identifies an append. Assigned by the machine, counting from 1.
+/// Identifies an append or a write of markers. Assigned by the machine, counting from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
@@ -24,6 +26,26 @@ pub struct CoordinatorRecord {
     pub value: Option<Bytes>,
 }
 
+/// A producer in whose transaction a machine writes records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TransactionalProducer {
+    /// Its id.
+    pub id: ProducerId,
+    /// Its epoch.
+    pub epoch: ProducerEpoch,
+    /// Has the log refuse the records if the transaction has ended.
+    pub guard: TransactionGuard,
+}
+
+/// What a producer's transaction writes to a machine's own partition.
+#[derive(Clone, Debug, PartialEq)]
+pub enum TransactionalAppend {
+    /// Records that take effect if the transaction commits; never empty.
+    Records(TransactionalProducer, Vec<CoordinatorRecord>),
+    /// The end of the transaction.
+    Marker(EndTransactionMarker, TransactionGuard),
+}
+
 /// One action for the actor.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect<Response, Timer> {
@@ -31,6 +53,13 @@ pub enum Effect<Response, Timer> {
     Append {
         /// Never empty.
         records: Vec<CoordinatorRecord>,
+        /// Identifies the append in the report.
+        token: Token,
+    },
+    /// Like [`Effect::Append`], and in order with it. The log may refuse a fenced producer.
+    AppendTransactional {
+        /// What to append.
+        append: TransactionalAppend,
         /// Identifies the append in the report.
         token: Token,
     },
@@ -53,6 +82,29 @@ pub enum Effect<Response, Timer> {
         /// Its name.
         timer: Timer,
     },
+    /// Have the leaders of other partitions write markers, however long that takes, and report
+    /// under this token when none is missing.
+    WriteMarkers {
+        /// What to write, and where.
+        markers: Markers,
+        /// Identifies them in the report.
+        token: Token,
+    },
+}
+
+/// The markers that end one transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Markers {
+    /// The transaction's producer.
+    pub producer_id: ProducerId,
+    /// The epoch of the markers. If it is above that of the records, it fences their producer.
+    pub producer_epoch: ProducerEpoch,
+    /// The outcome.
+    pub end: TransactionEnd,
+    /// The level of `transaction.version` whose rules apply to them (KIP-1228).
+    pub transaction_version: i8,
+    /// Each gets one marker.
+    pub partitions: Vec<TopicPartition>,
 }
 
 /// The effects of a machine.
@@ -76,6 +128,9 @@ pub enum UnreadableRecord {
         /// The codec's error message.
         reason: String,
     },
+    /// The record is part of a transaction, which records of its type never are.
+    #[error("unexpected record in a transaction of producer {0}")]
+    InTransaction(ProducerId),
 }
 
 /// A state machine kept in one partition of an internal topic. `now` is always the wall time, for
@@ -93,6 +148,22 @@ pub trait Machine {
     /// # Errors
     /// If the record is not readable. The state is then unchanged.
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord>;
+
+    /// Like [`Machine::replay`], for a record in a producer's transaction.
+    ///
+    /// # Errors
+    /// If the record is not readable, or the machine has no such records.
+    fn replay_in_transaction(
+        &mut self,
+        producer_id: ProducerId,
+        _key: &Bytes,
+        _value: Option<&Bytes>,
+    ) -> Result<(), UnreadableRecord> {
+        Err(UnreadableRecord::InTransaction(producer_id))
+    }
+
+    /// Applies a marker while loading. Its transaction may have no records here.
+    fn replay_marker(&mut self, _producer_id: ProducerId, _end: TransactionEnd) {}
 
     /// Called once the partition is loaded: sets the timers that its state needs.
     fn on_loaded(&mut self, now: TimestampMs) -> Effects<Self>
@@ -118,6 +189,14 @@ pub trait Machine {
     ) -> Effects<Self>
     where
         Self: Sized;
+
+    /// Called when the markers of an [`Effect::WriteMarkers`] are written.
+    fn on_markers_written(&mut self, _now: TimestampMs, _token: Token) -> Effects<Self>
+    where
+        Self: Sized,
+    {
+        Vec::new()
+    }
 
     /// Called when a timer fires.
     fn on_timer(&mut self, now: TimestampMs, timer: Self::Timer) -> Effects<Self>

@@ -127,8 +127,12 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
             assert drain.interrupt() == 1 and "Nothing was stopped." in drain.tail()
     assert mirrored.states() == {"MIRRORING"}
     producer.commit_transaction(30)
-    report = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")
-    assert f"need group.protocol=classic to run here: {topic}" in "".join(report["notes"])
+    # This member has committed nothing, so only its subscription shows that it does not count.
+    other = create_topic(source, unique("other"), 1)
+    with member(source, other, **{"group.protocol": "consumer"}) as consumer:
+        read(consumer, [], consumer.assignment)
+        report = mirrored.json("--stop", "--drain", "--quiet-period", "100ms")
+    assert "group.protocol" not in "".join(report["notes"])
     [row] = report["partitions"]
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
 
@@ -150,6 +154,27 @@ def test_drain_waits_for_members_here_that_block_the_copy(source, destination, u
     assert "had members here" not in drain.tail()
     with member(destination, topic, **manual) as here:
         assert here.committed([TopicPartition(topic, 0)], 30)[0].offset == 90
+
+
+@pytest.mark.long
+def test_drain_sees_consumer_groups_of_heliograph(single, destination, unique, tmp_path):
+    mirrored = Mirrored(single, destination, unique("newer"))
+    topic, settings = mirrored.topic, {"enable.auto.commit": False, "group.protocol": "consumer"}
+    with (member(destination, topic, **settings) as here,
+          member(single, topic, **settings) as there):
+        read(here, [], here.assignment)
+        read(there, [], there.assignment)
+        commit(there, topic, 90)
+        with mirrored.draining(tmp_path) as drain:
+            wait_shown(drain, f"groups with members: {topic}")
+            there.close()
+            wait_shown(drain, f"members on this cluster have left or timed out: {topic}")
+            here.close()
+            assert drain.child.wait(60) == 0, drain.tail()
+    with member(destination, topic, **settings) as here:
+        keys = []
+        read(here, keys, lambda: keys)
+        assert keys == [-10]
 
 
 def test_stop_reports_misspelt_names_and_repetition(source, destination, unique):

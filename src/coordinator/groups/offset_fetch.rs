@@ -1,8 +1,8 @@
 //! OffsetFetch, versions 1 to 10: one group per request up to version 7, several from version 8 on
 //! (KIP-709). Owns the response for one group, splitting a request by group and merging the
 //! responses; the caller sends each group to its coordinator.
-//!
-//! RequireStable has no effect, because no transaction can have a pending commit.
+
+use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
 use protocol::messages::offset_fetch_request::{
@@ -15,8 +15,8 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use uuid::Uuid;
 
-use super::GroupMachine;
-use super::group::CommittedOffset;
+use super::offset_store::CommittedOffset;
+use super::{GroupMachine, OffsetName, Pending};
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
@@ -133,17 +133,46 @@ fn partition_response(
 }
 
 impl GroupMachine {
+    /// A commit that is still being appended counts as well: it has passed the check of its
+    /// member, so it may take effect although its partition has a new owner.
+    pub(super) fn fetch_stable_offsets(
+        &self,
+        request: &OffsetFetchRequestGroup,
+    ) -> OffsetFetchResponseGroup {
+        let mut appending: BTreeSet<OffsetName> = BTreeSet::new();
+        for pending in self.pending.values() {
+            if let Pending::Offsets { group_id, commit, .. } = pending
+                && commit.producer_id.is_some()
+                && *group_id == request.group_id
+            {
+                appending.extend(commit.offsets(group_id).map(|(name, _)| name));
+            }
+        }
+        let mut response = self.fetch_offsets(request);
+        for topic in &mut response.topics {
+            let mut name = (request.group_id.clone(), topic.name.clone(), 0);
+            for partition in &mut topic.partitions {
+                name.2 = partition.partition_index;
+                if self.offsets.transactional.contains(&name) || appending.contains(&name) {
+                    *partition = partition_response(name.2, None);
+                    partition.error_code = ErrorCode::UnstableOffsetCommit.code();
+                }
+            }
+        }
+        response
+    }
+
     pub(super) fn fetch_offsets(
         &self,
         request: &OffsetFetchRequestGroup,
     ) -> OffsetFetchResponseGroup {
-        let Some(group) = self.groups.get(&request.group_id) else {
-            return nothing_committed(request);
-        };
+        if let Err(code) = self.groups.check_fetch(request) {
+            return refused(request, code, MANY_GROUPS_VERSION);
+        }
         let Some(requested) = &request.topics else {
             // Only the caller knows which topics still exist, so it gets every name with every id.
             let mut topics: Vec<OffsetFetchResponseTopics> = Vec::new();
-            for ((topic, partition), committed) in &group.offsets {
+            for ((topic, partition), committed) in self.offsets.of(&request.group_id) {
                 let belongs_to = |last: &OffsetFetchResponseTopics| {
                     last.name == *topic && last.topic_id == committed.topic_id
                 };
@@ -174,7 +203,8 @@ impl GroupMachine {
                     .partition_indexes
                     .iter()
                     .map(|index| {
-                        let committed = group.offsets.get(&(topic.name.clone(), *index));
+                        let committed =
+                            self.offsets.get(&request.group_id, &(topic.name.clone(), *index));
                         let committed = committed
                             .filter(|offset| offset.belongs_to(topic.topic_id))
                             .map(|offset| offset.lowered(*index, &*self.mirrored));

@@ -16,8 +16,13 @@ use protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, SyncGroupRequest,
+};
 use uuid::Uuid;
 
+use super::cluster_metadata::FakeCluster;
 use super::group::GroupState;
 use super::*;
 
@@ -123,7 +128,11 @@ struct World {
 impl World {
     fn new() -> World {
         World {
-            machine: GroupMachine::new(limits(), Box::new(mirrored::FakeMirror::default())),
+            machine: GroupMachine::new(
+                limits(),
+                Box::new(mirrored::FakeMirror::default()),
+                Box::new(FakeCluster::default()),
+            ),
             now: TimestampMs(1),
             next_request: 0,
             unanswered: BTreeSet::new(),
@@ -154,6 +163,7 @@ impl World {
                     assert!(!records.is_empty(), "an append has records");
                     self.appends.push_back((token, records));
                 }
+                Effect::AppendTransactional { .. } => panic!("no step is in a transaction"),
                 Effect::Reply { to, response } => {
                     assert!(self.unanswered.remove(&to), "{to:?} was answered twice");
                     if let GroupResponse::JoinGroup(join) = response
@@ -168,6 +178,7 @@ impl World {
                     self.timers.retain(|set| *set != timer);
                     self.timers.push(timer);
                 }
+                Effect::WriteMarkers { .. } => unreachable!("groups send no markers"),
                 Effect::CancelTimer { timer } => self.timers.retain(|set| *set != timer),
             }
         }
@@ -268,7 +279,11 @@ impl World {
     }
 
     fn reloaded(&self) -> GroupMachine {
-        let mut machine = GroupMachine::new(limits(), Box::new(mirrored::FakeMirror::default()));
+        let mut machine = GroupMachine::new(
+            limits(),
+            Box::new(mirrored::FakeMirror::default()),
+            Box::new(FakeCluster::default()),
+        );
         for record in &self.committed {
             machine.replay(&record.key, record.value.as_ref()).expect("own records are readable");
         }
@@ -354,7 +369,7 @@ fn members_with_very_many_protocols_agree_on_one() {
     while !world.unanswered.is_empty() {
         world.end_join_phase();
     }
-    let group = &world.machine.groups["g"];
+    let group = &world.machine.groups.classic["g"];
     assert_eq!((group.members.len(), group.protocol.as_deref()), (2, Some("059990")));
 }
 
@@ -378,7 +393,7 @@ fn a_group_keeps_no_part_of_a_request() {
     while !world.appends.is_empty() {
         world.append(true);
     }
-    let member = world.machine.groups["g"].members.values().next().unwrap();
+    let member = world.machine.groups.classic["g"].members.values().next().unwrap();
     assert_eq!((&*member.protocols[0].1, &*member.assignment), (&[7][..], &[7][..]));
     assert!(frame.is_unique(), "the whole frame stays in memory");
 }
@@ -405,13 +420,14 @@ proptest! {
         for group in GROUPS {
             prop_assert_eq!(world.machine.committed(group), reloaded.committed(group));
             let generation = |machine: &GroupMachine| {
-                let empty = machine.groups.get(group).filter(|g| g.state == GroupState::Empty);
+                let found = machine.groups.classic.get(group);
+                let empty = found.filter(|g| g.state == GroupState::Empty);
                 empty.map(|group| group.generation)
             };
             if let Some(generation) = generation(&world.machine)
                 && !world.has_failed
             {
-                let stored = reloaded.groups.get(group).map_or(0, |group| group.generation);
+                let stored = reloaded.groups.generation(group);
                 prop_assert_eq!(generation, stored, "an empty group is stored as it is");
             }
         }

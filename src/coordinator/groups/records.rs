@@ -1,19 +1,21 @@
 //! Encodes groups and offsets as records of `__consumer_offsets`, in Kafka's own formats, and
 //! decodes them. Owns the record types; never decides what is written.
 //!
-//! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Others belong to protocols
-//! that are not supported.
+//! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Consumer groups have
+//! their own types, in `consumer/records.rs`.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use protocol::ids::TimestampMs;
+use protocol::ids::{ProducerId, TimestampMs};
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, Message, OffsetCommitKey, OffsetCommitValue,
 };
 
-use super::group::{CommittedOffset, Group, GroupState, Member, Waiting};
+use super::Groups;
+use super::group::{Group, GroupState, Member, Waiting};
+use super::offset_store::{CommittedOffset, OffsetStore};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
 use crate::record_form;
 
@@ -147,46 +149,59 @@ fn group_key(group_id: &str) -> Bytes {
 
 /// Applies one record to the groups.
 pub(super) fn replay(
-    groups: &mut BTreeMap<String, Group>,
+    groups: &mut Groups,
+    offsets: &mut OffsetStore,
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Result<(), UnreadableRecord> {
     match GroupRecord::parse(key, value)? {
-        GroupRecord::Offset { key, value, .. } => replay_offset(groups, key, value),
-        GroupRecord::Group { key, value } => replay_group(groups, &key.group, value),
+        GroupRecord::Offset { key, value, .. } => replay_offset(offsets, key, value),
+        GroupRecord::Group { key, value } => {
+            if value.is_some() {
+                groups.on_classic_group_replayed(&key.group);
+            }
+            replay_group(&mut groups.classic, &key.group, value);
+        }
     }
     Ok(())
 }
 
 fn replay_offset(
-    groups: &mut BTreeMap<String, Group>,
+    offsets: &mut OffsetStore,
     key: OffsetCommitKey,
     value: Option<OffsetCommitValue>,
 ) {
     let place = (key.topic, key.partition);
     match value {
-        Some(value) => {
-            let group = groups
-                .entry(key.group.clone())
-                .or_insert_with(|| Group::new(&key.group, TimestampMs(value.commit_timestamp)));
-            let committed = CommittedOffset {
-                offset: value.offset,
-                leader_epoch: value.leader_epoch,
-                metadata: value.metadata,
-                commit_timestamp: value.commit_timestamp,
-                topic_id: value.topic_id,
-                truncation: value.truncation,
-            };
-            group.offsets.insert(place, committed);
-        }
-        None => {
-            if let Some(group) = groups.get_mut(&key.group) {
-                group.offsets.remove(&place);
-                if group.is_pristine() {
-                    groups.remove(&key.group);
-                }
-            }
-        }
+        Some(value) => offsets.insert(&key.group, place, committed(value)),
+        None => offsets.remove(&key.group, &place),
+    }
+}
+
+/// Applies a record in a transaction, which can only be an offset.
+pub(super) fn replay_in_transaction(
+    offsets: &mut OffsetStore,
+    producer_id: ProducerId,
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(), UnreadableRecord> {
+    let GroupRecord::Offset { key, value: Some(value), .. } = GroupRecord::parse(key, value)?
+    else {
+        return Err(UnreadableRecord::InTransaction(producer_id));
+    };
+    let name = (key.group, key.topic, key.partition);
+    offsets.transactional.insert(producer_id, name, committed(value));
+    Ok(())
+}
+
+fn committed(value: OffsetCommitValue) -> CommittedOffset {
+    CommittedOffset {
+        offset: value.offset,
+        leader_epoch: value.leader_epoch,
+        metadata: value.metadata,
+        commit_timestamp: value.commit_timestamp,
+        topic_id: value.topic_id,
+        truncation: value.truncation,
     }
 }
 
@@ -195,20 +210,11 @@ fn replay_group(
     group_id: &str,
     value: Option<GroupMetadataValue>,
 ) {
+    groups.remove(group_id);
     let Some(value) = value else {
-        // The group is gone; its offsets have tombstones of their own.
-        if let Some(group) = groups.remove(group_id)
-            && !group.offsets.is_empty()
-        {
-            let offsets = group.offsets;
-            let group = Group { offsets, ..Group::new(group_id, group.state_since) };
-            groups.insert(group_id.to_owned(), group);
-        }
         return;
     };
-    let since = TimestampMs(value.current_state_timestamp);
-    let offsets = groups.remove(group_id).map(|group| group.offsets).unwrap_or_default();
-    let mut group = Group { offsets, ..Group::new(group_id, since) };
+    let mut group = Group::new(group_id, TimestampMs(value.current_state_timestamp));
     for member in value.members {
         group.members.insert(member.member_id.clone(), loaded(member, value.protocol.as_ref()));
     }

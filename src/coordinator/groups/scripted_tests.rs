@@ -3,12 +3,17 @@
 //!
 //! A member's random id `00000000-…-0000000n` is written `#n`.
 
-use std::collections::{BTreeMap, VecDeque};
+#[path = "scripted_consumer_tests.rs"]
+mod consumer_groups;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use protocol::control::EndTransactionMarker;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, TimestampMs};
+use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::offset_commit_request::{
@@ -17,14 +22,21 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;
+use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::sync_group_request::SyncGroupRequestAssignment;
-use protocol::messages::{ConsumerProtocolSubscription, Message};
+use protocol::messages::{
+    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest,
+    OffsetDeleteRequest, SyncGroupRequest,
+};
+use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
+use super::cluster_metadata::FakeCluster;
 use super::mirrored::FakeMirror;
 use super::*;
-use crate::GOLDEN;
+use crate::{GOLDEN, TransactionalAppend, TransactionalProducer};
 
 const ZEROS: &str = "00000000-0000-0000-0000-00000000000";
 
@@ -79,22 +91,36 @@ impl<'a> Words<'a> {
     }
 }
 
+/// One append.
+enum Batch {
+    Plain(Vec<CoordinatorRecord>),
+    Transactional(TransactionalAppend),
+}
+
 /// The machine, its log and its clock.
 struct Script {
     machine: GroupMachine,
     mirror: FakeMirror,
+    cluster: FakeCluster,
+    shows_sessions: bool,
     now: TimestampMs,
     request: u64,
     fresh: u128,
-    appends: VecDeque<(Token, Vec<CoordinatorRecord>)>,
-    committed: Vec<CoordinatorRecord>,
+    appends: VecDeque<(Token, Batch)>,
+    committed: Vec<Batch>,
 }
 
 impl Script {
     fn new(delay: i32) -> Script {
         let config = GroupLimits { initial_rebalance_delay_ms: delay, ..GroupLimits::default() };
         Script {
-            machine: GroupMachine::new(config, Box::new(FakeMirror::default())),
+            machine: GroupMachine::new(
+                config,
+                Box::new(FakeMirror::default()),
+                Box::new(FakeCluster::default()),
+            ),
+            cluster: FakeCluster::default(),
+            shows_sessions: true,
             mirror: FakeMirror::default(),
             now: TimestampMs(0),
             request: 0,
@@ -107,7 +133,12 @@ impl Script {
     fn command(&mut self, text: &str) -> String {
         let words = Words::new(text);
         self.machine.mirrored = Box::new(self.mirror.clone());
+        self.machine.metadata = Box::new(self.cluster.clone());
         match words.name {
+            "topic" | "set" => {
+                self.change_cluster(&words);
+                String::new()
+            }
             "at" => {
                 self.now = TimestampMs(words.plain[0].parse().expect("a time"));
                 String::new()
@@ -124,6 +155,10 @@ impl Script {
             "mirror-until" => {
                 self.mirror.stop = Some(TimestampMs(words.plain[0].parse().expect("a time")));
                 String::new()
+            }
+            "flush" => {
+                let appended = || (!self.appends.is_empty()).then(|| self.appended(""));
+                std::iter::from_fn(appended).collect()
             }
             "appended" => self.appended(&words.at(0)),
             "reload" => self.reload(),
@@ -146,12 +181,13 @@ impl Script {
     }
 
     fn appended(&mut self, code: &str) -> String {
-        let (token, records) = self.appends.pop_front().expect("an append is pending");
+        let (token, batch) = self.appends.pop_front().expect("an append is pending");
         let result = match code {
             "" => {
-                self.committed.extend(records);
+                self.committed.push(batch);
                 Ok(())
             }
+            "fenced" => Err(ErrorCode::InvalidProducerEpoch),
             "not-leader" => Err(ErrorCode::NotLeaderOrFollower),
             _ => Err(ErrorCode::NotEnoughReplicas),
         };
@@ -160,11 +196,29 @@ impl Script {
     }
 
     fn reload(&mut self) -> String {
-        self.machine =
-            GroupMachine::new(self.machine.config.clone(), Box::new(self.mirror.clone()));
+        self.machine = GroupMachine::new(
+            self.machine.config.clone(),
+            Box::new(self.mirror.clone()),
+            Box::new(self.cluster.clone()),
+        );
         self.appends.clear();
-        for record in &self.committed {
-            self.machine.replay(&record.key, record.value.as_ref()).expect("own records");
+        let machine = &mut self.machine;
+        for batch in &self.committed {
+            let replayed = match batch {
+                Batch::Plain(records) => {
+                    records.iter().try_for_each(|it| machine.replay(&it.key, it.value.as_ref()))
+                }
+                Batch::Transactional(TransactionalAppend::Records(producer, records)) => {
+                    records.iter().try_for_each(|it| {
+                        machine.replay_in_transaction(producer.id, &it.key, it.value.as_ref())
+                    })
+                }
+                Batch::Transactional(TransactionalAppend::Marker(marker, _)) => {
+                    machine.replay_marker(marker.producer_id, marker.end);
+                    Ok(())
+                }
+            };
+            replayed.expect("own records");
         }
         let effects = self.machine.on_loaded(self.now);
         self.print(effects)
@@ -177,17 +231,32 @@ impl Script {
                 Effect::Append { records, token } => {
                     writeln!(out, "append {} records as {}", records.len(), token.0)
                         .expect("writing to a String cannot fail");
-                    self.appends.push_back((token, records));
+                    self.appends.push_back((token, Batch::Plain(records)));
+                }
+                Effect::AppendTransactional { append, token } => {
+                    let what = match &append {
+                        TransactionalAppend::Records(producer, records) => {
+                            format!("{} records of producer {}", records.len(), producer.id)
+                        }
+                        TransactionalAppend::Marker(marker, _) => format!("{:?}", marker.end),
+                    };
+                    writeln!(out, "append {what} as {}", token.0)
+                        .expect("writing to a String cannot fail");
+                    self.appends.push_back((token, Batch::Transactional(append)));
                 }
                 Effect::Reply { to, response } => {
                     writeln!(out, "reply to {}: {}", to.0, show(response))
                         .expect("writing to a String cannot fail");
                 }
+                Effect::SetTimer { timer: GroupTimer::Member { .. }, .. }
+                | Effect::CancelTimer { timer: GroupTimer::Member { .. } }
+                    if !self.shows_sessions => {}
                 Effect::SetTimer { timer, after_ms } => {
                     let at = TimestampMs(self.now.0 + i64::from(after_ms));
                     writeln!(out, "set {timer:?} at {at}")
                         .expect("writing to a String cannot fail");
                 }
+                Effect::WriteMarkers { .. } => unreachable!("groups send no markers"),
                 Effect::CancelTimer { timer } => {
                     writeln!(out, "cancel {timer:?}").expect("writing to a String cannot fail");
                 }
@@ -210,7 +279,7 @@ impl Script {
                     .filter_map(|pair| pair.split_once(':'))
                     .map(|(member, bytes)| SyncGroupRequestAssignment {
                         member_id: member.to_owned(),
-                        assignment: Bytes::copy_from_slice(bytes.as_bytes()),
+                        assignment: consumer_groups::assignment(bytes),
                     })
                     .collect(),
                 ..SyncGroupRequest::default()
@@ -233,18 +302,12 @@ impl Script {
                 },
                 api_version: words.version(5),
             },
+            "beat" => consumer_groups::heartbeat(words, self.cluster.version),
+            "members" => GroupCommand::DescribeConsumerGroup { group_id: words.at(0) },
             "commit" => commit(words),
-            "fetch" => GroupCommand::FetchOffsets(OffsetFetchRequestGroup {
-                group_id: words.at(0),
-                topics: words.text("topic").map(|name| {
-                    vec![OffsetFetchRequestTopics {
-                        name,
-                        topic_id: words.topic_id(),
-                        partition_indexes: vec![0, 1],
-                    }]
-                }),
-                ..OffsetFetchRequestGroup::default()
-            }),
+            "fetch" => GroupCommand::FetchOffsets(fetch(words)),
+            "fetch-stable" => GroupCommand::FetchStableOffsets(fetch(words)),
+            "marker" => marker(words),
             "list" => GroupCommand::ListGroups(ListGroupsRequest {
                 states_filter: words.list("states"),
                 types_filter: words.list("types"),
@@ -267,7 +330,7 @@ impl Script {
         self.fresh += 1;
         let protocols = words.text("protocols").unwrap_or_else(|| "range".into());
         let metadata = match words.text("reads") {
-            Some(topic) => subscription(topic),
+            Some(_) => consumer_groups::subscription(words),
             None => Bytes::from(format!("{}!", words.at(1))),
         };
         GroupCommand::JoinGroup {
@@ -295,23 +358,36 @@ impl Script {
     }
 }
 
+fn fetch(words: &Words<'_>) -> OffsetFetchRequestGroup {
+    let topic = |name| OffsetFetchRequestTopics {
+        name,
+        topic_id: words.topic_id(),
+        partition_indexes: vec![0, 1],
+    };
+    OffsetFetchRequestGroup {
+        group_id: words.at(0),
+        topics: words.text("topic").map(|name| vec![topic(name)]),
+        member_id: words.text("id"),
+        member_epoch: words.number("generation", -1),
+    }
+}
+
+fn marker(words: &Words<'_>) -> GroupCommand {
+    let marker = EndTransactionMarker {
+        end: if words.at(0) == "commit" { TransactionEnd::Commit } else { TransactionEnd::Abort },
+        producer_id: ProducerId(words.number("producer", 0).into()),
+        producer_epoch: ProducerEpoch(0),
+        coordinator_epoch: 0,
+        timestamp: TimestampMs(0),
+    };
+    GroupCommand::EndTransaction { marker, guard: TransactionGuard::None }
+}
+
 fn delete_offsets(words: &Words<'_>) -> GroupCommand {
     let partitions =
         [0, 1].map(|partition_index| OffsetDeleteRequestPartition { partition_index });
     let topic = OffsetDeleteRequestTopic { name: words.at(1), partitions: partitions.into() };
     GroupCommand::DeleteOffsets(OffsetDeleteRequest { group_id: words.at(0), topics: vec![topic] })
-}
-
-/// The metadata of a consumer that reads this topic.
-fn subscription(topic: String) -> Bytes {
-    let mut metadata = BytesMut::new();
-    metadata.put_i16(0);
-    let subscription = ConsumerProtocolSubscription {
-        topics: vec![topic],
-        ..ConsumerProtocolSubscription::default()
-    };
-    subscription.encode(&mut metadata, 0).expect("a short name");
-    metadata.freeze()
 }
 
 fn commit(words: &Words<'_>) -> GroupCommand {
@@ -337,13 +413,21 @@ fn commit(words: &Words<'_>) -> GroupCommand {
         }],
         ..OffsetCommitRequest::default()
     };
-    GroupCommand::CommitOffsets { request, api_version: words.version(8) }
+    let id = ProducerId(words.number("producer", -1).into());
+    if id == ProducerId::NONE {
+        return GroupCommand::CommitOffsets { request, api_version: words.version(8) };
+    }
+    let (epoch, guard) = (ProducerEpoch(0), TransactionGuard::None);
+    let producer = TransactionalProducer { id, epoch, guard };
+    GroupCommand::CommitInTransaction { request, producer }
 }
 
 fn timer(words: &Words<'_>) -> GroupTimer {
     let group_id = words.at(1);
     match words.plain[0] {
         "member" => GroupTimer::Member { group_id, member_id: words.id(2) },
+        "rebalance" => GroupTimer::Rebalance { group_id, member_id: words.id(2) },
+        "retry" => GroupTimer::Retry { group_id },
         "join" => GroupTimer::Join { group_id },
         "expiry" => GroupTimer::Expiry,
         _ => GroupTimer::Sync { group_id },
@@ -379,7 +463,11 @@ fn show(response: GroupResponse) -> String {
             )
         }
         GroupResponse::SyncGroup(sync) => {
-            format!("sync {} assignment={}", code(sync.error_code), text(&sync.assignment))
+            format!(
+                "sync {} assignment={}",
+                code(sync.error_code),
+                consumer_groups::show_assignment(&sync.assignment)
+            )
         }
         GroupResponse::Heartbeat(heartbeat) => {
             format!("heartbeat {}", code(heartbeat.error_code))
@@ -397,6 +485,10 @@ fn show(response: GroupResponse) -> String {
                 .collect();
             format!("commit [{}]", codes.join(", "))
         }
+        GroupResponse::EndTransaction(code) => format!("marker {code:?}"),
+        GroupResponse::ConsumerHeartbeat(beat) => consumer_groups::show_heartbeat(&beat),
+        GroupResponse::ResolveRegex(regex) => format!("resolve {regex}"),
+        GroupResponse::DescribeConsumerGroup(group) => consumer_groups::show_group(&group),
         GroupResponse::FetchOffsets(fetch) => show_offsets(&fetch),
         GroupResponse::ListGroups(list) => {
             let groups: Vec<String> = list
@@ -429,6 +521,9 @@ fn show_offsets(fetch: &OffsetFetchResponseGroup) -> String {
         .iter()
         .flat_map(|topic| {
             topic.partitions.iter().map(move |p| {
+                if p.error_code != 0 {
+                    return format!("{}-{} {}", topic.name, p.partition_index, code(p.error_code));
+                }
                 format!(
                     "{}-{}={} epoch {} {:?}",
                     topic.name,

@@ -33,7 +33,11 @@ impl GroupMachine {
             cx.reply(to, refusal(ErrorCode::InvalidGroupId));
             return cx.out;
         }
-        match groups.get_mut(&request.group_id) {
+        if groups.consumer.contains_key(&request.group_id) {
+            groups.sync_consumer_group(&mut cx, to, &request);
+            return cx.out;
+        }
+        match groups.classic.get_mut(&request.group_id) {
             None => cx.reply(to, refusal(ErrorCode::UnknownMemberId)),
             Some(group) => match group.check_sync(&request) {
                 Err(code) => cx.reply(to, refusal(code)),

@@ -29,24 +29,26 @@ pub struct Case {
     pub request: Request,
 }
 
-fn case(needs: &[Right], request: impl Into<Request>) -> Case {
+pub fn case(needs: &[Right], request: impl Into<Request>) -> Case {
     Case { needs: needs.to_vec(), hides: None, to_controller: false, request: request.into() }
 }
 
-fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> Case {
+pub fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>) -> Case {
     Case { hides: Some(name), ..case(needs, request) }
 }
 
 /// The cases of one version of an API.
 pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
-    let areas =
-        [records, offsets, topics, metadata, groups, commits, configs, cluster, mirrors, nodes];
-    let all = areas.into_iter().flat_map(|area| area(of));
+    let areas = [
+        records, offsets, topics, metadata, groups, consumers, commits, configs, cluster, mirrors,
+        nodes,
+    ];
+    let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
     all.filter(|case| case.request.api_key() == api).collect()
 }
 
 /// A resource that the matrix's ACLs match, but that does not exist.
-fn missing(prefix: &str) -> String {
+pub fn missing(prefix: &str) -> String {
     format!("{prefix}-missing")
 }
 
@@ -235,11 +237,26 @@ fn groups(of: &Inputs) -> Vec<Case> {
         listing(GROUP, &[(Group, Describe)], ListGroupsRequest::default()),
         listing(GROUP, &[(Cluster, Describe)], ListGroupsRequest::default()),
     ];
-    if of.version >= 7 {
+    if of.version >= 1 {
         cases.push(case(&[(TransactionalId, Describe)], find(1, &of.groups)));
+    }
+    if of.version >= 7 {
         cases.push(case(&[(Cluster, ClusterAction)], find(3, &[MIRROR.to_owned()])));
     }
     cases
+}
+
+fn consumers(of: &Inputs) -> Vec<Case> {
+    let heartbeat = build(|it: &mut ConsumerGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
+        it.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
+    });
+    let group_ids = of.groups.clone();
+    let describe = ConsumerGroupDescribeRequest { group_ids, include_authorized_operations: true };
+    vec![
+        case(&[(Group, Read), (Topic, Describe)], heartbeat),
+        case(&[(Group, Describe)], describe),
+    ]
 }
 
 fn commits(of: &Inputs) -> Vec<Case> {
@@ -288,9 +305,12 @@ fn commits(of: &Inputs) -> Vec<Case> {
 fn configs(of: &Inputs) -> Vec<Case> {
     let topics = Vec::from_iter(of.topics.iter().map(|(name, _)| name.as_str()));
     let mut cases = Vec::new();
-    for (of, kind, names) in
-        [(Topic, 2, topics), (Cluster, 4, vec![""]), (ClusterMirror, 64, vec![MIRROR])]
-    {
+    for (of, kind, names) in [
+        (Topic, 2, topics),
+        (Cluster, 4, vec![""]),
+        (Group, 32, vec![GROUP]),
+        (ClusterMirror, 64, vec![MIRROR]),
+    ] {
         macro_rules! request {
             ($type:ident $(, $flag:ident)?) => {
                 build(|it: &mut $type| {

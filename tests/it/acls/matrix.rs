@@ -15,6 +15,7 @@ use regex::Regex;
 
 use super::cases::{Case, Inputs, Right, cases};
 use super::kafka::Kafka;
+use super::transactions;
 use super::{ADMIN, GROUP, MIRROR, TOPIC, allow, build, call, caller, each, secured};
 use crate::fixture::{Fixture, eventually};
 
@@ -94,7 +95,8 @@ impl Outcome {
     }
 
     fn codes(&self) -> impl Iterator<Item = i32> {
-        self.numbers.iter().filter(|(field, _)| field == "error_code").map(|(_, code)| *code)
+        let is_code = |field: &str| field == "error_code" || field == "partition_error_code";
+        self.numbers.iter().filter(move |(field, _)| is_code(field)).map(|(_, code)| *code)
     }
 
     fn denials(&self) -> BTreeSet<i32> {
@@ -114,6 +116,11 @@ fn insufficient(case: &Case) -> BTreeSet<Vec<Right>> {
         let rest = || case.needs.iter().copied().filter(|right| right != needed);
         let suffices = |other: &Operation| match (needed.1, other) {
             (Describe, Read | Write | Delete | Alter) | (DescribeConfigs, AlterConfigs) => true,
+            (Alter, ClusterAction) | (ClusterAction, Alter)
+                if case.request.api_key() == ApiKey::WriteTxnMarkers =>
+            {
+                true
+            }
             // Unlike Kafka's, our brokers use this API to find their controller.
             (Alter, ClusterAction) => case.request.api_key() == ApiKey::DescribeCluster,
             _ => *other == needed.1,
@@ -135,8 +142,7 @@ fn user(rights: &[Right]) -> String {
 /// Every version of every API that needs rights. Deletions come last: listings would differ while
 /// they take effect.
 fn rows() -> Vec<(ApiKey, i16)> {
-    let served = ApiKey::ALL.iter().filter(|api| apis::rule(**api).is_some());
-    let guarded = served.filter(|api| !OPEN.contains(api));
+    let guarded = ApiKey::ALL.iter().filter(|api| !OPEN.contains(api));
     let mut rows = Vec::from_iter(guarded.flat_map(|api| api.versions().map(|v| (*api, v))));
     rows.sort_by_key(|(api, _)| *api == ApiKey::DeleteTopics);
     rows
@@ -184,10 +190,11 @@ async fn prepare(target: &Target) -> BTreeMap<String, TopicId> {
     let created = target.call(ADMIN, false, 7, topics.into()).await.unwrap();
     let created = CreateTopicsResponse::try_from(created).unwrap().topics.into_iter();
     let ids = created.map(|topic| (topic.name, TopicId(topic.topic_id))).collect();
-    for api in
-        [ApiKey::InitProducerId, ApiKey::Produce, ApiKey::FindCoordinator, ApiKey::OffsetCommit]
-    {
-        let case = &cases_with(&ids, api, 4, 2)[0];
+    let first = |api| cases_with(&ids, api, 4, 2).remove(0);
+    let apis =
+        [ApiKey::InitProducerId, ApiKey::Produce, ApiKey::FindCoordinator, ApiKey::OffsetCommit];
+    for case in &Vec::from_iter(apis.map(first).into_iter().chain(transactions::preparations())) {
+        let api = case.request.api_key();
         eventually(api.name(), async || {
             target.outcome(ADMIN, case, 4).await.codes().all(|code| code == 0)
         })
@@ -203,7 +210,7 @@ async fn run(target: &Target, faults: &mut Vec<String>) -> BTreeMap<String, Outc
     for (api, version) in rows() {
         let [single, mixed] = [1, 2].map(|items| cases_with(&ids, api, version, items));
         assert!(!single.is_empty(), "{api:?} needs a case in cases.rs");
-        if let Some(Rule::InHandler(of, operation)) = apis::rule(api) {
+        if let Rule::InHandler(of, operation) = apis::rule(api) {
             assert_eq!(single[0].needs[0], (of, operation), "the table's rule for {api:?}");
         }
         for (number, (case, mixed)) in single.iter().zip(&mixed).enumerate() {

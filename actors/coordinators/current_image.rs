@@ -1,0 +1,83 @@
+//! Gives coordinators what they need to know of topics, groups, mirror partitions and features,
+//! from the node's current image.
+
+use std::sync::Arc;
+
+use coordinator::MirroredPartitions;
+use coordinator::groups::{ClusterMetadata, GroupTiming};
+use coordinator::transactions::TransactionMetadata;
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
+use uuid::Uuid;
+
+use crate::clock::wire_millis;
+use crate::host::Host;
+
+#[derive(Debug)]
+pub(super) struct CurrentImage(pub(super) Arc<Host>);
+
+impl MirroredPartitions for CurrentImage {
+    fn last_truncation(&self, id: TopicIdPartition) -> i32 {
+        self.0.image().topics.partition(id).map_or(0, |found| found.history.last_truncation())
+    }
+
+    fn truncation_after(
+        &self,
+        id: TopicIdPartition,
+        number: i32,
+    ) -> Option<(Offset, LeaderEpoch)> {
+        let image = self.0.image();
+        let lowest = image.topics.partition(id)?.history.lowest_truncation_after(number)?;
+        Some((lowest.offset, lowest.leader_epoch))
+    }
+
+    fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
+        let image = self.0.image();
+        if image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only()) {
+            return now;
+        }
+        image.topics.partition(id).map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+    }
+}
+
+impl TransactionMetadata for CurrentImage {
+    fn transaction_version(&self) -> i16 {
+        self.0.image().transaction_version()
+    }
+
+    fn is_read_only(&self, at: &TopicPartition) -> bool {
+        let image = self.0.image();
+        let role = image.topics.id_of(&at.topic).and_then(|id| image.mirror_of(id, at.partition));
+        role.is_some_and(|role| role.is_read_only())
+    }
+
+    fn stopped_at(&self, at: &TopicPartition) -> TimestampMs {
+        let image = self.0.image();
+        let topic = image.topics.by_name(&at.topic);
+        let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
+        partition.map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+    }
+}
+
+impl ClusterMetadata for CurrentImage {
+    fn version(&self) -> i64 {
+        self.0.image_version().cast_signed()
+    }
+
+    fn topic(&self, name: &str) -> Option<(Uuid, i32)> {
+        self.0.image().topics.by_name(name).map(|topic| (topic.id.0, topic.partition_count()))
+    }
+
+    fn topic_name(&self, id: Uuid) -> Option<String> {
+        self.0.image().topics.name_of(TopicId(id)).map(ToString::to_string)
+    }
+
+    fn timing(&self, group_id: &str) -> GroupTiming {
+        let (config, own) =
+            (&self.0.config.groups.consumer, self.0.image().group_settings(group_id));
+        GroupTiming {
+            session_timeout_ms: wire_millis(config.session_timeout_of(&own)),
+            heartbeat_interval_ms: wire_millis(config.heartbeat_interval_of(&own)),
+            assignment_interval_ms: wire_millis(config.assignment_interval_of(&own)),
+        }
+    }
+}

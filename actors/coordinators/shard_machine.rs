@@ -1,0 +1,118 @@
+//! What a shard needs of each kind of state machine: how to start it from the node's settings, and
+//! which command removes its stale data.
+
+use std::sync::Arc;
+
+use coordinator::groups::{Assignor, ConsumerLimits};
+use coordinator::transactions::TransactionLimits;
+use coordinator::{
+    GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
+    MirrorStateMachine, MirrorStateResponse, TransactionCommand, TransactionMachine,
+    TransactionResponse,
+};
+use ractor::Message;
+
+use super::ShardKind;
+use super::current_image::CurrentImage;
+use super::stale::{self, Stale};
+use crate::clock::wire_millis;
+use crate::host::Host;
+
+/// A state machine that a shard can run.
+pub trait ShardMachine:
+    Machine<Command: Message, Response: Message, Timer: Message> + Send + 'static
+{
+    /// Which kind of shard runs it.
+    const KIND: ShardKind;
+
+    /// An empty state machine with this node's settings.
+    fn start(host: &Arc<Host>) -> Self;
+
+    /// The command that removes stale data, if this machine may have any.
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<Self::Command>;
+
+    /// Whether this is the response to such a command, and stale data is left.
+    fn is_stale_left(response: &Self::Response) -> bool;
+}
+
+impl ShardMachine for GroupMachine {
+    const KIND: ShardKind = ShardKind::Group;
+
+    fn start(host: &Arc<Host>) -> GroupMachine {
+        let groups = &host.config.groups;
+        let consumer = ConsumerLimits {
+            group_size_max: groups.consumer.max_size,
+            assignors: groups
+                .consumer
+                .assignors
+                .iter()
+                .filter_map(|it| Assignor::named(it))
+                .collect(),
+            allows_upgrade: groups.consumer.migration_policy.allows_upgrade(),
+            allows_downgrade: groups.consumer.migration_policy.allows_downgrade(),
+            regex_refresh_interval_ms: wire_millis(groups.consumer.regex_refresh_interval),
+        };
+        let limits = GroupLimits {
+            session_timeout_min_ms: wire_millis(groups.min_session_timeout),
+            session_timeout_max_ms: wire_millis(groups.max_session_timeout),
+            initial_rebalance_delay_ms: wire_millis(groups.initial_rebalance_delay),
+            group_size_max: groups.max_size,
+            offset_metadata_bytes_max: groups.offset_metadata_max_bytes,
+            offsets_retention_ms: i64::try_from(groups.offsets_retention.as_millis())
+                .unwrap_or(i64::MAX),
+            offsets_retention_check_interval_ms: wire_millis(
+                groups.offsets_retention_check_interval,
+            ),
+            consumer,
+            ..GroupLimits::default()
+        };
+        let image = || Box::new(CurrentImage(Arc::clone(host)));
+        GroupMachine::new(limits, image(), image())
+    }
+
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {
+        stale::remove_offsets(self, &host.image(), host.clock.wall_time(), stale)
+    }
+
+    fn is_stale_left(response: &GroupResponse) -> bool {
+        stale::are_offsets_left(response)
+    }
+}
+
+impl ShardMachine for MirrorStateMachine {
+    const KIND: ShardKind = ShardKind::MirrorState;
+
+    fn start(_host: &Arc<Host>) -> MirrorStateMachine {
+        MirrorStateMachine::new()
+    }
+
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<MirrorStateCommand> {
+        stale::remove_rows(self, &host.image(), stale)
+    }
+
+    fn is_stale_left(response: &MirrorStateResponse) -> bool {
+        stale::are_rows_left(response)
+    }
+}
+
+impl ShardMachine for TransactionMachine {
+    const KIND: ShardKind = ShardKind::Transaction;
+
+    fn start(host: &Arc<Host>) -> TransactionMachine {
+        let config = &host.config.transactions;
+        let limits = TransactionLimits {
+            timeout_max_ms: wire_millis(config.max_timeout),
+            id_expiration_ms: wire_millis(config.id_expiration),
+            expiry_check_interval_ms: wire_millis(config.expiry_check_interval),
+        };
+        TransactionMachine::new(limits, Box::new(CurrentImage(Arc::clone(host))))
+    }
+
+    fn remove_stale(&self, _host: &Host, _stale: &Stale) -> Option<TransactionCommand> {
+        Some(TransactionCommand::AbortMirrored)
+    }
+
+    fn is_stale_left(_response: &TransactionResponse) -> bool {
+        false
+    }
+}
