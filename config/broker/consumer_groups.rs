@@ -130,9 +130,9 @@ pub struct ConsumerGroupConfig {
     /// `group.consumer.session.timeout.ms`.
     pub session_timeout: Duration,
     /// `group.consumer.heartbeat.interval.ms`.
-    pub heartbeat_interval: Duration,
+    pub(crate) heartbeat_interval: Duration,
     /// `group.consumer.assignment.interval.ms`.
-    pub assignment_interval: Duration,
+    pub(crate) assignment_interval: Duration,
     /// `group.consumer.regex.refresh.interval.ms`.
     pub regex_refresh_interval: Duration,
     /// `group.consumer.max.size`.
