@@ -19,11 +19,12 @@ SETTINGS = {"group.consumer.heartbeat.interval.ms": 500,
             "transaction.state.log.min.isr": 2, "min.insync.replicas": 2}
 
 
-def on_both(measure, kafka_settings=None):
+def on_both(measure, more_settings=None):
     """(our figure, Kafka's)"""
-    with harness.Kafka(nodes=3, overrides={**SETTINGS, **(kafka_settings or {})}) as kafka:
+    settings = SETTINGS | (more_settings or {})
+    with harness.Kafka(nodes=3, overrides=settings) as kafka:
         theirs = measure(kafka)
-    with servers.Cluster(overrides=SETTINGS, timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
+    with servers.Cluster(overrides=settings, timeouts=servers.DEFAULT_TIMEOUTS) as cluster:
         return measure(cluster), theirs
 
 
@@ -58,7 +59,7 @@ def measure_transactions(report):
 
 
 def measure_groups(report):
-    # Kafka would otherwise delay an assignment for up to a second, on purpose.
+    # Both would otherwise delay an assignment for up to a second, on purpose.
     ours, theirs = on_both(join_ms, {"group.consumer.assignment.interval.ms": 0})
     report.line(f"join a group of {MEMBERS}, {PARTITIONS} partitions", ours, "ms", theirs, theirs,
                 True)

@@ -216,7 +216,7 @@ def test_keys_and_versions_that_are_not_served(clusters):
             served[cluster.name] = wire.api_versions(connection)
     not_here = (set(served["kafka"]) | NAMED | set(range(-1, 130)) | {999, 1000, 1001, 1002}
                 ) - set(served["heliograph"])
-    assert NAMED <= not_here and len(set(served["kafka"]) & not_here) > 20
+    assert NAMED <= not_here & set(served["kafka"])
     not_there = [key for key in range(-1, 130) if key not in served["kafka"]]
     assert {answered(kafka, key, 0) for key in not_there} == {False}
     wrong = {key for key in not_here for version in (0, 1) if answered(ours, key, version)}

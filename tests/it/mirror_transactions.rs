@@ -22,6 +22,28 @@ async fn an_application_fails_over_and_back_with_the_older_protocol() {
     fail_over_and_back(OLDER).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failback_does_not_undo_a_commit_without_consent() {
+    let (mut old, mut new) = tokio::join!(cluster("commit-old"), cluster("commit-new"));
+    old.create("t", 1, 1).await;
+    let id = old.id("t", 0);
+    let mut producer = Producer::start(&old, APPLICATION, NEWEST).await;
+    producer.send(id, "copied without its marker").await.unwrap();
+    new.create_mirror(&old.cluster.bootstrap()).await;
+    new.start_mirroring("t").await;
+    wait_until_equal(&old, &new).await;
+    new.stop_mirroring("t").await;
+    new.wait_for_mirror_state("t", 0, "STOPPED").await;
+    producer.end(true).await.unwrap();
+    old.wait_for_committed(id, &["copied without its marker"]).await;
+
+    old.create_mirror(&new.cluster.bootstrap()).await;
+    let how = Start { keep_local_records: true, validate_only: true };
+    let preview = old.start_as(MIRROR, "t", how).await;
+    assert_eq!((preview.records_to_cut, preview.is_minimum), (1, true));
+    tokio::join!(old.cluster.stop(), new.cluster.stop());
+}
+
 async fn cluster(name: &str) -> Fixture {
     let settings = [
         ("mirror.topic.num.partitions", "1"),
@@ -80,14 +102,12 @@ async fn fail_over_and_back(versions: Versions) {
     let mut values = vec!["committed", "after the failover"];
     new.wait_for_committed(id, &values).await;
 
-    // The failback. Uncommitted records are no loss that the operator would have to accept.
+    // The failback. The partition cannot know that the open transaction will not be committed.
     old.create_mirror(&new.cluster.bootstrap()).await;
     let how = Start { keep_local_records: true, validate_only: true };
-    assert_eq!(old.start_as(MIRROR, "t", how).await.records_to_cut, 0);
-    assert_eq!(
-        old.start_as(MIRROR, "t", Start { validate_only: false, ..how }).await.error_code,
-        0
-    );
+    assert_eq!(old.start_as(MIRROR, "t", how).await.records_to_cut, 1);
+    let discard = Start { keep_local_records: false, validate_only: false };
+    assert_eq!(old.start_as(MIRROR, "t", discard).await.error_code, 0);
     wait_until_equal(&old, &new).await;
     old.wait_for_committed(id, &values).await;
     old.wait_for_committed(local, &["committed"]).await;

@@ -1,7 +1,7 @@
 //! What a mirror partition's rules ask of its own log. Only reads; a view stays readable while the
 //! partition's actor works.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,13 +20,14 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 /// How long a count may take: longer than most do, and shorter than its caller waits.
 pub const COUNT_TIME: Duration = Duration::from_secs(10);
 
-/// The clients' records in a part of a log: all but control records, and those of transactions
-/// that are aborted or open. A start aborts the open ones.
+/// The clients' records in a part of a log: all but control records and aborted ones. Those of
+/// an open transaction count, since its commit may be acknowledged before its marker is here.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LocalRecords {
     /// How many there are.
     pub count: i64,
-    /// Whether there may be more, because counting them all would have taken too long.
+    /// Whether there may be more, because counting them all would have taken too long, or because
+    /// this part has only the commit marker of a transaction.
     pub is_minimum: bool,
     /// The timestamps of the oldest and the newest; `None` without records.
     pub times: Option<(TimestampMs, TimestampMs)>,
@@ -48,18 +49,14 @@ impl LocalRecords {
     }
 }
 
-/// The transactions of a log that are not committed: their last offsets, by producer and first
-/// offset.
-struct Uncommitted(BTreeMap<(ProducerId, Offset), Offset>);
+/// The aborted transactions of a log: their markers' offsets, by producer and first offset.
+struct Aborted(BTreeMap<(ProducerId, Offset), Offset>);
 
-impl Uncommitted {
+impl Aborted {
     /// Those with records from `from` on.
-    fn of(view: &ReadView, from: Offset) -> Uncommitted {
-        let open = view.open_transactions().into_iter();
-        let open = open.map(|it| ((it.producer_id, it.first_offset), Offset(i64::MAX)));
+    fn of(view: &ReadView, from: Offset) -> Aborted {
         let aborted = view.aborted_transactions(from, view.log_end()).into_iter();
-        let aborted = aborted.map(|it| ((it.producer_id, it.first_offset), it.last_offset));
-        Uncommitted(open.chain(aborted).collect())
+        Aborted(aborted.map(|it| ((it.producer_id, it.first_offset), it.last_offset)).collect())
     }
 
     fn has(&self, batch: &BatchHeader) -> bool {
@@ -118,16 +115,25 @@ fn local_records(
 ) -> Result<LocalRecords, storage::Error> {
     let from = from.max(view.log_start());
     let (mut records, mut at) = (LocalRecords::default(), from);
-    let uncommitted = Uncommitted::of(view, from);
+    let (aborted, mut producers) = (Aborted::of(view, from), BTreeSet::new());
     loop {
         let headers = view.headers(at)?;
         let next = headers.last().map(BatchHeader::next_offset);
         let Some(next) = next.filter(|next| *next > at) else { return Ok(records) };
         at = next;
-        let counted = headers.iter().filter(|header| !uncommitted.has(header));
-        counted.for_each(|header| records.add(header, from));
+        for header in &headers {
+            let is_first = header.is_transactional() && producers.insert(header.producer_id);
+            if aborted.has(header) {
+                continue;
+            }
+            records.add(header, from);
+            // The records below `from` that this marker commits would end up aborted.
+            if is_first && header.is_control() {
+                (records.count, records.is_minimum) = (records.count + 1, true);
+            }
+        }
         if records.count > 0 && Instant::now() >= until {
-            records.is_minimum = at < view.log_end();
+            records.is_minimum |= at < view.log_end();
             return Ok(records);
         }
     }

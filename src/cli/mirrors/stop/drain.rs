@@ -239,7 +239,7 @@ impl Drain {
     }
 }
 
-/// Brokers see the subscriptions of classic groups only, so others may hold up a drain needlessly.
+/// Brokers cannot see what share and streams groups read, so they may hold up a drain needlessly.
 fn hint_at_unrelated_groups(status: &SourceStatus) -> Option<String> {
     let groups = status.groups.iter().filter(|group| group.has_members && group.offset_sum < 0);
     let names: Vec<&str> = groups.map(|group| group.group_id.as_str()).collect();
