@@ -125,10 +125,11 @@ mod tests {
         };
         large.0.more.notify_one();
         small.0.more.notify_one();
+        let budgets = [&budget];
         tokio::select! {
             biased;
-            held = large.until_overdue(&[&budget]) => assert_eq!(held, HELD_MIN),
-            _ = small.until_overdue(&[&budget]) => panic!("it holds next to nothing"),
+            held = large.until_overdue(&budgets) => assert_eq!(held, HELD_MIN),
+            _ = small.until_overdue(&budgets) => panic!("it holds next to nothing"),
             () = busy => {}
         }
         drop((held, much, overdrawn));
