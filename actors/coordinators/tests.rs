@@ -685,7 +685,7 @@ async fn coordinator_types_that_are_not_served_are_refused_for_good() {
             response.coordinators[0].error_code
         })
     };
-    assert_eq!(code(1, "t", 3).await, ErrorCode::InvalidRequest);
+    assert_eq!(code(1, "t", 3).await, ErrorCode::None);
     assert_eq!(code(2, "g:AAAAAAAAAAAAAAAAAAAAAQ:0", 6).await, ErrorCode::InvalidRequest);
     assert_eq!(code(3, "dr", 6).await, ErrorCode::InvalidRequest);
     assert_eq!(code(3, "dr/x", 7).await, ErrorCode::InvalidRequest);

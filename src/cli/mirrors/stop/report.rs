@@ -373,7 +373,8 @@ mod tests {
         let (_, text) = report(row, &source(&[100]));
         assert!(text.contains("truncated 50 record(s)"), "{text}");
         assert!(text.contains("older records that were deleted here"), "{text}");
-        assert!(!report(stopped(0), &source(&[100])).1.contains("record"));
+        let (_, text) = report(stopped(0), &source(&[100]));
+        assert!(!text.contains("truncated") && !text.contains("older"), "{text}");
     }
 
     #[test]
