@@ -54,14 +54,15 @@ const SETTINGS: [(Option<&str>, &str, &str); 22] = [
 /// Settings without an effect on this workload. Controllers read the first from the metadata at
 /// each election. The second needs several replicas: actors/partition/min_isr_tests.rs changes it.
 /// The others limit mirrors and connections: tests/interop/test_throttles.py and test_quotas.py
-/// change them.
-const OTHERS: [&str; 6] = [
+/// change them. The last needs transactions: tests/interop/test_transaction_coordinator.py sets it.
+const OTHERS: [&str; 7] = [
     "unclean.leader.election.enable",
     "min.insync.replicas",
     "mirror.replication.throttled.rate",
     "mirror.replication.throttled.replicas",
     "max.connections.per.ip",
     "max.connections.per.ip.overrides",
+    "transaction.partition.verification.enable",
 ];
 
 /// Codes of a topic and of a broker in AlterConfigs.
