@@ -128,7 +128,7 @@ def test_next_coordinator_completes_the_markers(cluster, unique):
     assert harness.leader(cluster, STATE_TOPIC) != coordinator
 
 
-def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_failback():
+def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_failback(tmp_path):
     with harness.Heliograph(nodes=1, overrides=ONE_COORDINATOR) as old, \
             harness.Heliograph(nodes=1, overrides=ONE_COORDINATOR) as new:
         moved, local = (harness.create_topic(old, name, 1) for name in ("moved", "local"))
@@ -148,6 +148,11 @@ def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_fail
         begin(restarted, "after", moved).commit_transaction(20)
 
         old.mirrors().create("home", new.bootstrap)
+        left_behind.produce(moved, "not copied")
+        assert left_behind.flush(20) == 0
+        done = old.mirrors().run("--start", "--mirror", "home", "--topics", moved,
+                                 "--discard-local-records", "--export", tmp_path / "late")
+        assert done.returncode == 1 and "a transaction is open" in done.stderr, done
         old.mirrors().start("home", moved, discard=True)
         wait_markers(old, local, COMMIT, ABORT)
         assert_fenced(left_behind)

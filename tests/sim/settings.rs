@@ -54,7 +54,7 @@ const SETTINGS: [(Option<&str>, &str, &str); 22] = [
 /// Settings without an effect on this workload. Controllers read the first from the metadata at
 /// each election. The second needs several replicas: actors/partition/min_isr_tests.rs changes it.
 /// The others limit mirrors and connections: tests/interop/test_throttles.py and test_quotas.py
-/// change them. The last needs transactions: tests/interop/test_transaction_coordinator.py sets it.
+/// change them. The last needs transactions: tests/it/transactional_writes.rs changes it.
 const OTHERS: [&str; 7] = [
     "unclean.leader.election.enable",
     "min.insync.replicas",

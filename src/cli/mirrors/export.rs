@@ -58,6 +58,7 @@ pub async fn start(
         rows: admin.describe(Some(mirror)).await?,
     };
     let cuts: Cuts = previews.into_iter().map(|one| (one.outcome.topic, one.cuts)).collect();
+    check_no_open_transactions(admin, &cuts).await?;
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     if succeeded(&outcomes).is_empty() {
         return Ok(start::outcome(mirror, request.topics, &outcomes));
@@ -83,6 +84,23 @@ pub async fn start(
     outcome.output.insert_str(0, &saved);
     outcome.failures.extend(cut(admin, mirror, &blocked).await?);
     Ok(outcome)
+}
+
+/// No marker reaches a started partition, so records behind an open transaction could not be read.
+async fn check_no_open_transactions(admin: &MirrorAdmin, cuts: &Cuts) -> Result<()> {
+    for (name, cuts) in cuts.iter().filter(|(_, cuts)| !cuts.is_empty()) {
+        let topic = Topic::open(admin.client(), name).await?;
+        for &partition in cuts.keys() {
+            let end = topic.end(partition, Isolation::Uncommitted).await?;
+            if topic.end(partition, Isolation::Committed).await? < end {
+                bail!(
+                    "nothing was started: a transaction is open in {name}-{partition}. Try again \
+                     once it has ended or timed out; if the topic is FAILED, --stop aborts it"
+                );
+            }
+        }
+    }
+    Ok(())
 }
 
 /// The cluster before the first start.
