@@ -42,10 +42,10 @@ fn failovers_and_failbacks_match_the_model() {
 }
 
 /// These found a hole after a failback (36, 37), a dry run that hid local records (101), and
-/// outdated ends of the source (716, 1837).
+/// outdated ends of the source (716, 1837). In 1935, a compacted log is copied again.
 #[test]
 fn seeds_that_found_faults_match_the_model() {
-    run_all([36, 37, 101, 716, 1837]);
+    run_all([36, 37, 101, 716, 1837, 1935]);
 }
 
 #[test]

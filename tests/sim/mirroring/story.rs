@@ -352,8 +352,11 @@ impl Story {
             partition.model.start(standby);
             let cut = usize::try_from(row.records_cut - partition.records_cut[standby]).unwrap();
             let kept = local.iter().filter(|value| !partition.model.is_removable(**value));
+            // A compacted log that is emptied to be copied again counts all that it held.
+            let is_emptied = row.reason.is_some_and(|it| it.starts_with("copied again"));
+            let most = if is_emptied { partition.model.values(standby).count() } else { 0 };
             // A crash or an election before the next stored state loses the count.
-            let expected = if is_interrupted { 0 } else { kept.count() }..=local.len();
+            let expected = if is_interrupted { 0 } else { kept.count() }..=local.len() + most;
             assert!(expected.contains(&cut), "describe counts {cut} discarded, not {expected:?}");
         }
         self.phase = Phase::Mirroring;
