@@ -84,7 +84,7 @@ pub enum GroupCommand {
         /// What the log checks.
         guard: TransactionGuard,
     },
-    /// OffsetFetch of one group; [`offset_fetch`] splits requests for several. Each topic has its
+    /// OffsetFetch of one group; `offset_fetch` splits requests for several. Each topic has its
     /// name and its id, which is nil if the topic does not exist.
     FetchOffsets(OffsetFetchRequestGroup),
     /// Like `FetchOffsets`, but an offset that an open transaction may change is an error
