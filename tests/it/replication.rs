@@ -144,11 +144,13 @@ async fn too_few_in_sync_replicas_refuse_writes_until_one_is_back(links: LinkMod
     let left: Vec<i32> =
         NODES.into_iter().filter(|node| *node != follower).map(|node| node.0).collect();
     fixture.wait_for_isr(id, &left).await;
-    let refused = fixture.produce_to(leader, id, "two", -1).await;
-    // If the image is ahead of the leader, the leader has appended the record and cannot commit
-    // it.
-    let few = [ErrorCode::NotEnoughReplicas, ErrorCode::NotEnoughReplicasAfterAppend];
-    assert!(few.map(|code| Some(Err(code))).contains(&refused), "{refused:?}");
+    // While the image is ahead of the leader, the leader appends the record and cannot commit it.
+    eventually("the leader refuses writes", async || {
+        let result = fixture.produce_to(leader, id, "two", -1).await;
+        assert!(matches!(result, Some(Err(_))), "{result:?}");
+        result == Some(Err(ErrorCode::NotEnoughReplicas))
+    })
+    .await;
     fixture.cluster.start_node(follower).await.unwrap();
     fixture.wait_for_isr(id, &[1, 2, 3]).await;
     fixture.produce(id, "three again").await;
