@@ -1,0 +1,152 @@
+// The HTTP API. A view calls `watch` while it draws, and what it watches is polled until a drawing
+// no longer asks for it. Nothing is polled while the tab is hidden or the token is refused.
+
+import { redraw } from "./dom.js";
+
+const POLL_MS = 1000;
+const READ_TIMEOUT_MS = 8000;
+const WRITE_TIMEOUT_MS = 90_000;
+
+/** `kind` is that of the API's errors, or "unreachable". */
+class ApiError extends Error {
+  constructor(kind, message) {
+    super(message);
+    this.kind = kind;
+  }
+}
+
+/** The token lasts as long as the tab, and is sent only in the Authorization header. */
+export const session = { token: recall("sessionStorage", "token"), isRefused: false };
+
+const queries = new Map();
+
+/** Reads from "localStorage" or "sessionStorage", which a browser may deny. */
+export function recall(storage, key) {
+  try {
+    return window[storage].getItem(`heliograph.${key}`);
+  } catch {
+    return null;
+  }
+}
+
+/** Stores a value, or with null removes it. */
+export function remember(storage, key, value) {
+  try {
+    if (value === null) window[storage].removeItem(`heliograph.${key}`);
+    else window[storage].setItem(`heliograph.${key}`, value);
+  } catch {
+    // Without storage, the value lasts until the page is loaded again.
+  }
+}
+
+/** Uses this token from now on, and forgets what was read with the previous one. */
+export function signIn(token) {
+  Object.assign(session, { token, isRefused: false });
+  remember("sessionStorage", "token", token);
+  queries.forEach(cancel);
+  queries.clear();
+}
+
+async function request(url, { body, signal, timeoutMs }) {
+  const headers = body ? { "Content-Type": "application/json" } : {};
+  if (/[^ -~]/.test(session.token ?? "")) throw new ApiError("unauthorized", "Not a token.");
+  if (session.token) headers.Authorization = `Bearer ${session.token}`;
+  let response, text;
+  try {
+    response = await fetch(`api/${url}`, {
+      method: body ? "POST" : "GET",
+      headers,
+      body: body && JSON.stringify(body),
+      signal: AbortSignal.any([AbortSignal.timeout(timeoutMs), signal].filter(Boolean)),
+    });
+    text = await response.text();
+  } catch {
+    const doubt = body ? " The command may or may not have taken effect." : "";
+    throw new ApiError("unreachable", `Heliograph does not answer.${doubt}`);
+  }
+  let result;
+  try {
+    result = JSON.parse(text);
+  } catch {
+    throw new ApiError("unreachable", `The response (status ${response.status}) is not JSON.`);
+  }
+  if (!response.ok) throw new ApiError(result.kind, result.message);
+  return result;
+}
+
+/** Sends a command, and then polls at once, so that its effect shows. */
+export async function post(path, body) {
+  try {
+    return await request(path, { body, timeoutMs: WRITE_TIMEOUT_MS });
+  } finally {
+    pollIdle();
+  }
+}
+
+/**
+ * The latest `{data, error}` of a route; both are null at first. `subject` says what is read, and
+ * `page` which part of it: while another page loads, the previous one stays. `received` is called
+ * with each response. With `follow: false` the route is read only when its parameters change.
+ */
+export function watch(path, { subject = {}, page = {}, received, follow = true } = {}) {
+  const identity = withParameters(path, subject);
+  const url = withParameters(path, { ...subject, ...page });
+  if (!queries.has(identity)) queries.set(identity, { data: null, error: null });
+  const query = queries.get(identity);
+  const isDue = query.url !== url || (follow && !query.follow);
+  if (!follow && query.follow && query.data) cancel(query);
+  Object.assign(query, { url, received, follow, isWatched: true });
+  if (isDue) poll(query);
+  return query;
+}
+
+/** Calls `draw`, and ends the polling of what it did not watch. */
+export function watching(draw) {
+  queries.forEach((query) => (query.isWatched = false));
+  const drawing = draw();
+  for (const [identity, query] of queries) {
+    if (query.isWatched) continue;
+    cancel(query);
+    queries.delete(identity);
+  }
+  return drawing;
+}
+
+function withParameters(path, parameters) {
+  const given = Object.entries(parameters).filter(([, value]) => value != null);
+  return given.length ? `${path}?${new URLSearchParams(given)}` : path;
+}
+
+function cancel(query) {
+  clearTimeout(query.timer);
+  query.pending?.abort();
+  query.pending = null;
+}
+
+async function poll(query) {
+  cancel(query);
+  if (document.hidden) return;
+  const { signal } = (query.pending = new AbortController());
+  const started = performance.now();
+  const outcome = await request(query.url, { signal, timeoutMs: READ_TIMEOUT_MS }).then(
+    (data) => ({ data, error: null }),
+    (error) => ({ error }),
+  );
+  if (signal.aborted) return;
+  Object.assign(query, outcome, { pending: null });
+  if (outcome.error?.kind === "no-match") query.data = null;
+  if (outcome.error?.kind === "unauthorized") session.isRefused = true;
+  if (outcome.data) query.received?.(outcome.data);
+  // A slow route is polled less often, so that the console does not keep a busy cluster busier.
+  const pause = Math.min(Math.max(POLL_MS, performance.now() - started), 3 * POLL_MS);
+  if (query.follow || query.error) query.timer = setTimeout(poll, pause, query);
+  redraw();
+}
+
+function pollIdle() {
+  for (const query of queries.values()) {
+    if (!query.pending && (query.follow || !query.data)) poll(query);
+  }
+}
+
+document.addEventListener("visibilitychange", pollIdle);

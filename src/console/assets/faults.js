@@ -1,0 +1,115 @@
+// What the Actors view can break, and the list of faults in effect.
+
+import { post } from "./api.js";
+import { announce, closeDialog, openDialog } from "./dialog.js";
+import { h } from "./dom.js";
+import { count, duration, words } from "./format.js";
+import { now, recordEvent } from "./history.js";
+import { button, card, empty, facts, notice } from "./widgets.js";
+
+const CHAOS_HINTS = {
+  off: ["Chaos is off.", "You can watch the actors, but not break them. The settings " +
+    "chaos.enable and chaos.token turn it on."],
+  "needs-token": ["Chaos needs another token.", "You can watch the actors. To break them from " +
+    "here, chaos.token must be the token that you signed in with."],
+};
+
+/** Says why nothing can be broken, if that is so. */
+export function chaosNotice(cluster) {
+  const hint = CHAOS_HINTS[cluster.chaos];
+  return hint && notice("info", ...hint);
+}
+
+/** Sends a chaos command, and puts it on the timeline. `label` says what it did. */
+async function execute(command, label, subject, tone = "bad") {
+  const time = now();
+  try {
+    await post("chaos", command);
+    recordEvent({ time, label, subject, tone });
+    announce("good", `${label} ${subject}`);
+  } catch (error) {
+    announce("bad", error.message);
+  }
+}
+
+function action(label, effect, command, done, subject, tone) {
+  return { label, effect, run: () => execute(command, done, subject, tone) };
+}
+
+/** What can be done to a node in its present state, the most common first. */
+export function nodeActions({ path, uptime_ms, frozen }) {
+  const node = path.split("/")[1];
+  const simple = (command, effect, done, tone) =>
+    action(words(command), effect, { command, node }, done, path, tone);
+  const cut = (label, effect, to, subject) =>
+    action(label, effect, { command: "cut", from: node, to }, "Cut", subject);
+  if (uptime_ms === null) return [simple("start", "On its old ports.", "Started", "info")];
+  const crash = simple("crash", "Like kill -9. It stays down until you start it.", "Crashed");
+  if (frozen) return [simple("thaw", "Ends the freeze.", "Thawed", "info"), crash];
+  return [
+    crash,
+    cut("Cut", "Silently drops its traffic with other nodes.", "all", `${path} from its peers`),
+    cut("Cut clients", "Silently drops its traffic with clients.", "clients",
+      `${path} from its clients`),
+    simple("freeze", "Like SIGSTOP: its sockets stay open.", "Froze"),
+    simple("stop", "Hands over its leaderships first.", "Stopped"),
+  ];
+}
+
+function actorActions({ path, paused }, cluster) {
+  const simple = (command, effect, done, tone) =>
+    action(words(command), effect, { command, actors: path }, done, path, tone);
+  const [, , kind, mirror] = path.split("/");
+  const cut = { command: "cut", from: `mirror:${mirror}`, to: "source" };
+  return [
+    simple("kill", "Its supervisor restarts it.", "Killed"),
+    simple("panic", "Like a kill, but repeated panics escalate.", "Caused a panic in"),
+    paused
+      ? simple("resume", "Delivers the messages that were held.", "Resumed", "info")
+      : simple("pause", "Holds its messages until you resume it.", "Paused"),
+    kind === "mirror" && cluster.mirrors > 0 && action("Cut",
+      "Silently drops the mirror's traffic with its source.", cut, "Cut",
+      `${mirror} from its source`),
+  ].filter(Boolean);
+}
+
+/** Shows an actor or node. `latest` returns its present state, as long as it is listed. */
+export function openActor(actor, cluster, latest) {
+  openDialog(() => {
+    actor = latest(actor.path) ?? actor;
+    const actions = actor.parent === null ? nodeActions(actor) : actorActions(actor, cluster);
+    const choice = ({ label, effect, run }) => {
+      const onclick = () => {
+        closeDialog();
+        run();
+      };
+      return h("li", { key: label }, button(label, onclick), h("span.muted", effect));
+    };
+    const body = [
+      facts(
+        actor.role && ["Role", actor.role.replace(",", ", ")],
+        ["Uptime", actor.uptime_ms === null ? "Down" : duration(actor.uptime_ms)],
+        ["Restarts", count(actor.restarts)],
+        actor.parent && ["Supervisor", h("span.mono.wrapped", actor.parent)]),
+      chaosNotice(cluster) ?? h("ul.choices", actions.map(choice)),
+    ];
+    return { title: actor.path, body };
+  });
+}
+
+/** `faults` are the entries of `undo` in the response of `api/actors`. */
+export function faultsCard(faults, cluster) {
+  const disabled = cluster.chaos !== "allowed";
+  const undoAll = () => execute({ command: "undo-all", timeout_ms: 0 }, "Undid", "all", "info");
+  const actions = button("Undo all", undoAll, {
+    kind: "small", disabled: disabled || faults.length === 0,
+  });
+  const item = ({ fault, command }) => h("li", { key: fault },
+    h("span.status.bad.wrapped", fault),
+    button("Undo", () => execute(command, "Undid", fault, "info"), {
+      kind: "small", disabled, "aria-label": `Undo ${fault}`,
+    }));
+  return card("Active faults", { actions }, faults.length === 0
+    ? empty("None", "Cuts, pauses and nodes that are down are listed here.")
+    : h("ul.feed.faults", faults.map(item)));
+}

@@ -1,0 +1,90 @@
+// The Groups view: all consumer groups, and the members and lag of one.
+
+import { watch } from "./api.js";
+import { h } from "./dom.js";
+import { UNKNOWN, count, plural, words } from "./format.js";
+import { Paging, loaded, table } from "./table.js";
+import { bootstrap } from "./topics.js";
+import { card, empty, figures, heading, link, name, status } from "./widgets.js";
+
+const TONES = { Stable: "good", Empty: null, Dead: null };
+
+export function groupsView(group) {
+  return group === undefined ? groupList() : groupDetails(group);
+}
+
+/** All other states are steps of a rebalance. */
+function groupState({ state }) {
+  return status(words(state), state in TONES ? TONES[state] : "warn");
+}
+
+function groupList() {
+  const paging = new Paging();
+  return (cluster) => {
+    const query = watch("groups", { page: paging.page });
+    const nothing = empty("No consumer groups", "A group appears once a consumer joins it.",
+      `heliograph kafka-console-consumer --bootstrap-server ${bootstrap(cluster)} ` +
+      "--topic orders --group billing");
+    const detail = query.data && plural(query.data.total, "consumer group");
+    return [
+      heading("Groups", { detail, actions: paging.search("Filter groups") }),
+      loaded(query, ({ total, groups }) =>
+        h("div.card", paging.list(total, groupTable(groups), nothing))),
+    ];
+  };
+}
+
+function groupTable(groups) {
+  return table(groups, (group) => group.name,
+    ["Group", (group) => link("groups", group.name)],
+    ["State", groupState],
+    ["Protocol", (group) => words(group.type)],
+    ["Members", (group) => count(group.members), "number"],
+    ["Lag", (group) => count(group.lag), "number"]);
+}
+
+function groupDetails(group) {
+  const [offsets, members] = [new Paging(), new Paging()];
+  return () => {
+    const query = watch("group", { subject: { name: group }, page: offsets.page });
+    return [
+      heading(group, { parent: "Groups", detail: query.data && groupState(query.data) }),
+      loaded(query, (data) => [
+        summary(data),
+        card("Members", {}, members.list(data.members.length, memberTable(data, members.page),
+          empty("No members", "No consumer of this group is running."))),
+        card("Offsets", {}, offsets.list(data.total, offsetTable(data.partitions),
+          empty("No offsets", "The group has no partitions, and has committed nothing."))),
+      ]),
+    ];
+  };
+}
+
+function summary(group) {
+  const coordinator = group.coordinator === null ? UNKNOWN : `Node ${group.coordinator}`;
+  return figures(
+    { label: "Lag", value: count(group.lag), note: "records" },
+    { label: "Members", value: count(group.members.length),
+      note: plural(group.total, "partition") },
+    { label: "Protocol", value: words(group.type), note: name(group.assignor ?? "") },
+    { label: "Coordinator", value: coordinator });
+}
+
+function memberTable({ members }, { offset, limit }) {
+  return table(members.slice(offset, offset + limit), (member) => member.id,
+    ["Member", (member) => h("span.mono", name(member.id))],
+    ["Client", (member) => name(member.client_id)],
+    ["Instance", (member) => name(member.instance_id ?? UNKNOWN)],
+    ["Host", (member) => name(member.host.replace(/^\//, ""))],
+    ["Partitions", (member) => count(member.partitions), "number"]);
+}
+
+function offsetTable(partitions) {
+  return table(partitions, (row) => `${row.topic} ${row.partition}`,
+    ["Topic", (row) => link("topics", row.topic)],
+    ["Partition", (row) => row.partition, "number"],
+    ["Member", (row) => h("span.mono", name(row.member ?? UNKNOWN)), "long"],
+    ["Committed", (row) => count(row.committed), "number"],
+    ["End offset", (row) => count(row.end_offset), "number"],
+    ["Lag", (row) => count(row.lag), "number"]);
+}
