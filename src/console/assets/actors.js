@@ -79,15 +79,15 @@ function nodeCards(actors, context) {
   return h("div.nodes", (children.get(null) ?? []).map((node) => {
     const title = `Node ${node.path.split("/")[1]}`;
     const shortcuts = context.cluster.chaos === "allowed" ? nodeActions(node).slice(0, 2) : [];
-    const small = (label, onclick) =>
-      button(label, onclick, { kind: "small", key: label, "aria-label": `${label}: ${title}` });
+    const small = (key, label, onclick) =>
+      button(label, onclick, { kind: "small", key, "aria-label": `${label}: ${title}` });
     const [state, tone] = condition(node);
     return h("section.card", { key: node.path, "aria-label": title },
       h("header",
         h("div", h("h2", title), h("span.note", status(state, tone))),
         h("div.actions",
-          shortcuts.map(({ label, run }) => small(label, run)),
-          small("More", () => context.open(node)))),
+          shortcuts.map(({ label, run }, index) => small(index, label, run)),
+          small("more", "More", () => context.open(node)))),
       node.uptime_ms === null
         ? empty("This node is down", "Its actors return when it starts.")
         : tree(title, node, visibleRows(node, 1, children, context.view), context));

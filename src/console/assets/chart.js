@@ -32,7 +32,7 @@ export function chart({ title, series, format, now, marks = [], least = 4 }) {
     pointer = { title, share: Math.min(Math.max((event.clientX - left) / width, 0), 1) };
   };
   const onpointerleave = () => (pointer = null);
-  return h("figure.chart",
+  return h("figure.chart", { class: format(top).length > 5 && "long-labels" },
     h("figcaption",
       series.map(({ label }, index) =>
         h("span.legend", { class: `series-${index}` }, label, h("b", values[index]))),

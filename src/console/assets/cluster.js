@@ -46,6 +46,10 @@ function summary(cluster) {
   const running = cluster.nodes.filter((node) => stateOf(node) === "running").length;
   const unknown = cluster.nodes.filter((node) => node.state === "unknown").length;
   const hasController = cluster.controller !== null;
+  const partitions = (label, number, tone) => ({
+    label, value: count(number), note: number === 1 ? "partition" : "partitions",
+    tone: number > 0 && tone,
+  });
   return figures(
     { label: "Nodes", value: `${running} of ${cluster.nodes.length}`,
       note: unknown ? `running, ${unknown} unknown` : "running",
@@ -55,10 +59,8 @@ function summary(cluster) {
       tone: !hasController && "bad" },
     { label: "Topics", value: count(cluster.topics), note: plural(cluster.mirrors, "mirror") },
     { label: "Partitions", value: count(cluster.partitions), note: "with internal ones" },
-    { label: "Under-replicated", value: count(cluster.under_replicated), note: "partitions",
-      tone: cluster.under_replicated > 0 && "warn" },
-    { label: "Offline", value: count(cluster.offline), note: "partitions",
-      tone: cluster.offline > 0 && "bad" });
+    partitions("Under-replicated", cluster.under_replicated, "warn"),
+    partitions("Offline", cluster.offline, "bad"));
 }
 
 export function recordsChart(cluster, marks) {
@@ -76,13 +78,13 @@ function networkChart(cluster) {
 }
 
 function nodes(cluster) {
-  const roles = (node) => [node.broker && "Broker", node.voter && "Voter"].filter(Boolean);
+  const roles = (node) => [node.broker && "broker", node.voter && "voter"].filter(Boolean);
   return table(cluster.nodes, (node) => node.id,
     ["Node", (node) => h("span.inline", h("strong", `Node ${node.id}`),
       node.id === cluster.controller && badge("Controller", "info"))],
     ["State", (node) => [status(words(stateOf(node)), NODE_TONES[stateOf(node)]),
       node.failure && h("p.note.wrapped", node.failure)]],
-    ["Roles", (node) => roles(node).join(", ")],
+    ["Roles", (node) => words(roles(node).join(", "))],
     ["Address", (node) => [h("span.mono", name(node.address ?? UNKNOWN)),
       node.rack && h("p.note", name(`Rack ${node.rack}`))], "long"],
     ["Leaders", (node) => count(node.leaders), "number"],
