@@ -609,8 +609,9 @@ fn check_licenses(metadata: &Value, allowed: &[String]) -> Vec<Fault> {
     faults
 }
 
+/// Not offline: a build downloads only the crates of this platform, and this lists those of all.
 fn metadata() -> Value {
-    let text = run(env!("CARGO"), &["metadata", "--format-version=1", "--offline", "--locked"]);
+    let text = run(env!("CARGO"), &["metadata", "--format-version=1", "--locked"]);
     serde_json::from_str(&text).expect("cargo prints JSON")
 }
 
@@ -826,7 +827,7 @@ fn pure_crates_reach_no_runtime() {
     let mut faults = Vec::new();
     for name in WITHOUT_RUNTIME {
         let package = format!("heliograph-{name}");
-        let common = ["tree", "-e", "normal", "--prefix", "none", "--offline", "--locked", "-p"];
+        let common = ["tree", "-e", "normal", "--prefix", "none", "--locked", "-p"];
         let tree = run(env!("CARGO"), &[&common[..], &[package.as_str()]].concat());
         faults.extend(check_runtime_free(name, &tree));
     }

@@ -31,9 +31,9 @@ mod mirror_min_isr;
 mod mirror_refusals;
 mod mirror_rounds;
 mod mirror_same_epochs;
-#[cfg(feature = "failpoints")]
 mod mirror_standby;
 mod mirror_started_again;
+#[cfg(feature = "failpoints")]
 mod mirror_successors;
 mod mirror_supervision;
 mod mirror_sync;

@@ -58,6 +58,7 @@ fn push_headers(lines: &mut Lines) {
 }
 
 #[test]
+#[ignore = "java: needs a JDK and Kafka's jars"]
 fn java_reads_and_writes_the_same_bytes() {
     let mut lines = Lines::default();
     visit_all(&mut lines);

@@ -234,6 +234,7 @@ fn compare(message: &Message, layout: &Value) {
 }
 
 #[test]
+#[ignore = "java: needs a JDK and Kafka's jars"]
 fn tables_equal_kafkas_layouts() {
     let layouts = kafka_libs::layouts();
     let mut without = BTreeSet::new();
@@ -248,6 +249,7 @@ fn tables_equal_kafkas_layouts() {
 }
 
 #[test]
+#[ignore = "java: needs a JDK and Kafka's jars"]
 fn kafka_takes_none_of_our_keys_but_the_shared_one() {
     let ours: BTreeMap<i16, String> = tables()
         .into_iter()
@@ -320,6 +322,7 @@ fn kafkas_errors() -> Vec<(String, i16, bool)> {
 }
 
 #[test]
+#[ignore = "java: needs a JDK and Kafka's jars"]
 fn error_codes_equal_kafkas_and_none_of_ours_is_taken() {
     let theirs = kafkas_errors();
     let ours: Vec<(String, i16, bool)> = ErrorCode::ALL

@@ -1,7 +1,8 @@
 //! The committed vectors: bytes that Kafka's Java classes accepted or, for messages that only we
 //! have, bytes from an earlier build. A codec change that alters one breaks compatibility.
 //!
-//! `HELIOGRAPH_WRITE_VECTORS=1 cargo test -p heliograph-protocol java` regenerates them.
+//! To regenerate them:
+//! `HELIOGRAPH_WRITE_VECTORS=1 cargo test -p heliograph-protocol java -- --include-ignored`.
 
 use crate::filling::{Fill, Visitor, filled, from_hex, names, to_hex, visit_all};
 use bytes::Bytes;

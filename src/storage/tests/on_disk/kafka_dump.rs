@@ -126,6 +126,7 @@ fn word_after<'a>(line: &'a str, label: &str) -> &'a str {
 }
 
 #[test]
+#[ignore = "java: needs a JDK and Kafka's jars"]
 fn kafkas_dump_tool_reads_every_file_after_a_kill_and_after_a_clean_stop() {
     let folder = tempfile::tempdir().unwrap();
     let dir = open(folder.path());

@@ -1,7 +1,8 @@
 //! Tests of log directories on a real disk, with their writer's thread: read by Kafka's own tool,
 //! read during truncations, locked, and with few open files.
 //!
-//! One test needs Kafka's jars, which `scripts/kafka.sh fetch` downloads.
+//! One test needs Kafka's jars, which `scripts/kafka.sh fetch` downloads. It runs only with
+//! `--include-ignored`, as in the gate.
 
 #[cfg(test)]
 mod directory;
