@@ -19,18 +19,6 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 libs="$root/.kafka/libs/$version"
 tests="$root/.kafka/tests"
 
-have_tools() {
-  command -v java >/dev/null && command -v javac >/dev/null && command -v mvn >/dev/null
-}
-
-install_tools() {
-  have_tools && return
-  echo "kafka.sh: installing a JDK and Maven"
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
-    default-jdk-headless maven >/dev/null
-}
-
 # artifact GROUP NAME VERSION [CLASSIFIER]
 artifact() {
   printf '<dependency><groupId>%s</groupId><artifactId>%s</artifactId>' "$1" "$2"
@@ -79,65 +67,85 @@ own_tests() {
   artifact org.hamcrest hamcrest 3.0
 }
 
-# maven ARTIFACTS GOAL…: runs a Maven goal on a project that depends on these artifacts.
-maven() {
-  local artifacts=$1 folder attempt
-  shift
-  folder=$(mktemp -d)
-  {
-    echo '<project xmlns="http://maven.apache.org/POM/4.0.0">'
-    echo '<modelVersion>4.0.0</modelVersion>'
-    echo '<groupId>heliograph</groupId><artifactId>kafka</artifactId><version>1</version>'
-    echo '<packaging>pom</packaging><dependencies>'
-    "$artifacts"
-    echo '</dependencies></project>'
-  } >"$folder/pom.xml"
+# project NAME CONTENT
+project() {
+  echo '<project xmlns="http://maven.apache.org/POM/4.0.0"><modelVersion>4.0.0</modelVersion>'
+  echo "<groupId>heliograph</groupId><artifactId>$1</artifactId><version>1</version>"
+  echo "<packaging>pom</packaging>$2</project>"
+}
+
+# resolve ARTIFACTS…: downloads these lists of artifacts with their dependencies, in one run of
+# Maven, and leaves the class path of each in $staging/ARTIFACTS/classpath.
+resolve() {
+  local name scope modules= attempt
+  "$root/scripts/setup.sh" java
+  staging="$root/.kafka/staging.$$"
+  trap 'rm -rf "$staging"' EXIT
+  for name in "$@"; do
+    scope='<includeScope>runtime</includeScope>'
+    # A filter would shuffle the class path, which is used as it is only for these.
+    [ "$name" != own_tests ] || scope=
+    mkdir -p "$staging/$name"
+    project "$name" "<properties>$scope</properties><dependencies>$("$name")</dependencies>" \
+      >"$staging/$name/pom.xml"
+    modules="$modules<module>$name</module>"
+  done
+  project kafka "<modules>$modules</modules>" >"$staging/pom.xml"
   for attempt in 1 2 3; do
-    if mvn -q -B -Dstyle.color=never -f "$folder/pom.xml" "$@"; then
-      rm -rf "$folder"
-      return
-    fi
+    # A short run does not repay the optimising compiler.
+    MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" mvn -q -B -Dstyle.color=never \
+      -f "$staging/pom.xml" -Dmaven.artifact.threads=16 dependency:build-classpath \
+      -Dmdep.outputFile=classpath && return
     echo "kafka.sh: attempt $attempt at Maven failed" >&2
   done
-  rm -rf "$folder"
   echo "kafka.sh: cannot download Kafka with Maven; see the messages above" >&2
   exit 1
 }
 
-# copy ARTIFACTS FOLDER: copies their jars and all dependencies into a folder, completely or not at
-# all.
+# is_complete ARTIFACTS FOLDER
+is_complete() {
+  [ -e "$2/.complete" ] && [ "$("$1")" = "$(cat "$2/.complete")" ]
+}
+
+# copy ARTIFACTS FOLDER: copies the resolved jars into a folder, completely or not at all.
 copy() {
-  local folder=$2 staging="$root/.kafka/staging.$$"
-  ! cmp -s <("$1") "$folder/.complete" || return 0
-  rm -rf "$staging" "$folder"
-  mkdir -p "$staging" "$(dirname "$folder")"
-  maven "$1" dependency:copy-dependencies -DoutputDirectory="$staging" -DincludeScope=runtime
-  mv "$staging" "$folder"
-  "$1" >"$folder/.complete"
-  echo "kafka.sh: $(find "$folder" -name '*.jar' | wc -l) jars are in $folder"
+  local folder=$2 jars
+  ! is_complete "$@" || return 0
+  IFS=: read -r -a jars <<<"$(cat "$staging/$1/classpath")"
+  mkdir -p "$staging/jars" "$(dirname "$folder")"
+  cp "${jars[@]}" "$staging/jars"
+  "$1" >"$staging/jars/.complete"
+  rm -rf "$folder"
+  mv "$staging/jars" "$folder"
+  echo "kafka.sh: ${#jars[@]} jars are in $folder"
+}
+
+# These jars stay in Maven's own repository, which may have been emptied.
+has_own_tests() {
+  [ -s "$tests" ] && tr ':' '\0' <"$tests" | xargs -0 ls >/dev/null 2>&1
 }
 
 fetch() {
-  install_tools
+  local connectors="$root/.kafka/libs/connect"
+  is_complete broker_and_tools "$libs" && is_complete connect_and_files "$connectors" &&
+    has_own_tests && return
+  resolve broker_and_tools connect_and_files own_tests
   copy broker_and_tools "$libs"
-  copy connect_and_files "$root/.kafka/libs/connect"
-  # These jars stay in Maven's own repository, which may have been emptied.
-  if [ ! -s "$tests" ] || ! tr ':' '\n' <"$tests" | xargs ls >/dev/null 2>&1; then
-    maven own_tests dependency:build-classpath -Dmdep.outputFile="$tests"
-    echo "kafka.sh: the tests of Kafka $version are ready"
-  fi
+  copy connect_and_files "$connectors"
+  mv "$staging/own_tests/classpath" "$tests"
+  echo "kafka.sh: the tests of Kafka $version are ready"
 }
 
 case "${1:-}" in
   fetch) fetch ;;
   old)
     [[ $old =~ ^[23]\.[0-9]+\.[0-9]+$ ]] || { echo "kafka.sh: old needs a version" >&2; exit 1; }
-    install_tools
+    is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;
   run)
     shift
-    [ -e "$libs/.complete" ] || fetch
+    [ -e "$libs/.complete" ] || (fetch)
     exec java -Xmx256m -cp "$libs/*" "$@"
     ;;
   *)

@@ -1,75 +1,295 @@
 #!/usr/bin/env bash
-# Installs what the tests need and the machine lacks: a C compiler, the components of the Rust
-# toolchain, Kafka's jars, and a Python environment in .venv with the clients and cargo-deny; the
-# clients of the examples in Go and JavaScript. Returns quickly if nothing is missing.
+# Installs what tests and packages need and the machine lacks. Returns quickly if that is nothing.
+# It installs system packages only as root with apt-get. Otherwise it names all that are missing,
+# with the command that installs them, and changes nothing.
 #
-#   scripts/setup.sh          everything
-#   scripts/setup.sh rust     only what cargo needs
+#   scripts/setup.sh                  for the gate: rust, Kafka's jars in .kafka, Python's packages
+#                                     in .venv, Chromium, the clients of the examples
+#   scripts/setup.sh long             for the long tests: that, and their tools; some of
+#                                     them go to target/tools/bin
+#   scripts/setup.sh rust             only for cargo: a C compiler, the toolchain, the crates
+#   scripts/setup.sh java             only for scripts/kafka.sh: a JDK and Maven
+#   scripts/setup.sh PART…            only for these parts of scripts/release.sh
+#   scripts/setup.sh --check [NAME…]  installs nothing; fails if something cannot be installed
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
 
-apt_updated=
-apt_install() {
-  [ -n "$apt_updated" ] || apt-get update -qq
-  apt_updated=yes
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+maturin_version=1.16.0
+actionlint_version=1.7.12
+tools="$root/target/tools"
+
+# A need | its description | its packages for apt-get | dnf | brew | what to do without a package
+table='
+cc|a C compiler|build-essential|gcc||run xcode-select --install on macOS
+cargo|cargo||||install rustup from https://rustup.rs, and add ~/.cargo/bin to PATH
+git|git|git|git|git|
+jdk|a JDK, 17 or later|default-jdk-headless|java-latest-openjdk-devel|openjdk|
+mvn|Maven|maven|maven|maven|
+python|Python 3.10 or later, with venv|python3 python3-venv|python3|python|
+npm|Node.js 18 or later, with npm|nodejs npm|nodejs npm|node|
+go|Go 1.21 or later||golang|go|install it from https://go.dev/dl
+openssl|openssl|openssl|openssl|openssl|
+ip|ip|iproute2|iproute||
+chromium|Chromium|chromium|chromium||install it or Chrome, and name its program in CHROMIUM
+strip|strip|binutils|binutils||run xcode-select --install on macOS
+buildah|buildah|buildah|||
+busybox|busybox|busybox|||
+nc.openbsd|netcat from OpenBSD|netcat-openbsd|||
+certificates|CA certificates|ca-certificates|||
+promtool|promtool|||prometheus|it comes with Prometheus, https://prometheus.io/download
+'
+
+# cell NEED COLUMN
+cell() {
+  local fields
+  while IFS='|' read -r -a fields; do
+    [ "${fields[0]:-}" != "$1" ] || echo "${fields[$2]:-}"
+  done <<<"$table"
 }
 
-setup_rust() {
-  command -v cc >/dev/null || apt_install build-essential
-  if ! command -v cargo >/dev/null; then
-    if [ -x "$HOME/.cargo/bin/cargo" ]; then
-      echo "setup.sh: cargo is in $HOME/.cargo/bin; add that folder to PATH" >&2
-    else
-      echo "setup.sh: cargo is missing; install rustup, which installs the pinned toolchain" >&2
-    fi
-    exit 1
+on_path() {
+  command -v "$1" >/dev/null
+}
+
+# at_least VERSION COMMAND…: whether the command prints this version or a later one.
+at_least() {
+  local major=${1%.*} minor=${1#*.} printed version='(^|[ ov])([0-9]+)(\.([0-9]+))?'
+  shift
+  printed=$("$@" 2>&1) && [[ $printed =~ $version ]] || return 1
+  ((BASH_REMATCH[2] * 1000 + ${BASH_REMATCH[4]:-0} >= major * 1000 + minor))
+}
+
+has() {
+  case $1 in
+    jdk) on_path java && at_least 17.0 javac -version ;;
+    python) python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null ;;
+    npm) on_path npm && at_least 18.0 node --version ;;
+    # From that version on, Go fetches the one that a module asks for.
+    go) at_least 1.21 go version ;;
+    certificates) [ -d /usr/share/ca-certificates/mozilla ] ;;
+    chromium)
+      [ -n "${CHROMIUM:-}" ] || on_path chromium || on_path chromium-browser ||
+        on_path google-chrome
+      ;;
+    *) on_path "$1" ;;
+  esac
+}
+
+# Lists of words, each with a space at both ends.
+needs=' '
+downloads=' '
+wants_promtool=
+
+# add LIST WORD…
+add() {
+  local list=$1 word
+  shift
+  for word; do
+    [[ ${!list} == *" $word "* ]] || printf -v "$list" '%s' "${!list}$word "
+  done
+}
+
+choose() {
+  case $1 in
+    rust) add needs cc cargo; add downloads crates ;;
+    java) add needs jdk mvn ;;
+    archive) add needs strip ;;
+    wheel) add needs strip cargo python; add downloads maturin ;;
+    npm) add needs strip npm ;;
+    image) add needs strip buildah busybox nc.openbsd certificates ;;
+    gate)
+      choose rust
+      choose java
+      add needs git python npm go openssl chromium
+      # Tests between network namespaces run only as root.
+      [ "$EUID" -ne 0 ] || [[ $OSTYPE != linux* ]] || add needs ip
+      add downloads jars python_packages javascript_client go_client
+      ;;
+    long)
+      choose gate
+      choose wheel
+      add downloads actionlint
+      if on_path apt-get; then
+        choose image
+        wants_promtool=yes
+      else
+        add needs promtool
+      fi
+      ;;
+    *)
+      sed -n '2,13s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
+      exit 1
+      ;;
+  esac
+}
+
+# The first package manager on the path, its column in the table, and how a user calls it.
+find_manager() {
+  local sudo='sudo '
+  [ "$EUID" -ne 0 ] || sudo=
+  manager= manager_column= install_command=
+  if on_path apt-get; then
+    manager=apt-get manager_column=2 install_command="${sudo}apt-get install"
+  elif on_path dnf; then
+    manager=dnf manager_column=3 install_command="${sudo}dnf install"
+  elif on_path brew; then
+    manager=brew manager_column=4 install_command='brew install'
   fi
+}
+
+# Sets `missing` to the needs that are not met, `packages` to those that would meet them, and
+# `unpackaged` if a need has no package.
+find_missing() {
+  local need names
+  missing=' ' packages=' ' unpackaged=
+  for need in $needs; do
+    has "$need" && continue
+    add missing "$need"
+    names=
+    [ -z "$manager" ] || names=$(cell "$need" "$manager_column")
+    [ -n "$names" ] || unpackaged=yes
+    # shellcheck disable=SC2086
+    add packages $names
+  done
+}
+
+# give_up REASON
+give_up() {
+  local need advice
+  {
+    echo "setup.sh: $1:"
+    for need in $missing; do
+      advice=$(cell "$need" 5)
+      [ -z "$manager" ] || [ -z "$(cell "$need" "$manager_column")" ] || advice=
+      echo "  - $(cell "$need" 1)${advice:+: $advice}"
+    done
+    if [ "$packages" != ' ' ]; then
+      echo 'For those that your system has packages of, run:'
+      echo "  $install_command${packages% }"
+    fi
+    echo 'Install them, and try again.'
+  } >&2
+  exit 1
+}
+
+install_packages() {
+  echo "setup.sh: installing${packages% }"
+  apt-get update -qq
+  # Without a sync for each file, unpacking takes a fraction of the time.
+  # shellcheck disable=SC2086
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends \
+    -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-unsafe-io $packages >/dev/null
+}
+
+download_crates() {
   # The toolchain file pins version and components; rustup installs them on first use.
   if ! { cargo fmt --version && cargo clippy --version; } >/dev/null 2>&1; then
+    on_path rustup || {
+      echo 'setup.sh: rustfmt or clippy is missing; install both, or use rustup' >&2
+      exit 1
+    }
     rustup toolchain install >/dev/null
   fi
   # A build fetches only the crates for this platform, but the licences of all are checked.
   cargo fetch --locked -q
 }
 
-setup_python() {
-  local wanted="$root/tests/interop/requirements.txt" stamp="$root/.venv/.requirements"
+download_jars() {
+  scripts/kafka.sh fetch
+}
+
+download_python_packages() {
+  local wanted=tests/interop/requirements.txt stamp=.venv/.requirements
   cmp -s "$wanted" "$stamp" && return
-  rm -rf "$root/.venv"
-  if ! python3 -m venv "$root/.venv" 2>/dev/null; then
-    apt_install python3 python3-venv
-    python3 -m venv "$root/.venv"
-  fi
-  "$root/.venv/bin/pip" install -q --disable-pip-version-check -r "$wanted"
+  rm -rf .venv
+  python3 -m venv .venv
+  .venv/bin/pip install -q --disable-pip-version-check -r "$wanted"
   cp "$wanted" "$stamp"
 }
 
-setup_examples() (
-  if ! command -v go >/dev/null; then
-    echo "setup.sh: go is missing; install Go 1.21 or later, which fetches the version needed" >&2
-    exit 1
-  fi
-  command -v npm >/dev/null || apt_install nodejs npm
-  cd "$root/tests/interop/examples/javascript"
-  if ! cmp -s package-lock.json node_modules/.installed; then
-    npm ci --loglevel=error --ignore-scripts --no-audit --no-fund
-    cp package-lock.json node_modules/.installed
-  fi
-  # Fills Go's caches, so that the test neither downloads nor compiles its client. Without
-  # optimisation that is quicker; test_examples.py must use the same flags.
-  cd ../go
-  CGO_ENABLED=0 go test -vet=off -gcflags='all=-N -l' -c -o /dev/null
-)
+download_javascript_client() {
+  cd tests/interop/examples/javascript
+  cmp -s package-lock.json node_modules/.installed && return
+  npm ci --loglevel=error --ignore-scripts --no-audit --no-fund >/dev/null
+  cp package-lock.json node_modules/.installed
+}
 
-setup_rust
-[ "${1:-}" = rust ] && exit 0
-"$root/scripts/kafka.sh" fetch
-# The tests make certificates with it.
-command -v openssl >/dev/null || apt_install openssl
-# Tests between network namespaces need it. They run only as root.
-[ "$(id -u)" -ne 0 ] || command -v ip >/dev/null || apt_install iproute2
-setup_python
-setup_examples
+# Fills Go's caches, so that the test neither downloads nor compiles its client. Without
+# optimisation that is quicker; test_examples.py must use the same flags.
+download_go_client() {
+  cd tests/interop/examples/go
+  CGO_ENABLED=0 go test -vet=off -gcflags='all=-N -l' -c -o /dev/null
+}
+
+download_maturin() {
+  [ "$("$tools/bin/maturin" --version 2>/dev/null)" != "maturin $maturin_version" ] || return 0
+  python3 -m venv "$tools"
+  "$tools/bin/pip" install -q --disable-pip-version-check "maturin==$maturin_version"
+}
+
+download_actionlint() {
+  [[ $("$tools/bin/actionlint" -version 2>/dev/null) != *"$actionlint_version"* ]] || return 0
+  CGO_ENABLED=0 GOBIN="$tools/bin" \
+    go install "github.com/rhysd/actionlint/cmd/actionlint@v$actionlint_version"
+}
+
+# Debian 12 has it only in the package of the server, whose installation would start a service.
+unpack_promtool() {
+  local directory="$tools/promtool"
+  [ "$EUID" -ne 0 ] || apt-get update -qq
+  mkdir -p "$directory" "$tools/bin"
+  cd "$directory"
+  apt-get download -qq promtool 2>/dev/null ||
+    apt-get download -qq -o APT::Sandbox::User="$(id -un)" prometheus
+  dpkg-deb -x ./*.deb .
+  mv usr/bin/promtool "$tools/bin"
+  rm -r "$directory"
+}
+
+# start FUNCTION: runs it beside the others.
+started=
+start() {
+  "$1" &
+  started="$started $!:$1"
+}
+
+# Waits for all that were started, also after one has failed.
+finish() {
+  local job failed=
+  for job in $started; do
+    wait "${job%:*}" || failed="$failed ${job#*:}"
+  done
+  started=
+  [ -n "$failed" ] || return 0
+  echo "setup.sh: these steps failed, see the messages above:$failed" >&2
+  exit 1
+}
+
+check=
+[ "${1:-}" != --check ] || { check=yes; shift; }
+[ $# -gt 0 ] || set -- gate
+for name in "$@"; do choose "$name"; done
+
+find_manager
+find_missing
+if [ "$missing" != ' ' ]; then
+  [ "$EUID" -eq 0 ] && [ "$manager" = apt-get ] && [ -z "$unpackaged" ] ||
+    give_up 'these are missing'
+fi
+[ -z "$check" ] || exit 0
+
+if [ "$missing" != ' ' ]; then
+  start install_packages
+  # The downloads run beside apt-get, unless it installs one of their tools.
+  downloaders=' (jdk|mvn|python|npm|certificates) '
+  if [[ $missing =~ $downloaders ]]; then
+    finish
+    find_missing
+    [ "$missing" = ' ' ] || give_up "the system's packages are too old, or not on the PATH"
+  fi
+fi
+for name in $downloads; do start "download_$name"; done
+finish
+[ -z "$wants_promtool" ] || on_path promtool || [ -x "$tools/bin/promtool" ] || unpack_promtool
