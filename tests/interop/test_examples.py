@@ -1,27 +1,33 @@
-"""The tests in examples/ pass, each run by the tools of its own language."""
+"""The tests in examples/ pass, each run by the tools of its own language.
+
+Those in Python and JavaScript use our packages from their sources; test_release.py installs them.
+"""
 
 import os
 import subprocess
 import sys
-from pathlib import Path
 
 import harness
+import package_sources
 import pytest
 
 pytestmark = pytest.mark.mirroring
 
 COMMANDS = {
-    "python": [sys.executable, "-m", "pytest", "--noconftest", "-p", "no:cacheprovider"],
+    "python": [sys.executable, "-m", "pytest", "--noconftest", "-p", "no:cacheprovider",
+               "-p", "heliograph.pytest_plugin"],
     "java": harness.java_command("LostResponseTest.java"),
     "go": ["go", "test", "-vet=off", "-gcflags=all=-N -l"],
-    "javascript": ["node", "--test", "outage.test.mjs"],
+    "javascript": ["node", "--test"],
 }
 
 
 @pytest.mark.parametrize("language", COMMANDS)
 def test_example(language, tmp_path):
     (tmp_path / "heliograph").symlink_to(harness.heliograph_binary().resolve())
-    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}", "CGO_ENABLED": "0",
-                   "GOPROXY": "off", "no_proxy": "127.0.0.1"}
-    subprocess.run(COMMANDS[language], cwd=Path(__file__).parent / "examples" / language,
-                   env=environment, timeout=140, check=True)
+    environment = {**package_sources.environment(), "PATH": f"{tmp_path}:{os.environ['PATH']}",
+                   "CGO_ENABLED": "0", "GOPROXY": "off", "no_proxy": "127.0.0.1"}
+    directory = package_sources.EXAMPLES / language
+    if language == "javascript":
+        directory = package_sources.javascript_project(tmp_path, directory.glob("*.mjs"))
+    subprocess.run(COMMANDS[language], cwd=directory, env=environment, timeout=140, check=True)

@@ -1,38 +1,16 @@
 """A producer survives the crash of its partition's leader.
 
-With `heliograph` on the PATH: pip install pytest confluent-kafka && pytest
+With Heliograph's wheel installed (`heliograph guide install`):
+pip install pytest confluent-kafka && pytest
 """
-
-import json
-import subprocess
-import time
-import urllib.request
 
 import pytest
 from confluent_kafka import Producer
 
 
-@pytest.fixture
-def cluster(tmp_path):
-    ready = tmp_path / "ready.json"
-    command = ["heliograph", "dev", "--port", "0", "--topic", "orders:1",
-               "--ready-file", ready, "--until-stdin-closes"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE) as process:
-        while not ready.exists():
-            assert process.poll() is None, "heliograph did not start"
-            time.sleep(0.01)
-        yield json.loads(ready.read_text())
-
-
-def chaos(cluster, **command):
-    request = urllib.request.Request(f"{cluster['http']}/api/chaos", json.dumps(command).encode(),
-                                     {"Content-Type": "application/json"})
-    with urllib.request.urlopen(request) as response:
-        return json.load(response)["hit"]
-
-
-def test_producer_survives_the_crash_of_its_leader(cluster):
-    producer = Producer({"bootstrap.servers": cluster["bootstrap"], "enable.idempotence": True})
+@pytest.mark.heliograph(topics={"orders": 1})
+def test_producer_survives_the_crash_of_its_leader(heliograph_cluster, heliograph_chaos):
+    producer = Producer({**heliograph_cluster.client_config(), "enable.idempotence": True})
     results = []
 
     def send(value):
@@ -41,7 +19,7 @@ def test_producer_survives_the_crash_of_its_leader(cluster):
         producer.flush(60)
 
     send("before")
-    crashed = chaos(cluster, command="crash", node="leader:orders-0")
+    crashed = heliograph_chaos.crash("leader:orders-0")
     send("after")
 
     assert results == [0, 1]

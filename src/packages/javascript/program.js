@@ -1,0 +1,44 @@
+// Finds the heliograph binary, and runs its tools.
+'use strict'
+
+const { spawn } = require('node:child_process')
+const { existsSync } = require('node:fs')
+const { join } = require('node:path')
+const { HeliographError } = require('./errors.js')
+
+function binary() {
+  const own = join(__dirname, 'bin', 'heliograph')
+  return process.env.HELIOGRAPH_BIN || (existsSync(own) ? own : 'heliograph')
+}
+
+function cannotRun(cause) {
+  return new HeliographError(`cannot run ${binary()}: ${cause.message}`, { cause })
+}
+
+function runTool(tool, args, { input = '', timeoutMs = 60_000 } = {}) {
+  return new Promise((resolve, reject) => {
+    const child = spawn(binary(), [tool, ...args])
+    const timer = setTimeout(() => child.kill('SIGKILL'), timeoutMs)
+    const printed = { stdout: '', stderr: '' }
+    for (const stream of ['stdout', 'stderr']) {
+      child[stream].setEncoding('utf8').on('data', text => { printed[stream] += text })
+    }
+    // A tool that ends without reading its input is judged by its exit code.
+    child.stdin.on('error', () => {}).end(input)
+    child.on('error', error => reject(cannotRun(error)))
+    child.on('close', (code, signal) => {
+      clearTimeout(timer)
+      if (code === 0) return resolve(printed.stdout)
+      const what = child.killed
+        ? `did not end within ${timeoutMs} ms`
+        : `ended with ${describeExit(code, signal)}`
+      reject(new HeliographError(`${tool} ${what}:\n${printed.stdout}${printed.stderr}`))
+    })
+  })
+}
+
+function describeExit(code, signal) {
+  return signal ? `signal ${signal}` : `exit code ${code}`
+}
+
+module.exports = { binary, cannotRun, describeExit, runTool }
