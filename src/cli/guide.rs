@@ -20,6 +20,8 @@ pub struct Arguments {
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug)]
 enum Guide {
+    /// Build and install the archive, or the packages for Python and JavaScript tests.
+    Install,
     /// Run a cluster over several processes and machines.
     Cluster,
     /// Secure a cluster with TLS, logins, ACLs and quotas.
@@ -35,6 +37,7 @@ enum Guide {
 /// Prints the guide as Markdown.
 pub fn run(arguments: &Arguments) -> ExitCode {
     super::say(match arguments.name {
+        Guide::Install => include_str!("../guides/install.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),

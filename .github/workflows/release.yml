@@ -1,0 +1,67 @@
+# Builds the packages on each platform, runs their examples, and keeps them as artifacts of the run.
+# It publishes nothing.
+name: Release
+
+on:
+  push:
+    tags: ['v*']
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    name: ${{ matrix.platform }}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          # An old Ubuntu, because the binary needs the glibc that it was built with.
+          - { platform: linux-x86_64, runner: ubuntu-22.04 }
+          - { platform: linux-aarch64, runner: ubuntu-22.04-arm }
+          - { platform: macos-x86_64, runner: macos-15-intel }
+          - { platform: macos-arm64, runner: macos-15 }
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.12'
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+
+      - name: Install the tools for the image
+        if: runner.os == 'Linux'
+        run: |
+          sudo apt-get update
+          sudo apt-get install -y buildah busybox netcat-openbsd
+
+      - name: Build
+        run: scripts/release.sh
+
+      - name: Try the archive
+        run: |
+          tar -xzf target/dist/heliograph-*.tar.gz -C "$RUNNER_TEMP" --strip-components 1
+          "$RUNNER_TEMP/bin/heliograph" demo
+
+      - name: Try the wheel
+        run: |
+          pip install target/dist/heliograph-*.whl pytest confluent-kafka
+          pytest --noconftest -c /dev/null -p no:cacheprovider tests/interop/examples/python
+
+      - name: Try the npm package
+        working-directory: tests/interop/examples/javascript
+        run: |
+          npm install --no-save "$GITHUB_WORKSPACE"/target/dist/heliograph-*.npm.tgz
+          npm test
+
+      - uses: actions/upload-artifact@v4
+        with:
+          name: heliograph-${{ matrix.platform }}
+          path: target/dist
+          if-no-files-found: error

@@ -1,0 +1,165 @@
+#!/usr/bin/env bash
+# Builds packages for this machine's platform into target/dist, each with a checksum beside it. It
+# compiles the binary once, and publishes nothing.
+#
+#   scripts/release.sh [--output DIRECTORY] [PART…]
+#
+#   archive   the stripped binary, links for the tools' names, shell completions, sample settings
+#   wheel     for Python: the binary, an API and pytest fixtures
+#   npm       for JavaScript: the binary and an API
+#   image     a container image; only on Debian and Ubuntu
+#
+# Without a part it builds all that this system can. HELIOGRAPH_BIN names a binary to pack instead
+# of compiling one. Exit codes: 0 all parts are built; 1 invalid usage; otherwise a step failed.
+set -euo pipefail
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+
+usage() {
+  sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+}
+
+fail() {
+  echo "release.sh: $1" >&2
+  exit 1
+}
+
+case $(uname -s) in
+  Linux) system=linux ;;
+  Darwin) system=macos ;;
+  *) fail "only Linux and macOS are supported, not $(uname -s)" ;;
+esac
+
+all='archive wheel npm'
+[ ! -e /etc/debian_version ] || all="$all image"
+
+output="$root/target/dist"
+parts=
+while [ $# -gt 0 ]; do
+  case $1 in
+    --help | -h) usage; exit 0 ;;
+    --output) [ $# -gt 1 ] || fail '--output needs a directory'; output=$2; shift ;;
+    archive | wheel | npm) parts="$parts $1" ;;
+    image) [[ $all == *image ]] || fail 'the image needs Debian or Ubuntu'; parts="$parts $1" ;;
+    *) fail "'$1' is not a part; choose from: $all" ;;
+  esac
+  shift
+done
+parts=${parts:-$all}
+
+# Each of these leaves its package in $built, and may use the empty directory $work.
+
+build_archive() {
+  local name="heliograph-$version-$system-$(uname -m)" tool
+  local top="$work/$name" owner='--owner=0 --group=0'
+  mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
+  cp "$binary" "$top/bin"
+  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }'); do
+    ln -s heliograph "$top/bin/$tool"
+  done
+  completions bash "$top/share/bash-completion/completions/heliograph"
+  completions zsh "$top/share/zsh/site-functions/_heliograph"
+  completions fish "$top/share/fish/vendor_completions.d/heliograph.fish"
+  cp "$root/LICENSE" "$root/README.md" "$top/share/doc/heliograph"
+  # The samples share config/ with the sources of a crate.
+  find "$root/config" -mindepth 1 -maxdepth 1 \
+    \( -name cluster -o -name '*.properties' -o -name '*.service' -o -name alerts.yml \) \
+    -exec cp -R {} "$top/share/doc/heliograph/config" \;
+  [[ $(tar --version) != bsdtar* ]] || owner='--uid 0 --gid 0 --no-xattrs'
+  # shellcheck disable=SC2086
+  COPYFILE_DISABLE=1 tar -czf "$built/$name.tar.gz" $owner -C "$work" "$name"
+}
+
+# completions SHELL FILE
+completions() {
+  mkdir -p "$(dirname "$2")"
+  "$binary" completions "$1" >"$2"
+}
+
+# maturin packs only what cargo has just linked, and would compile everything again with flags of
+# its own. So it gets an empty crate, whose linker delivers our binary. It then audits that binary,
+# and chooses the platform tag by the libraries and the version of glibc that it really needs.
+build_wheel() {
+  cp -R "$root/src/packages/python/." "$root/LICENSE" "$root/rust-toolchain.toml" "$work"
+  cp "$root/src/guides/install.md" "$work/README.md"
+  find "$work" -name __pycache__ -prune -exec rm -r {} +
+  mkdir "$work/src"
+  echo 'fn main() {}' >"$work/src/main.rs"
+  cat >"$work/Cargo.toml" <<END
+[package]
+name = "heliograph"
+version = "$version"
+edition = "2024"
+
+[profile.release]
+strip = false
+
+[workspace]
+END
+  cat >"$work/deliver" <<'END'
+#!/bin/sh
+while [ "$1" != -o ]; do shift; done
+exec cp "$HELIOGRAPH_BIN" "$2"
+END
+  chmod +x "$work/deliver"
+  cd "$work"
+  HELIOGRAPH_BIN=$binary CARGO_TARGET_DIR="$work/target" "$root/target/tools/bin/maturin" build \
+    --release --quiet --out "$built" -- -C linker="$work/deliver"
+}
+
+build_npm() {
+  local platform cpu
+  platform=$(node -p process.platform)
+  cpu=$(node -p process.arch)
+  cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$work"
+  cp "$root/src/guides/install.md" "$work/README.md"
+  mkdir "$work/bin"
+  cp "$binary" "$work/bin"
+  cd "$work"
+  npm pkg set "version=$version" "os[0]=$platform" "cpu[0]=$cpu"
+  mv "$(npm pack --loglevel=error)" "$built/heliograph-$version-$system-$(uname -m).npm.tgz"
+}
+
+build_image() {
+  "$root/scripts/container/build.sh" "$binary" "$built" >/dev/null
+}
+
+checksum() {
+  if command -v sha256sum >/dev/null; then sha256sum "$1"; else shasum -a 256 "$1"; fi
+}
+
+# All that is missing is named before the long compilation, not after it.
+if [ -n "${HELIOGRAPH_BIN:-}" ]; then
+  compiled=$HELIOGRAPH_BIN
+  [ -f "$compiled" ] && [ -x "$compiled" ] || fail "HELIOGRAPH_BIN: $compiled is not a program"
+  # shellcheck disable=SC2086
+  "$root/scripts/setup.sh" $parts
+else
+  # shellcheck disable=SC2086
+  "$root/scripts/setup.sh" rust $parts
+  compiled="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
+  [[ $compiled == /* ]] || compiled="$root/$compiled"
+  (cd "$root" && cargo build --release --locked)
+fi
+
+staging=$(mktemp -d "${TMPDIR:-/tmp}/heliograph-release.XXXXXX")
+trap 'rm -rf "$staging"' EXIT
+umask 022
+binary="$staging/heliograph"
+strip -o "$binary" "$compiled"
+chmod 755 "$binary"
+version=$("$binary" --version)
+version=${version#heliograph }
+
+mkdir -p "$output"
+for part in $parts; do
+  work="$staging/work" built="$staging/built"
+  rm -rf "$work" "$built"
+  mkdir "$work" "$built"
+  ("build_$part") >&2
+  for file in "$built"/*; do
+    (cd "$built" && checksum "${file##*/}") >"$file.sha256"
+    mv "$file" "$file.sha256" "$output"
+    echo "$output/${file##*/}"
+  done
+done
