@@ -15,6 +15,7 @@ mod storage_tool;
 
 pub(crate) mod cluster;
 mod columns;
+mod container;
 mod interrupt;
 mod logging;
 mod node_settings;

@@ -10,13 +10,21 @@ use config::{BrokerConfig, Profile, Properties};
 /// # Errors
 /// The file cannot be read, or has faults: one line for each.
 pub fn read(file: &Path, overrides: &Properties) -> Result<BrokerConfig> {
+    let mut settings = read_properties(file)?;
+    settings.extend(overrides.clone());
+    BrokerConfig::from_settings(settings, Profile::Server).map_err(|error| faults(file, &error))
+}
+
+/// Reads a file without validating its settings.
+///
+/// # Errors
+/// The file cannot be read, or is not a properties file.
+pub fn read_properties(file: &Path) -> Result<Properties> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     // Java's own encoding for these files is ISO 8859-1.
     let text = String::from_utf8(bytes)
         .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect());
-    let mut settings = config::parse_properties(&text).map_err(|error| faults(file, &error))?;
-    settings.extend(overrides.clone());
-    BrokerConfig::from_settings(settings, Profile::Server).map_err(|error| faults(file, &error))
+    config::parse_properties(&text).map_err(|error| faults(file, &error))
 }
 
 /// The faults of a file, one on each line.

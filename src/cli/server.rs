@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -17,7 +17,7 @@ use storage::disk::Disk;
 use super::interrupt::Interrupt;
 use super::logging::{self, LogFormat};
 use super::ready_file::{self, Ready};
-use super::{node_settings, say};
+use super::{container, node_settings, say};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,12 +25,14 @@ Examples:
   heliograph server server.properties --check --strict
   heliograph server controller.properties broker.properties
   heliograph server server.properties --override http.listener=:9404
+  KAFKA_NUM_PARTITIONS=3 heliograph server --container --check
 
 The first start formats the storage. 'heliograph guide cluster' shows how to
 run a cluster on three machines.
 
 Environment:
   CLUSTER_ID  the id of a new cluster, the same on every node; default: random
+  KAFKA_*     settings, with --container: see 'heliograph guide container'
   RUST_LOG    what to log to standard error; default: info
 
 Exit codes:
@@ -43,8 +45,11 @@ Exit codes:
 #[command(after_help = EXAMPLES)]
 pub struct Arguments {
     /// One file for each node that this process hosts
-    #[arg(value_name = "FILE", required = true)]
+    #[arg(value_name = "FILE", required_unless_present = "container")]
     files: Vec<PathBuf>,
+    /// Run one node as the container image does, with settings from KAFKA_* variables
+    #[arg(long, conflicts_with = "files")]
+    container: bool,
     /// Setting that overrides those of every file; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
     overrides: Vec<(String, String)>,
@@ -63,6 +68,14 @@ pub struct Arguments {
     log_format: LogFormat,
 }
 
+impl Arguments {
+    /// Where each node's settings come from.
+    fn sources(&self) -> Vec<&Path> {
+        let container = self.container.then_some(Path::new(container::SOURCE));
+        self.files.iter().map(PathBuf::as_path).chain(container).collect()
+    }
+}
+
 /// Runs the nodes until they are stopped or one fails, and returns the exit code.
 pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
     logging::start_as("info", arguments.log_format);
@@ -79,14 +92,14 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
         ready_file::remove(arguments.ready_file.as_deref())?;
     }
     let configs = read_files(arguments)?;
-    let cluster_id = cluster_id_of_environment()?;
+    let cluster_id = cluster_id_of_environment(arguments)?;
     let runtime = super::main_runtime()?;
-    for (file, config) in arguments.files.iter().zip(&configs) {
+    for (file, config) in arguments.sources().into_iter().zip(&configs) {
         runtime.block_on(check_stores(config)).with_context(|| file.display().to_string())?;
         MetaProperties::for_start(&Disk::os(), config, cluster_id.as_deref())?;
     }
     if arguments.check {
-        for (file, config) in arguments.files.iter().zip(&configs) {
+        for (file, config) in arguments.sources().into_iter().zip(&configs) {
             let (file, node) = (file.display(), describe(config));
             let directory = std::path::absolute(folder::path_of(config))?;
             say(&format!("{file} is valid: {node}, data in {}\n", directory.display()));
@@ -170,15 +183,22 @@ async fn announce(server: &Server, arguments: &Arguments, started: Instant) -> R
     say(&format!("Ready: {}, in cluster {}\n", nodes.join(", "), ready.cluster_id));
     let file = arguments.ready_file.as_ref();
     let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
+    if arguments.container {
+        say(container::READY_LINE);
+    }
     std::future::pending().await
 }
 
 /// Reads all files, and reports the faults of all of them together.
 fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
     let overrides: Properties = arguments.overrides.iter().cloned().collect();
-    let (mut configs, mut faults) = (Vec::<(&PathBuf, BrokerConfig)>::new(), Vec::new());
-    for file in &arguments.files {
-        let config = match node_settings::read(file, &overrides) {
+    let (mut configs, mut faults) = (Vec::<(&Path, BrokerConfig)>::new(), Vec::new());
+    for file in arguments.sources() {
+        let read = match arguments.container {
+            true => container::read(&overrides),
+            false => node_settings::read(file, &overrides),
+        };
+        let config = match read {
             Ok(config) => config,
             Err(error) => {
                 faults.push(format!("{error:#}"));
@@ -250,12 +270,14 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
 }
 
 /// An empty variable counts as unset, as container tools pass one.
-fn cluster_id_of_environment() -> Result<Option<String>> {
-    let Some(text) = std::env::var_os("CLUSTER_ID").filter(|text| !text.is_empty()) else {
+fn cluster_id_of_environment(arguments: &Arguments) -> Result<Option<String>> {
+    let alias = arguments.container.then_some(container::CLUSTER_ID_ALIAS);
+    let read = |name| Some((name, std::env::var_os(name).filter(|text| !text.is_empty())?));
+    let Some((name, text)) = ["CLUSTER_ID"].into_iter().chain(alias).find_map(read) else {
         return Ok(None);
     };
-    let text = text.to_str().context("CLUSTER_ID is not valid UTF-8")?;
-    node_settings::cluster_id(text).map(Some).context("CLUSTER_ID is invalid")
+    let text = text.to_str().with_context(|| format!("{name} is not valid UTF-8"))?;
+    node_settings::cluster_id(text).map(Some).with_context(|| format!("{name} is invalid"))
 }
 
 fn key_and_value(argument: &str) -> Result<(String, String)> {

@@ -1,0 +1,231 @@
+//! The settings of `heliograph server --container`, given as for the `apache/kafka` image: a
+//! mounted properties file, and environment variables on top of it.
+//!
+//! Values may be secrets, so messages show only the names of variables.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow};
+use config::schema::split_list;
+use config::{BrokerConfig, Profile, Properties};
+
+use super::node_settings;
+
+/// Stands for a file's name in messages.
+pub const SOURCE: &str = "configuration";
+
+/// Has both phrases of Kafka's log that Testcontainers waits for.
+pub const READY_LINE: &str = "Kafka Server started (Transitioning from RECOVERY to RUNNING)\n";
+
+/// Bitnami's name for `CLUSTER_ID`.
+pub const CLUSTER_ID_ALIAS: &str = "KAFKA_KRAFT_CLUSTER_ID";
+
+const MOUNTED_FILE: &str = "mnt/shared/config/server.properties";
+const SECRETS_DIRECTORY: &str = "etc/kafka/secrets";
+const DATA_DIRECTORY: &str = "/var/lib/kafka/data";
+
+/// Where compose files for other images mount a volume, and the log directory in it.
+const OTHER_VOLUMES: [(&str, &str); 4] = [
+    ("/tmp/kafka-logs", "/tmp/kafka-logs"),
+    ("/tmp/kraft-combined-logs", "/tmp/kraft-combined-logs"),
+    ("/bitnami/kafka", "/bitnami/kafka/data"),
+    ("/bitnami", "/bitnami/kafka/data"),
+];
+
+/// Prefixes of the variables that configure Java or the scripts of other images.
+const NOT_SETTINGS: [&str; 10] = [
+    "KAFKA_ENABLE_KRAFT",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_HOME",
+    "KAFKA_JMX_",
+    "KAFKA_JVM_",
+    "KAFKA_LOG4J_",
+    "KAFKA_OPTS",
+    "KAFKA_TOOLS_",
+    "KAFKA_VERSION",
+];
+
+/// Keys that name a store in the secrets directory, and the settings that get its path.
+const STORE_FILES: [(&str, &str); 2] = [
+    ("ssl.keystore.filename", "ssl.keystore.location"),
+    ("ssl.truststore.filename", "ssl.truststore.location"),
+];
+
+/// Keys that name a file in the secrets directory, and the settings that get its content.
+const PASSWORD_FILES: [(&str, &str); 3] = [
+    ("ssl.key.credentials", "ssl.key.password"),
+    ("ssl.keystore.credentials", "ssl.keystore.password"),
+    ("ssl.truststore.credentials", "ssl.truststore.password"),
+];
+
+/// With any of these, the node may be one of several, and must not found a cluster of its own.
+const CLUSTER_SETTINGS: [&str; 4] = [
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
+    "process.roles",
+    "zookeeper.connect",
+];
+
+const SINGLE_NODE: [(&str, &str); 7] = [
+    ("advertised.listeners", "PLAINTEXT://localhost:9092"),
+    ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
+    ("listeners", "PLAINTEXT://:9092,CONTROLLER://127.0.0.1:9093"),
+    ("offsets.topic.replication.factor", "1"),
+    ("process.roles", "broker,controller"),
+    ("transaction.state.log.min.isr", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+];
+
+/// Environment variables by name.
+type Variables = BTreeMap<String, String>;
+
+/// Reads and validates the container's settings, with `overrides` on top.
+///
+/// # Errors
+/// A file cannot be read, or the settings have faults: one line for each.
+pub fn read(overrides: &Properties) -> Result<BrokerConfig> {
+    let (settings, ignored) = settings(Path::new("/"), &kafka_variables()?, overrides)?;
+    if !ignored.is_empty() {
+        tracing::warn!("these variables have no effect and are ignored: {}", ignored.join(", "));
+    }
+    BrokerConfig::from_settings(settings, Profile::Server)
+        .map_err(|error| node_settings::faults(Path::new(SOURCE), &error))
+}
+
+fn kafka_variables() -> Result<Variables> {
+    let named = std::env::vars_os().filter_map(|(name, value)| {
+        name.into_string().ok().filter(|name| name.starts_with("KAFKA_")).zip(Some(value))
+    });
+    named
+        .map(|(name, value)| match value.into_string() {
+            Ok(value) => Ok((name, value)),
+            Err(_) => Err(anyhow!("{name} is not valid UTF-8")),
+        })
+        .collect()
+}
+
+/// The settings of the container whose files are below `root`, and the variables without effect.
+fn settings(
+    root: &Path,
+    variables: &Variables,
+    overrides: &Properties,
+) -> Result<(Properties, Vec<String>)> {
+    let mounted = root.join(MOUNTED_FILE);
+    let cannot_read = || format!("cannot read {}", mounted.display());
+    let mut settings = match mounted.try_exists().with_context(cannot_read)? {
+        true => node_settings::read_properties(&mounted)?,
+        false => Properties::new(),
+    };
+    let mut ignored = Vec::new();
+    for (name, value) in variables {
+        if name == CLUSTER_ID_ALIAS || describes_a_service(name, variables) {
+            continue;
+        }
+        match setting_name(name, variables) {
+            Some(key) => settings.extend([(key, setting_value(name, value)?)]),
+            None => ignored.push(name.clone()),
+        }
+    }
+    resolve_secrets(&mut settings, &root.join(SECRETS_DIRECTORY))?;
+    settings.extend(overrides.clone());
+    // Without /proc, no volume is found and the log directory is the image's own.
+    let mounts = std::fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
+    add_defaults(&mut settings, &mounts);
+    Ok((settings, ignored))
+}
+
+/// Whether Kubernetes set the variable, for a service called `kafka` or `kafka-…`.
+fn describes_a_service(name: &str, variables: &Variables) -> bool {
+    let services = variables.keys().filter_map(|other| other.strip_suffix("_SERVICE_HOST"));
+    let mut rests = services.filter_map(|service| name.strip_prefix(service));
+    rests.any(|rest| rest.starts_with("_SERVICE_") || rest.starts_with("_PORT"))
+}
+
+/// `None` if the variable is no setting, or its `KAFKA_CFG_` form is set too.
+fn setting_name(name: &str, variables: &Variables) -> Option<String> {
+    let rest = name.strip_prefix("KAFKA_")?;
+    if NOT_SETTINGS.iter().any(|prefix| name.starts_with(prefix))
+        || variables.contains_key(&format!("KAFKA_CFG_{rest}"))
+    {
+        return None;
+    }
+    let rest = rest.strip_prefix("CFG_").unwrap_or(rest).to_lowercase().replace("___", "-");
+    let parts: Vec<String> = rest.split("__").map(|part| part.replace('_', ".")).collect();
+    Some(parts.join("_"))
+}
+
+/// Other images paste values into a properties file, so backslashes have their meaning there.
+/// Unlike there, a value may have several lines, as PEM text does.
+fn setting_value(name: &str, value: &str) -> Result<String> {
+    let mut text = "value=".to_owned();
+    for line in value.trim().lines() {
+        let backslashes = line.len() - line.trim_end_matches('\\').len();
+        text.extend([line, if backslashes % 2 == 1 { "\n" } else { "\\n" }]);
+    }
+    let mut parsed = config::parse_properties(&text).with_context(|| name.to_owned())?;
+    Ok(parsed.remove("value").unwrap_or_default().trim_end_matches('\n').to_owned())
+}
+
+fn resolve_secrets(settings: &mut Properties, directory: &Path) -> Result<()> {
+    let take = |settings: &mut Properties, key: &str| -> Option<PathBuf> {
+        settings.remove(key).filter(|file| !file.is_empty()).map(|file| directory.join(file))
+    };
+    for (key, setting) in STORE_FILES {
+        if let Some(file) = take(settings, key) {
+            settings.insert(setting.to_owned(), file.display().to_string());
+        }
+    }
+    for (key, setting) in PASSWORD_FILES {
+        let Some(file) = take(settings, key) else { continue };
+        // The path is not shown: a password may have been given instead of a file's name.
+        let password = std::fs::read_to_string(file).with_context(|| {
+            let variable = key.to_uppercase().replace('.', "_");
+            format!("KAFKA_{variable} must name a readable file in {}", directory.display())
+        })?;
+        settings.insert(setting.to_owned(), password.trim_end_matches(['\r', '\n']).to_owned());
+    }
+    Ok(())
+}
+
+/// `mounts` has the format of `/proc/self/mounts`.
+fn add_defaults(settings: &mut Properties, mounts: &str) {
+    let is_set = |name: &str| settings.get(name).is_some_and(|value| !value.is_empty());
+    let mut defaults = vec![("controller.listener.names", "CONTROLLER".to_owned())];
+    if !CLUSTER_SETTINGS.into_iter().any(is_set) {
+        defaults.extend(SINGLE_NODE.map(|(name, value)| (name, value.to_owned())));
+        defaults.extend((!is_set("broker.id")).then(|| ("node.id", "1".to_owned())));
+    } else if is_set("advertised.listeners") {
+        defaults.push(("listeners", on_every_interface(&settings["advertised.listeners"])));
+    }
+    if !is_set("log.dir") {
+        defaults.push(("log.dirs", log_directory(mounts).to_owned()));
+    }
+    // The health check always needs an HTTP port, but others reach it only if it has a use.
+    let has_users = is_set("console.token") || is_set("chaos.token");
+    defaults.push(("http.listener", if has_users { ":9404" } else { "127.0.0.1:0" }.to_owned()));
+    defaults.retain(|(name, _)| !is_set(name));
+    settings.extend(defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));
+}
+
+/// The same listeners without their hosts. Malformed entries stay, for validation to report.
+fn on_every_interface(listeners: &str) -> String {
+    let without_host = |entry: &str| {
+        let (name, address) = entry.split_once("://")?;
+        Some(format!("{name}://:{}", address.rsplit_once(':')?.1))
+    };
+    let entries = split_list(listeners).into_iter();
+    entries.map(|entry| without_host(&entry).unwrap_or(entry)).collect::<Vec<_>>().join(",")
+}
+
+/// A volume that was meant for the data must get the data.
+fn log_directory(mounts: &str) -> &'static str {
+    let is_mounted = |path| mounts.lines().any(|line| line.split(' ').nth(1) == Some(path));
+    let volume = OTHER_VOLUMES.into_iter().find(|(path, _)| is_mounted(*path));
+    volume.map_or(DATA_DIRECTORY, |(_, directory)| directory)
+}
+
+#[cfg(test)]
+#[path = "container_tests.rs"]
+mod tests;
