@@ -24,6 +24,8 @@ enum Guide {
     Install,
     /// Run a cluster over several processes and machines.
     Cluster,
+    /// Run the container image in place of apache/kafka.
+    Container,
     /// Secure a cluster with TLS, logins, ACLs and quotas.
     Security,
     /// Migrate from Kafka, without losing or repeating a record.
@@ -39,6 +41,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     super::say(match arguments.name {
         Guide::Install => include_str!("../guides/install.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
+        Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),

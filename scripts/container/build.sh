@@ -1,0 +1,132 @@
+#!/usr/bin/env bash
+# Builds the container image heliograph:latest, and prints the path of its archive, which is for
+# `docker load` or `podman load`. Needs no daemon and no base image: the C library, the shell and
+# the CA certificates are those of this machine, which must run Debian 12, Ubuntu 22.04 or later.
+#
+#   scripts/container/build.sh target/release/heliograph target/dist
+set -euo pipefail
+umask 022
+
+here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
+if [ $# -ne 2 ] || [ ! -x "$1" ]; then
+  echo 'usage: scripts/container/build.sh BINARY OUTPUT_DIRECTORY' >&2
+  exit 1
+fi
+binary=$(realpath "$1")
+output=$(realpath -m "$2")
+
+# Mozilla's list, without the authorities that were added on this machine.
+authorities=/usr/share/ca-certificates/mozilla
+missing=()
+command -v buildah >/dev/null || missing+=(buildah)
+command -v busybox >/dev/null || missing+=(busybox)
+command -v nc.openbsd >/dev/null || missing+=(netcat-openbsd)
+command -v strip >/dev/null || missing+=(binutils)
+[ -d "$authorities" ] || missing+=(ca-certificates)
+if [ ${#missing[@]} -gt 0 ]; then
+  echo "build.sh: install these Debian packages first: ${missing[*]}" >&2
+  exit 1
+fi
+
+work=$(mktemp -d)
+system=$work/context/system
+writable=$work/context/writable
+
+# With storage of its own, it leaves nothing among the user's images.
+builder() {
+  buildah --root "$work/storage" --runroot "$work/state" --storage-driver vfs "$@"
+}
+
+clean_up() {
+  # Without root, only buildah can delete the files that belong to the image's user.
+  builder rmi --all --force >/dev/null 2>&1 || true
+  rm -rf "$work"
+}
+trap clean_up EXIT
+
+# add_program FILE NAME: copies a program and its shared libraries.
+add_program() {
+  local library
+  install "$1" "$system/usr/bin/$2"
+  for library in $(ldd "$1" 2>/dev/null | grep -o '/[^ ]*'); do
+    install -D "$library" "$system$library"
+  done
+}
+
+add_programs() {
+  local applet
+  mkdir -p "$system"/usr/{bin,sbin}
+  ln -s usr/bin usr/sbin "$system"
+  add_program "$binary" heliograph
+  strip "$system/usr/bin/heliograph"
+  add_program "$(command -v bash)" bash
+  add_program "$(command -v busybox)" busybox
+  # Health checks use `nc -z`, which Debian's busybox lacks.
+  add_program "$(command -v nc.openbsd)" nc
+  for applet in $(busybox --list); do
+    [ -e "$system/usr/bin/$applet" ] || ln -s busybox "$system/usr/bin/$applet"
+  done
+  install "$here/health.sh" "$system/usr/bin/heliograph-health"
+}
+
+# add_script NAME SUBCOMMAND: a script rather than a link, because some users run it with `sh`.
+add_script() {
+  printf '#!/bin/sh\nexec /usr/bin/heliograph %s "$@"\n' "$2" >"$system/opt/kafka/bin/$1.sh"
+  chmod +x "$system/opt/kafka/bin/$1.sh"
+}
+
+add_tools() {
+  local tool
+  mkdir -p "$system/opt/kafka/bin"
+  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }'); do
+    ln -s heliograph "$system/usr/bin/$tool"
+    add_script "$tool" "$tool"
+  done
+  add_script kafka-server-start server
+}
+
+add_system_files() {
+  local package notice
+  mkdir -p "$system"/{dev,mnt,proc,sys,var/lib,etc/ssl/certs,usr/share/doc/heliograph}
+  install -d -m 1777 "$system/tmp"
+  printf '%s\n' root:x:0:0::/:/bin/bash appuser:x:1000:1000::/tmp:/bin/bash >"$system/etc/passwd"
+  printf '%s\n' root:x:0: appuser:x:1000: >"$system/etc/group"
+  echo 'hosts: files dns' >"$system/etc/nsswitch.conf"
+  awk 1 "$authorities"/*.crt >"$system/etc/ssl/certs/ca-certificates.crt"
+  cp "$here/../../LICENSE" "$system/usr/share/doc/heliograph"
+  for package in bash busybox ca-certificates libbsd0 libc6 libgcc-s1 libmd0 libtinfo6 \
+    netcat-openbsd; do
+    notice=/usr/share/doc/$package/copyright
+    [ ! -f "$notice" ] || install -D -m 644 "$notice" "$system$notice"
+  done
+}
+
+# A named volume takes its owner from the directory that it covers, so the usual ones all exist.
+add_writable_files() {
+  local confluent=$writable/etc/confluent/docker
+  mkdir -p "$writable"/{var/lib/kafka/data,tmp/kafka-logs,tmp/kraft-combined-logs,bitnami/kafka} \
+    "$writable"/{etc/kafka/{docker,secrets},mnt/shared/config,opt/kafka/config} "$confluent"
+  install "$here/run.sh" "$writable/etc/kafka/docker/run"
+  install "$here/configure.sh" "$confluent/configure"
+  ln -s /etc/kafka/docker/run "$confluent/launch"
+  printf '#!/bin/sh\n/etc/confluent/docker/configure && exec /etc/kafka/docker/run\n' \
+    >"$confluent/run"
+  chmod +x "$confluent/run"
+  touch "$confluent/bash-config"
+  chmod -R g+w "$writable"
+}
+
+add_programs
+add_tools
+add_system_files
+add_writable_files
+
+version=$("$binary" --version | awk '{ print $2 }')
+archive=$output/heliograph-$version-linux-$(uname -m).image.tar
+# The OCI format has no health check.
+builder build --quiet --format docker --isolation chroot --file "$here/Containerfile" \
+  --label "org.opencontainers.image.version=$version" --tag heliograph "$work/context" >/dev/null
+mkdir -p "$output"
+rm -f "$archive"
+builder push --quiet heliograph "docker-archive:$archive:heliograph:latest"
+echo "$archive"

@@ -1,0 +1,305 @@
+"""The container image of scripts/container/, built from the binary under test and run by
+containers.py."""
+
+import contextlib
+import json
+import re
+import signal
+import ssl
+import subprocess
+import urllib.error
+import urllib.request
+from pathlib import Path
+from types import SimpleNamespace
+
+import harness
+import namespaces
+import pytest
+import servers
+from certificates import STORE_PASSWORD, Issuer
+from confluent_kafka import TopicPartition
+from containers import Engine, Image
+from test_confluent import consume, consumer, produce
+from test_real_settings import BROKERS, WITH_JAAS_FILE, write_read_and_commit
+
+pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300),
+              pytest.mark.skipif(not namespaces.available(), reason=namespaces.NEEDS_ROOT)]
+
+SCRIPTS = harness.ROOT / "scripts" / "container"
+DATA, SECRETS = "/var/lib/kafka/data", "/etc/kafka/secrets"
+TOOLS = ["kafka-topics", "kafka-console-producer", "kafka-console-consumer",
+         "kafka-consumer-groups", "kafka-broker-api-versions", "kafka-configs", "kafka-mirrors"]
+
+
+@pytest.fixture(scope="module")
+def image(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("image")
+    archive = subprocess.check_output(
+        [SCRIPTS / "build.sh", harness.heliograph_binary(), directory], text=True)
+    return Image(Path(archive.strip()), directory)
+
+
+@pytest.fixture
+def engine(image, tmp_path):
+    with Engine(image, tmp_path) as engine:
+        yield engine
+
+
+def at(*ports):
+    """A cluster, as the helpers of other tests take it."""
+    return SimpleNamespace(bootstrap=",".join(f"127.0.0.1:{port}" for port in ports),
+                           replication=len(ports))
+
+
+def use(cluster):
+    write_read_and_commit(cluster, harness.create_topic(cluster, "orders", 1))
+
+
+def read(cluster, topic, count, **settings):
+    with contextlib.closing(consumer(cluster, "all", **settings)) as client:
+        partitions = client.list_topics(topic, 30).topics[topic].partitions
+        client.assign([TopicPartition(topic, index, 0) for index in partitions])
+        return consume(client, count)
+
+
+def cluster_id(cluster):
+    return harness.admin(cluster.bootstrap).list_topics(timeout=30).cluster_id
+
+
+def console(port, token="heliograph"):
+    request = urllib.request.Request(f"http://localhost:{port}/api/cluster",
+                                     headers={"Authorization": f"Bearer {token}"})
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with direct.open(request, timeout=30) as response:
+        return json.load(response)
+
+
+def test_image_is_under_50_mb(image):
+    """Only that of a release build is. The archive is not compressed."""
+    assert image.archive.stat().st_size < 50_000_000
+
+
+def test_without_variables_it_serves_as_an_ordinary_user_and_keeps_its_data(engine):
+    volumes = {DATA: engine.volume("data", DATA)}
+    first = engine.run("first", volumes=volumes, ports={9092: 9092}).wait_healthy()
+    status = Path(f"/proc/{first.pid}/status").read_text()
+    assert re.search(r"Name:\theliograph\n(?s:.*)Uid:(\t1000){4}\n", status), status
+    for directory in ("/", "/etc", "/usr/bin", "/opt/kafka/bin"):
+        assert "Permission denied" in first.exec("touch", f"{directory}/new").stderr, directory
+    written = produce(at(9092), "orders", 20)
+    assert "ignored" not in first.logs()
+
+    first.stop(signal.SIGKILL)
+    first.start().wait_healthy()
+    assert read(at(9092), "orders", 20) == written
+    assert first.stop(signal.SIGTERM) == 0 and "shut down" in first.logs()
+
+    advertised = {"KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://localhost:19092"}
+    engine.run("second", advertised, volumes=volumes, ports={19092: 9092}).wait_healthy()
+    assert read(at(19092), "orders", 20) == written
+
+
+@pytest.mark.parametrize("entry", [entry for entry in BROKERS if entry not in WITH_JAAS_FILE])
+def test_settings_of_public_projects_work_as_variables(engine, entry):
+    is_bitnami = entry["image"] == "bitnami/kafka"
+    variables = {("KAFKA_CFG_" if is_bitnami else "KAFKA_") + key.upper().replace(".", "_"): value
+                 for key, value in entry["settings"].items()}
+    wanted_id = entry.get("cluster_id", "from-bitnami" if is_bitnami else "")
+    variables["KAFKA_KRAFT_CLUSTER_ID" if is_bitnami else "CLUSTER_ID"] = wanted_id
+    # Their listeners are on loopback.
+    engine.run("kafka", variables, shared=True).wait_healthy()
+    cluster = at(re.search(r":(\d+)", entry["settings"]["advertised.listeners"])[1])
+    use(cluster)
+    assert not wanted_id or cluster_id(cluster) == wanted_id
+
+
+def test_tools_and_the_usual_health_checks_work(engine):
+    kafka = engine.run("kafka").wait_healthy()
+    for tool in TOOLS:
+        for name in (tool, f"{tool}.sh", f"/opt/kafka/bin/{tool}.sh"):
+            assert tool in kafka.output(name, "--help")
+    server = "--bootstrap-server localhost:9092"
+    for command in ["nc -z localhost 9092", "! nc -z localhost 9999", "nc -vz -w 2 kafka 9092",
+                    "bash -c '</dev/tcp/localhost/9092'",
+                    f"/opt/kafka/bin/kafka-broker-api-versions.sh {server} | grep -q Produce",
+                    f"sh /opt/kafka/bin/kafka-topics.sh {server} --create --topic orders",
+                    f"echo hello | kafka-console-producer.sh {server} --topic orders"]:
+        kafka.output("/bin/sh", "-c", command)
+    assert kafka.output("kafka-console-consumer", *server.split(), "--topic", "orders",
+                        "--from-beginning", "--max-messages", "1") == "hello\n"
+
+
+def test_invalid_settings_end_the_container_and_secrets_stay_out_of_its_log(engine):
+    secrets = {"KAFKA_OPTS": "-Dpassword=s3cret", "KAFKA_CLIENT_PASSWORDS": "s3cret",
+               "KAFKA_SSL_KEY_PASSWORD": "s3cret", "RUST_LOG": "debug"}
+    broken = engine.run("broken", {**secrets, "KAFKA_NUM_PARTITIONS": "many"})
+    assert broken.wait() == 1 and "'many' for 'num.partitions'" in broken.logs()
+    checked = engine.run("checked", secrets, ["/etc/kafka/docker/run", "--check"])
+    assert checked.wait() == 0 and f"data in {DATA}" in checked.logs()
+    running = engine.run("running", secrets).wait_healthy()
+    assert "KAFKA_OPTS" in running.logs() and "client.passwords" in running.logs()
+    assert "s3cret" not in broken.logs() + checked.logs() + running.logs()
+
+
+def test_kafkas_start_script_takes_a_file_and_overrides(engine):
+    command = ["kafka-server-start.sh", "/mnt/shared/config/server.properties",
+               "--override", f"log.dirs={DATA}"]
+    volumes = {"/mnt/shared/config": harness.ROOT / "config"}
+    engine.run("kafka", command=command, volumes=volumes, shared=True).wait_for_log("Ready: ")
+    use(at(9092))
+
+
+def test_data_goes_to_a_volume_at_the_path_of_another_image(engine):
+    volume = engine.volume("data", "/bitnami/kafka")
+    engine.run("kafka", volumes={"/bitnami/kafka": volume}).wait_healthy()
+    assert (volume / "data" / "meta.properties").exists()
+
+
+# Testcontainers starts a shell that waits for a script, and writes that once it knows the port.
+TESTCONTAINERS_VARIABLES = {
+    "CLUSTER_ID": "4L6g3nShT-eMCtK--X86sw",
+    "KAFKA_NODE_ID": 1,
+    "KAFKA_PROCESS_ROLES": "broker,controller",
+    "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9092,BROKER://0.0.0.0:9093,CONTROLLER://0.0.0.0:9094",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP":
+        "BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "KAFKA_INTER_BROKER_LISTENER_NAME": "BROKER",
+    "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+    "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9094",
+    "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR": 1,
+    "KAFKA_LOG_FLUSH_INTERVAL_MESSAGES": 2 ** 63 - 1,
+    "RUST_LOG": "off",
+}
+CONFLUENT = "/etc/confluent/docker"
+APPEND_FORMAT = (f"sed -i /ZOOKEEPER/d {CONFLUENT}/configure\n"
+                 "echo kafka-storage format -t id -c /etc/kafka/kafka.properties {} "
+                 f">>{CONFLUENT}/configure\necho >{CONFLUENT}/ensure\n")
+RUNNING, STARTED = "Transitioning from RECOVERY to RUNNING", "Kafka Server started"
+
+
+def start_like_testcontainers(engine, commands):
+    path = "/tmp/testcontainers_start.sh"
+    command = ["sh", "-c", f"while [ ! -f {path} ]; do sleep 0.1; done; {path}"]
+    kafka = engine.run("kafka", TESTCONTAINERS_VARIABLES, command, ports={32768: 9092})
+    kafka.wait_until(lambda: kafka.pid, "a process")
+    assert not kafka.is_healthy()
+    listeners = "PLAINTEXT://localhost:32768,BROKER://$(hostname -i):9093"
+    script = f"#!/bin/bash -e\nexport KAFKA_ADVERTISED_LISTENERS={listeners}\n{commands}\n"
+    kafka.write(path, script, 0o777)
+    return kafka
+
+
+@pytest.mark.parametrize("commands, ready_line", [
+    ("/etc/kafka/docker/run", RUNNING),
+    (f"{CONFLUENT}/run", RUNNING),
+    (f". {CONFLUENT}/bash-config\n{APPEND_FORMAT.format('')}"
+     f"{CONFLUENT}/configure\n{CONFLUENT}/launch", STARTED),
+], ids=["apache", "confluent-run", "confluent-launch"])
+def test_testcontainers_start_script_leads_to_its_ready_line(engine, commands, ready_line):
+    start_like_testcontainers(engine, commands).wait_for_log(ready_line)
+    assert len(servers.metadata("127.0.0.1:32768").brokers) == 1
+    use(at(32768))
+
+
+def test_scram_user_from_testcontainers_is_refused(engine):
+    commands = APPEND_FORMAT.format("--add-scram user") + f"{CONFLUENT}/run"
+    kafka = start_like_testcontainers(engine, commands)
+    assert kafka.wait() == 1 and "kafka-configs" in kafka.logs()
+
+
+def test_tls_from_the_secrets_directory_and_a_mounted_file(engine, tmp_path):
+    secrets, config = engine.volume("secrets", SECRETS), tmp_path / "config"
+    issuer = Issuer(secrets)
+    (secrets / "store").write_text(f"{STORE_PASSWORD}\n")
+    (secrets / "key").write_text("key-secret\n")
+    variables = {
+        "KAFKA_SSL_KEYSTORE_FILENAME": issuer.jks_keystore("kafka", "key-secret").name,
+        "KAFKA_SSL_TRUSTSTORE_FILENAME": issuer.truststore("JKS").name,
+        "KAFKA_SSL_KEYSTORE_CREDENTIALS": "store", "KAFKA_SSL_KEY_CREDENTIALS": "key",
+        "KAFKA_SSL_TRUSTSTORE_CREDENTIALS": "store",
+        "KAFKA_ADVERTISED_LISTENERS": "PLAINTEXT://kafka:9092,SSL://localhost:9094",
+        "KAFKA_HTTP_LISTENER": "https://:9404",
+    }
+    config.mkdir()
+    (config / "server.properties").write_text(
+        "listeners=PLAINTEXT://:9092,CONTROLLER://:9093,SSL://:9094\nssl.client.auth=required\n"
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL\n"
+        "advertised.listeners=overridden\n")
+    subprocess.run(["chown", "-R", "1000", secrets], check=True)
+    engine.run("kafka", variables, volumes={SECRETS: secrets, "/mnt/shared/config": config},
+               ports={9094: 9094}).wait_healthy()
+    identity = str(issuer.identity("client"))
+    client = {"security.protocol": "SSL", "ssl.ca.location": str(issuer.file),
+              "ssl.endpoint.identification.algorithm": "none",
+              "ssl.certificate.location": identity, "ssl.key.location": identity}
+    written = produce(at(9094), "orders", 5, **client)
+    assert read(at(9094), "orders", 5, **client) == written
+
+
+def test_it_mirrors_a_kafka_over_tls_with_the_systems_authorities(engine, tmp_path):
+    issuer, host = Issuer(tmp_path), namespaces.CLIENT_HOST
+    source = harness.Kafka(host=host)
+    listeners = f"PLAINTEXT://{source.bootstrap},SSL://{host}:9093"
+    source.overrides = {
+        "listeners": f"{listeners},CONTROLLER://127.0.0.1:{source.controllers[0]}",
+        "advertised.listeners": listeners,
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": issuer.identity("source", f"subjectAltName=IP:{host}"),
+    }
+    standby = engine.run("standby", ports={9092: 9092}).wait_healthy()
+    # The image trusts public authorities only, so the test adds its own to them.
+    bundle = "/etc/ssl/certs/ca-certificates.crt"
+    trusted = ssl.create_default_context(cafile=f"{standby.root}{bundle}")
+    assert trusted.cert_store_stats()["x509_ca"] > 100
+    standby.write(bundle, standby.output("cat", bundle) + issuer.file.read_text())
+    standby.write("/tmp/source", f"bootstrap.servers={host}:9093\nsecurity.protocol=SSL\n")
+    mirrors = ["kafka-mirrors", "--bootstrap-server", "localhost:9092", "--mirror", "standby"]
+    with source:
+        written = produce(source, harness.create_topic(source, "orders", 2), 100)
+        standby.output(*mirrors, "--create", "--mirror-config", "/tmp/source")
+        standby.output(*mirrors, "--start", "--topics", "orders", "--wait")
+        assert read(at(9092), "orders", 100) == written
+        standby.output(*mirrors, "--verify", "--complete", "--mirror-config", "/tmp/source")
+
+
+def test_compose_file_of_one_node(engine):
+    engine.compose_up(SCRIPTS / "one-node.yaml")["kafka"].wait_healthy()
+    use(at(9092))
+    client = engine.run("client", command=["kafka-topics", "--bootstrap-server", "kafka:19092",
+                                           "--list"])
+    assert client.wait() == 0 and "orders" in client.logs()
+    assert console(9404)["cluster_id"] == cluster_id(at(9092))
+    with pytest.raises(urllib.error.HTTPError, match="401"):
+        console(9404, "wrong")
+
+
+def test_compose_file_of_three_nodes_survives_one_and_is_unhealthy_without_two(engine):
+    nodes = [node.wait_healthy()
+             for node in engine.compose_up(SCRIPTS / "three-nodes.yaml").values()]
+    cluster = at(9092, 9093, 9094)
+    written = produce(cluster, harness.create_topic(cluster, "orders", 3), 30)
+    assert nodes[0].stop() == 0
+    written |= produce(cluster, "orders", 30, prefix="later-")
+    assert read(cluster, "orders", 60) == written
+    nodes[1].stop(signal.SIGKILL)
+    nodes[2].wait_until(lambda: not nodes[2].is_healthy(), "an unhealthy last node")
+    for node in [nodes[0].start(), nodes[1].start(), nodes[2]]:
+        node.wait_healthy()
+    assert read(cluster, "orders", 60) == written
+    assert [len(console(port)["nodes"]) for port in (9404, 9405, 9406)] == [3, 3, 3]
+
+
+def test_compose_file_of_a_mirrored_pair_fails_over(engine):
+    primary, standby, setup = engine.compose_up(SCRIPTS / "mirrored-pair.yaml").values()
+    assert setup.wait() == 0
+    written = produce(at(9092), "orders", 30)
+    assert read(at(9192), "orders", 30) == written
+    primary.stop(signal.SIGKILL)
+    standby.output("kafka-mirrors", "--bootstrap-server", "standby:19092", "--stop",
+                   "--mirror", "from-primary", "--topics", ".*", "--wait")
+    # The next `up` must not make the topic read-only again.
+    primary.start().wait_healthy()
+    assert setup.start().wait() == 0
+    produce(at(9192), "orders", 1, prefix="later-")
+    assert [console(port)["mirrors"] for port in (9404, 9405)] == [0, 1]
