@@ -23,8 +23,13 @@ command -v busybox >/dev/null || missing+=(busybox)
 command -v nc.openbsd >/dev/null || missing+=(netcat-openbsd)
 command -v strip >/dev/null || missing+=(binutils)
 [ -d "$authorities" ] || missing+=(ca-certificates)
+[ "$EUID" -eq 0 ] || command -v newuidmap >/dev/null || missing+=(uidmap)
 if [ ${#missing[@]} -gt 0 ]; then
   echo "build.sh: install these Debian packages first: ${missing[*]}" >&2
+  exit 1
+fi
+if [ "$EUID" -ne 0 ] && ! grep -qs -e "^$(id -un):" -e "^$EUID:" /etc/subuid; then
+  echo 'build.sh: buildah needs root, or ids for your user in /etc/subuid and /etc/subgid' >&2
   exit 1
 fi
 
