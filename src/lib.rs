@@ -68,6 +68,7 @@
 #[doc(hidden)]
 pub mod cli;
 
+mod admin;
 mod folder;
 mod library;
 mod temporary;

@@ -2,7 +2,6 @@
 //! request reaches a broker, and how an error code is shown. Knows no particular request.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -15,6 +14,7 @@ use protocol::error_code::ErrorCode;
 
 use super::columns::{paragraph, terminal_width};
 use super::progress::with_spinner;
+use crate::admin::failure_text;
 
 /// Time limit for a response, including the election of a controller.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -181,25 +181,6 @@ pub async fn send_to_a_broker(
 pub fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("cannot start the runtime")?.block_on(work)
-}
-
-/// An error code with its name as Kafka writes it: `UNKNOWN_MIRROR (137): no such mirror`. `name`
-/// is a code of one of the protocol's enums; `meaning` is for servers that send no message.
-pub fn failure_text(name: &impl Debug, code: i16, message: Option<&str>, meaning: &str) -> String {
-    let text = message.filter(|message| !message.is_empty()).unwrap_or(meaning);
-    format!("{} ({code}): {text}", upper_snake_case(&format!("{name:?}")))
-}
-
-/// The name of an error code as Kafka writes it.
-pub fn upper_snake_case(name: &str) -> String {
-    let mut out = String::new();
-    for letter in name.chars() {
-        if letter.is_uppercase() && !out.is_empty() {
-            out.push('_');
-        }
-        out.extend(letter.to_uppercase());
-    }
-    out
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use net::Client;
 use protocol::api::{Request, Response};
-use protocol::batch::{self, RecordBatch};
+use protocol::batch::RecordBatch;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 use protocol::messages::{
@@ -24,7 +24,9 @@ use protocol::messages::{
 };
 use tokio::sync::watch;
 
-pub use reader::{Isolation, PartitionReader};
+pub use crate::admin::fetch::Isolation;
+use crate::admin::fetch::whole_batches;
+pub use reader::PartitionReader;
 
 /// How long a request may take.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -321,26 +323,14 @@ impl Topic {
         let result = result.ok_or_else(|| anyhow!("an error without a code"))?;
         let aborted = result.aborted_transactions.unwrap_or_default();
         Ok(Fetched {
-            batches: self.whole_batches(partition, result.records.unwrap_or_default())?,
+            batches: whole_batches(result.records.unwrap_or_default())
+                .map_err(|error| anyhow!("{}-{partition}: {error}", self.name))?,
             aborted: aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect(),
             limit: match isolation {
                 Isolation::Uncommitted => result.high_watermark,
                 Isolation::Committed => result.last_stable_offset,
             },
         })
-    }
-
-    fn whole_batches(&self, partition: i32, records: Bytes) -> Result<Vec<RecordBatch>> {
-        let mut batches = Vec::new();
-        for batch in batch::split(records) {
-            match batch {
-                Ok(batch) => batches.push(batch),
-                // The response was cut at its size limit: the next one has the whole batch.
-                Err(batch::Error::Torn { .. }) => break,
-                Err(error) => bail!("{}-{partition}: {error}", self.name),
-            }
-        }
-        Ok(batches)
     }
 
     /// Repeats a request until the partition's leader returns a result. `read` finds its code and

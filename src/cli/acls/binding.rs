@@ -6,7 +6,7 @@ use std::fmt::{self, Debug};
 
 use clap::ValueEnum;
 
-use crate::cli::cluster::upper_snake_case;
+use crate::admin::upper_snake_case;
 use crate::cli::columns::printable;
 
 /// The entries of each resource.

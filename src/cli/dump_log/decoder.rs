@@ -3,22 +3,22 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 use coordinator::UnreadableRecord;
 use coordinator::groups::GroupRecord;
 use coordinator::mirror_state::MirrorStateRecord;
-use protocol::Reader;
 use protocol::ids::TopicId;
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupMetadataValue,
-    LastMirrorEpochsValue, Message, MirrorPartitionStateValue, OffsetCommitValue,
+    LastMirrorEpochsValue, MirrorPartitionStateValue, OffsetCommitValue,
     consumer_protocol_assignment, consumer_protocol_subscription,
 };
 use protocol::record::Record;
 
 use super::json::{Decoded, Object, array};
 use super::{consumer_groups, transactions};
+use crate::admin::versioned;
 
 /// How keys and values are printed.
 #[derive(Clone, Copy)]
@@ -210,15 +210,6 @@ fn member(member: MemberMetadata, version: i16, is_consumer: bool) -> Object {
         .field("sessionTimeout", member.session_timeout)
         .json("subscription", or_base64(subscription, &member.subscription))
         .json("assignment", or_base64(assignment, &member.assignment))
-}
-
-/// Decodes a message after its two-byte version; `None` if it is none.
-fn versioned<M: Message>(bytes: &Bytes) -> Option<(M, i16)> {
-    let mut rest = bytes.clone();
-    let version = rest.try_get_i16().ok()?;
-    // Later versions begin with the fields of this one.
-    let version = version.min(*M::VERSIONS.end());
-    Some((M::decode(&mut Reader::new(rest), version).ok()?, version))
 }
 
 fn subscription(bytes: &Bytes) -> Option<Object> {

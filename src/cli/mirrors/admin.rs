@@ -25,6 +25,7 @@ use super::plan::TopicArguments;
 use super::problems::MirrorProblems;
 use super::render::{ListRow, PartitionRow};
 use super::syncs::{MirrorSyncs, SyncRow};
+use crate::admin::failure_text;
 use crate::cli::cluster;
 
 /// Time limit for a response, including elections and reloads.
@@ -502,10 +503,10 @@ fn failure(code: i16, message: Option<&str>) -> Option<String> {
         return None;
     }
     Some(match MirrorErrorCode::from_code(code) {
-        Some(known) => cluster::failure_text(&known, code, message, known.message()),
+        Some(known) => failure_text(&known, code, message, known.message()),
         None => {
             let known = ErrorCode::from_code(code);
-            cluster::failure_text(&known, code, message, known.message())
+            failure_text(&known, code, message, known.message())
         }
     })
 }

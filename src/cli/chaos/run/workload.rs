@@ -228,7 +228,7 @@ impl Producer {
                 Some(Err(WriteError::Code { code, .. })) => Some(code),
                 Some(Err(WriteError::NoAnswer(_))) | None => None,
             };
-            let name = code.map(|code| cluster::upper_snake_case(&format!("{code:?}")));
+            let name = code.map(|code| crate::admin::upper_snake_case(&format!("{code:?}")));
             let name = name.unwrap_or_else(|| "no response".to_owned());
             *self.history.write_errors.entry(name).or_default() += 1;
             if let Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) = code

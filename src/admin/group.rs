@@ -1,0 +1,166 @@
+//! Lists groups, and talks to the coordinator of one of them, wherever that is at the moment.
+
+pub mod commits;
+pub mod description;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::time::Duration;
+
+use futures_util::future::{select_ok, try_join_all};
+use protocol::api::{ApiKey, Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::messages::{
+    FindCoordinatorRequest, FindCoordinatorResponse, ListGroupsRequest, ListGroupsResponse,
+};
+
+use super::{Admin, Error, Result, check, only};
+
+/// Coordinators are called on connections of their own, because a JoinGroup can take minutes.
+const COORDINATOR_LANE: u16 = 2;
+/// Stands for a coordinator that is not known.
+const UNKNOWN: i32 = -1;
+
+/// A group in the list of its coordinator.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct GroupListing {
+    pub id: String,
+    /// `consumer`, `connect` and so on; empty if the group never had members.
+    pub protocol_type: String,
+    /// `Stable`, `Empty` and so on; empty before Kafka 2.6.
+    pub state: String,
+    /// `classic`, `consumer` and so on; empty before Kafka 3.8.
+    pub group_type: String,
+}
+
+impl GroupListing {
+    /// Whether it is a group of consumers, with either protocol.
+    pub fn is_consumer_group(&self) -> bool {
+        matches!(self.protocol_type.as_str(), "" | "consumer")
+    }
+}
+
+/// A group, which need not exist. Clones share the known coordinator.
+#[derive(Clone, Debug)]
+pub struct Group {
+    admin: Admin,
+    id: String,
+    coordinator: Arc<AtomicI32>,
+}
+
+impl Admin {
+    /// The groups of all brokers, sorted by id.
+    pub async fn groups(&self) -> Result<Vec<GroupListing>> {
+        let mut groups = self.retry(|| self.groups_once()).await?;
+        groups.sort();
+        // While a coordinator moves, two brokers may list its groups.
+        groups.dedup_by(|a, b| a.id == b.id);
+        Ok(groups)
+    }
+
+    /// A handle for one group. Sends nothing yet.
+    pub fn group(&self, id: &str) -> Group {
+        let coordinator = Arc::new(AtomicI32::new(UNKNOWN));
+        Group { admin: self.clone(), id: id.to_owned(), coordinator }
+    }
+
+    async fn groups_once(&self) -> Result<Vec<GroupListing>> {
+        let mut queries = Vec::new();
+        for broker in self.brokers().await? {
+            queries.push(self.call::<ListGroupsResponse>(broker, ListGroupsRequest::default()));
+        }
+        let mut groups = Vec::new();
+        for response in try_join_all(queries).await? {
+            check("the list of groups", response.error_code, None)?;
+            groups.extend(response.groups.into_iter().map(|group| GroupListing {
+                id: group.group_id,
+                protocol_type: group.protocol_type,
+                state: group.group_state,
+                group_type: group.group_type.to_ascii_lowercase(),
+            }));
+        }
+        Ok(groups)
+    }
+
+    async fn find_coordinator(&self, broker: i32, group: &str) -> Result<i32> {
+        let mut request = FindCoordinatorRequest::default();
+        if self.version(broker, 0, ApiKey::FindCoordinator).await? < 4 {
+            request.key = group.to_owned();
+            let found: FindCoordinatorResponse = self.call(broker, request).await?;
+            check(group, found.error_code, found.error_message.as_deref())?;
+            return Ok(found.node_id);
+        }
+        request.coordinator_keys = vec![group.to_owned()];
+        let response: FindCoordinatorResponse = self.call(broker, request).await?;
+        let found = only(group, response.coordinators)?;
+        check(group, found.error_code, found.error_message.as_deref())?;
+        Ok(found.node_id)
+    }
+}
+
+impl Group {
+    /// Its `group.id`.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// The coordinator's broker id, looked up unless it is known.
+    pub async fn coordinator(&self) -> Result<i32> {
+        let known = self.coordinator.load(Ordering::Relaxed);
+        if known != UNKNOWN {
+            return Ok(known);
+        }
+        let mut lookups = Vec::new();
+        for broker in self.admin.brokers().await? {
+            lookups.push(Box::pin(self.admin.find_coordinator(broker, &self.id)));
+        }
+        if lookups.is_empty() {
+            check(&self.id, ErrorCode::CoordinatorNotAvailable.code(), None)?;
+        }
+        let (found, _) = select_ok(lookups).await?;
+        self.coordinator.store(found, Ordering::Relaxed);
+        Ok(found)
+    }
+
+    /// Sends a request to the coordinator once. `request` builds it for the version in use; the
+    /// coordinator may hold it for as long as `wait`.
+    pub async fn call_versioned<T>(
+        &self,
+        key: ApiKey,
+        wait: Duration,
+        request: impl FnOnce(i16) -> Request,
+    ) -> Result<T>
+    where
+        T: TryFrom<Response, Error = protocol::Error>,
+    {
+        let call = async {
+            let (admin, broker) = (&self.admin, self.coordinator().await?);
+            let request = request(admin.version(broker, COORDINATOR_LANE, key).await?);
+            let deadline = admin.attempt_deadline() + wait;
+            let response = admin.client.call_on(broker, COORDINATOR_LANE, request, deadline);
+            Ok::<T, Error>(T::try_from(response.await?)?)
+        };
+        Box::pin(call).await.inspect_err(|error| self.on_error(error))
+    }
+
+    /// Sends a request to the coordinator once.
+    pub async fn call<T>(&self, request: impl Into<Request>) -> Result<T>
+    where
+        T: TryFrom<Response, Error = protocol::Error>,
+    {
+        let request = request.into();
+        self.call_versioned(request.api_key(), Duration::ZERO, |_| request).await
+    }
+
+    /// Turns an error code of the coordinator into an error.
+    pub fn check(&self, code: i16, message: Option<&str>) -> Result<()> {
+        check(&self.id, code, message).inspect_err(|error| self.on_error(error))
+    }
+
+    /// The coordinator may have moved.
+    fn on_error(&self, error: &Error) {
+        if error.is_retriable() {
+            self.coordinator.store(UNKNOWN, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Reads and writes the committed offsets of a group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use protocol::api::ApiKey;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+};
+
+use super::Group;
+use crate::admin::offsets::{by_topic, topic_names};
+use crate::admin::{Result, only};
+
+/// A committed offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Commit {
+    /// The next offset to read.
+    pub offset: i64,
+    /// The leader epoch of the last record read; -1 if it is unknown.
+    pub leader_epoch: i32,
+}
+
+/// Commits by partition.
+pub type Commits = BTreeMap<TopicPartition, Commit>;
+
+/// Who commits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Committer {
+    pub member_id: String,
+    /// The generation of a classic group, or the member epoch.
+    pub generation: i32,
+}
+
+impl Committer {
+    /// Not a member: may commit only while the group is empty.
+    pub const OUTSIDER: Committer = Committer { member_id: String::new(), generation: -1 };
+}
+
+impl Group {
+    /// All committed offsets. With `stable`, waits for those of open transactions.
+    pub async fn committed(&self, stable: bool) -> Result<Commits> {
+        self.admin.retry(|| self.committed_once(stable)).await
+    }
+
+    /// Commits offsets, and retries while the coordinator moves.
+    pub async fn commit(&self, committer: &Committer, commits: &Commits) -> Result<()> {
+        if commits.is_empty() {
+            return Ok(());
+        }
+        self.admin.retry(|| self.commit_once(committer, commits)).await
+    }
+
+    async fn committed_once(&self, stable: bool) -> Result<Commits> {
+        let request = |version: i16| {
+            let (group_id, require_stable) = (self.id.clone(), stable && version >= 7);
+            let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
+            if version < 8 {
+                (request.group_id, request.topics) = (group_id, None);
+            } else {
+                let all = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
+                request.groups = vec![all];
+            }
+            request.into()
+        };
+        let response: OffsetFetchResponse =
+            self.call_versioned(ApiKey::OffsetFetch, Duration::ZERO, request).await?;
+        self.check(response.error_code, None)?;
+        let mut commits = Commits::new();
+        let mut add = |topic: &str, index, code, offset, leader_epoch| -> Result<()> {
+            self.check(code, None)?;
+            if offset >= 0 {
+                commits.insert(TopicPartition::new(topic, index), Commit { offset, leader_epoch });
+            }
+            Ok(())
+        };
+        for topic in &response.topics {
+            for it in &topic.partitions {
+                let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+                add(&topic.name, it.partition_index, it.error_code, offset, epoch)?;
+            }
+        }
+        if response.groups.is_empty() {
+            return Ok(commits);
+        }
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, None)?;
+        // From version 10 on, topics have ids instead of names.
+        let unnamed = group.topics.iter().filter(|topic| topic.name.is_empty());
+        let ids: Vec<TopicId> = unnamed.map(|topic| TopicId(topic.topic_id)).collect();
+        let named = self.admin.topics_by_id(&ids).await?;
+        let names: BTreeMap<TopicId, String> =
+            named.into_iter().map(|topic| (topic.id, topic.name)).collect();
+        for topic in &group.topics {
+            let name = names.get(&TopicId(topic.topic_id)).unwrap_or(&topic.name);
+            for it in topic.partitions.iter().filter(|_| !name.is_empty()) {
+                let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
+                add(name, it.partition_index, it.error_code, offset, epoch)?;
+            }
+        }
+        Ok(commits)
+    }
+
+    /// Leaves out the offsets of topics that have been deleted.
+    async fn commit_once(&self, committer: &Committer, commits: &Commits) -> Result<()> {
+        let existing = self.admin.topics_once(&topic_names(commits.keys()), false).await?;
+        let partitions = commits.iter().map(|(partition, commit)| {
+            let committed = OffsetCommitRequestPartition {
+                partition_index: partition.partition.0,
+                committed_offset: commit.offset,
+                committed_leader_epoch: commit.leader_epoch,
+                committed_metadata: Some(String::new()),
+            };
+            (partition, committed)
+        });
+        let topics = by_topic(partitions).filter_map(|(name, partitions)| {
+            let topic_id = existing.iter().find(|topic| topic.name == name)?.id.0;
+            Some(OffsetCommitRequestTopic { name, topic_id, partitions })
+        });
+        let request = OffsetCommitRequest {
+            group_id: self.id.clone(),
+            generation_id_or_member_epoch: committer.generation,
+            member_id: committer.member_id.clone(),
+            topics: topics.collect(),
+            ..OffsetCommitRequest::default()
+        };
+        let response: OffsetCommitResponse = self.call(request).await?;
+        let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
+        results.try_for_each(|result| self.check(result.error_code, None))
+    }
+}

@@ -1,0 +1,187 @@
+//! Describes a group of either protocol, classic or KIP-848, and computes its lag.
+
+use std::collections::BTreeMap;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use protocol::messages::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
+    DescribeGroupsRequest, DescribeGroupsResponse, consumer_group_describe_response,
+};
+
+use super::Group;
+use super::commits::Commit;
+use crate::admin::fetch::Isolation;
+use crate::admin::offsets::OffsetSpec;
+use crate::admin::{Error, Result, only, versioned};
+
+/// A group and its members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupDescription {
+    /// The coordinator's broker id.
+    pub coordinator: i32,
+    /// `Stable`, `Empty` and so on.
+    pub state: String,
+    /// `range`, `uniform` and so on; empty while a classic group has none.
+    pub assignor: String,
+    /// The group epoch and that of the target assignment; `None` for a classic group.
+    pub epochs: Option<(i32, i32)>,
+    pub members: Vec<Member>,
+}
+
+/// A member of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    pub id: String,
+    /// `group.instance.id`.
+    pub instance_id: Option<String>,
+    pub client_id: String,
+    /// With a leading slash, as Java prints addresses.
+    pub host: String,
+    /// Sorted.
+    pub assignment: Vec<TopicPartition>,
+    /// The member epoch and the target assignment; `None` in a classic group.
+    pub progress: Option<(i32, Vec<TopicPartition>)>,
+    /// Whether it speaks the protocol of KIP-848; `None` if the coordinator does not say.
+    pub is_upgraded: Option<bool>,
+}
+
+/// How far a group is in a partition that it has committed or is assigned.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionLag {
+    pub committed: Option<Commit>,
+    /// The high watermark; `None` while the partition has no leader.
+    pub end: Option<i64>,
+    /// The owner's index in [`GroupDescription::members`].
+    pub member: Option<usize>,
+}
+
+impl PartitionLag {
+    /// The number of offsets between the committed one and the end.
+    pub fn lag(&self) -> Option<i64> {
+        Some(self.end?.saturating_sub(self.committed?.offset))
+    }
+}
+
+impl Group {
+    /// `None` if there is no such group.
+    pub async fn describe(&self) -> Result<Option<GroupDescription>> {
+        self.admin.retry(|| self.describe_once()).await
+    }
+
+    /// The committed and end offsets of the partitions that the group uses.
+    pub async fn lag(
+        &self,
+        description: &GroupDescription,
+    ) -> Result<BTreeMap<TopicPartition, PartitionLag>> {
+        let mut lags: BTreeMap<TopicPartition, PartitionLag> = BTreeMap::new();
+        for (partition, commit) in self.committed(false).await? {
+            lags.entry(partition).or_default().committed = Some(commit);
+        }
+        for (index, member) in description.members.iter().enumerate() {
+            for partition in &member.assignment {
+                lags.entry(partition.clone()).or_default().member = Some(index);
+            }
+        }
+        let partitions: Vec<TopicPartition> = lags.keys().cloned().collect();
+        let latest = OffsetSpec::Latest(Isolation::Uncommitted);
+        for (partition, end) in self.admin.offsets(&partitions, latest).await? {
+            lags.entry(partition).or_default().end = Some(end);
+        }
+        Ok(lags)
+    }
+
+    async fn describe_once(&self) -> Result<Option<GroupDescription>> {
+        let described = match self.describe_consumer_group().await {
+            Err(Error::Net(net::Error::Unsupported { .. })) => self.describe_classic_group().await,
+            Err(Error::Refused {
+                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
+                ..
+            }) => self.describe_classic_group().await,
+            described => described,
+        };
+        match described {
+            Err(Error::Refused { code: ErrorCode::GroupIdNotFound, .. }) => Ok(None),
+            // Before Kafka 4.0, this state stands for an unknown group.
+            described => described.map(|group| Some(group).filter(|group| group.state != "Dead")),
+        }
+    }
+
+    async fn describe_consumer_group(&self) -> Result<GroupDescription> {
+        let request = ConsumerGroupDescribeRequest {
+            group_ids: vec![self.id.clone()],
+            ..Default::default()
+        };
+        let response: ConsumerGroupDescribeResponse = self.call(request).await?;
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, group.error_message.as_deref())?;
+        let coordinator = self.coordinator().await?;
+        let partitions = |assignment: consumer_group_describe_response::Assignment| {
+            sorted(
+                assignment.topic_partitions.into_iter().map(|it| (it.topic_name, it.partitions)),
+            )
+        };
+        let members = group.members.into_iter().map(|member| Member {
+            id: member.member_id,
+            instance_id: member.instance_id,
+            client_id: member.client_id,
+            host: member.client_host,
+            assignment: partitions(member.assignment),
+            progress: Some((member.member_epoch, partitions(member.target_assignment))),
+            is_upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
+        });
+        Ok(GroupDescription {
+            coordinator,
+            state: group.group_state,
+            assignor: group.assignor_name,
+            epochs: Some((group.group_epoch, group.assignment_epoch)),
+            members: members.collect(),
+        })
+    }
+
+    async fn describe_classic_group(&self) -> Result<GroupDescription> {
+        let request =
+            DescribeGroupsRequest { groups: vec![self.id.clone()], ..Default::default() };
+        let response: DescribeGroupsResponse = self.call(request).await?;
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, group.error_message.as_deref())?;
+        let coordinator = self.coordinator().await?;
+        let has_consumers = group.protocol_type == "consumer";
+        let members = group.members.into_iter().map(|member| Member {
+            id: member.member_id,
+            instance_id: member.group_instance_id,
+            client_id: member.client_id,
+            host: member.client_host,
+            assignment: assigned(&member.member_assignment)
+                .filter(|_| has_consumers)
+                .unwrap_or_default(),
+            progress: None,
+            is_upgraded: None,
+        });
+        Ok(GroupDescription {
+            coordinator,
+            state: group.group_state,
+            assignor: group.protocol_data,
+            epochs: None,
+            members: members.collect(),
+        })
+    }
+}
+
+/// The partitions in the assignment of a classic consumer, sorted; `None` if it is malformed.
+pub fn assigned(assignment: &bytes::Bytes) -> Option<Vec<TopicPartition>> {
+    if assignment.is_empty() {
+        return Some(Vec::new());
+    }
+    let (decoded, _) = versioned::<ConsumerProtocolAssignment>(assignment)?;
+    Some(sorted(decoded.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions))))
+}
+
+fn sorted(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
+    let mut all = Vec::new();
+    for (topic, partitions) in topics {
+        all.extend(partitions.into_iter().map(|index| TopicPartition::new(&topic, index)));
+    }
+    all.sort();
+    all
+}

@@ -1,0 +1,116 @@
+//! Queries the leaders for the offsets of partitions: the first, the last, or that of a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::try_join_all;
+use protocol::ids::TopicPartition;
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+
+use super::fetch::Isolation;
+use super::{Admin, Result, check};
+
+/// An offset for each of some partitions.
+pub type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// Which offset of a partition is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetSpec {
+    /// The first that the log still has.
+    Earliest,
+    /// The high watermark; for committed records, the last stable offset.
+    Latest(Isolation),
+    /// That of the first record at or after this time, in milliseconds since 1970; -1 if there is
+    /// no such record.
+    Timestamp(i64),
+}
+
+impl Admin {
+    /// The offsets of those of the partitions that exist and have a leader.
+    pub async fn offsets(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<Offsets> {
+        self.retry(|| self.offsets_once(partitions, spec)).await
+    }
+
+    /// Like [`Admin::offsets`], without retries.
+    pub async fn offsets_once(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<Offsets> {
+        let topics = self.topics_once(&topic_names(partitions), false).await?;
+        let mut by_leader: BTreeMap<i32, Vec<&TopicPartition>> = BTreeMap::new();
+        for partition in partitions {
+            let found = topics.binary_search_by(|it| it.name.as_str().cmp(&partition.topic));
+            if let Some(leader) =
+                found.ok().and_then(|at| topics[at].leader(partition.partition.0))
+            {
+                by_leader.entry(leader).or_default().push(partition);
+            }
+        }
+        let mut queries = Vec::new();
+        for (leader, led) in &by_leader {
+            queries.push(self.offsets_at(*leader, led, spec));
+        }
+        Ok(try_join_all(queries).await?.into_iter().flatten().collect())
+    }
+
+    /// The offsets of partitions that one broker leads, without retries.
+    pub async fn offsets_at(
+        &self,
+        leader: i32,
+        partitions: &[&TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<Offsets> {
+        let response: ListOffsetsResponse = self.call(leader, request(partitions, spec)).await?;
+        let mut offsets = Offsets::new();
+        for topic in response.topics {
+            for result in topic.partitions {
+                let partition = TopicPartition::new(&topic.name, result.partition_index);
+                check(&partition, result.error_code, None)?;
+                offsets.insert(partition, result.offset);
+            }
+        }
+        Ok(offsets)
+    }
+}
+
+fn request(partitions: &[&TopicPartition], spec: OffsetSpec) -> ListOffsetsRequest {
+    let (timestamp, isolation) = match spec {
+        OffsetSpec::Earliest => (-2, Isolation::Uncommitted),
+        OffsetSpec::Latest(isolation) => (-1, isolation),
+        OffsetSpec::Timestamp(timestamp) => (timestamp, Isolation::Uncommitted),
+    };
+    let requested = partitions.iter().map(|partition| {
+        let partition_index = partition.partition.0;
+        (*partition, ListOffsetsPartition { partition_index, timestamp, ..Default::default() })
+    });
+    let topics =
+        by_topic(requested).map(|(name, partitions)| ListOffsetsTopic { name, partitions });
+    ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level: isolation.id(),
+        topics: topics.collect(),
+        timeout_ms: 10_000,
+    }
+}
+
+/// Groups items by the name of their partition's topic, as requests do.
+pub fn by_topic<'a, T>(
+    items: impl IntoIterator<Item = (&'a TopicPartition, T)>,
+) -> std::collections::btree_map::IntoIter<String, Vec<T>> {
+    let mut topics: BTreeMap<String, Vec<T>> = BTreeMap::new();
+    for (partition, item) in items {
+        topics.entry(partition.topic.to_string()).or_default().push(item);
+    }
+    topics.into_iter()
+}
+
+/// The topics of some partitions, sorted and each once.
+pub fn topic_names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> Vec<String> {
+    let names: BTreeSet<&str> = partitions.into_iter().map(|it| it.topic.as_str()).collect();
+    names.into_iter().map(str::to_owned).collect()
+}
