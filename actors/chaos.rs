@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use control::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use protocol::ids::NodeId;
+use raft::MetadataImage;
 
 use crate::cluster::ClusterHandle;
 use links::LinkAction;
@@ -101,6 +102,16 @@ impl Chaos {
             faults: [actors::faults(&self.cluster), injected.describe()].concat(),
             rules: injected.rules.list(),
         }
+    }
+
+    /// The newest metadata that a node of this process has; `None` if all are down.
+    pub fn newest_image(&self) -> Option<Arc<MetadataImage>> {
+        resolve::newest_image(&self.cluster)
+    }
+
+    /// The latest leader of the metadata quorum that a node of this process knows of.
+    pub fn controller(&self) -> Option<NodeId> {
+        resolve::controller(&self.cluster)
     }
 
     /// The nodes that `node` stands for now, in any process of the cluster.

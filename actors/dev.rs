@@ -17,7 +17,7 @@ use crate::clock::Clock;
 use crate::cluster::{self, ClusterHandle};
 use crate::connection::broker::Broker;
 use crate::entropy::Entropy;
-use crate::http::HttpPorts;
+use crate::http::{BuildConsole, HttpPorts};
 use crate::node::{NodeArgs, StopScope};
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
@@ -180,10 +180,22 @@ impl DevCluster {
     /// # Errors
     /// Invalid settings, a port in use, a locked folder or a corrupt store.
     pub async fn start(process: &ProcessHandle, spec: &DevSpec) -> Result<DevCluster, Error> {
+        DevCluster::start_with(process, spec, None).await
+    }
+
+    /// Like [`DevCluster::start`], with a console on the HTTP ports.
+    ///
+    /// # Errors
+    /// The same.
+    pub async fn start_with(
+        process: &ProcessHandle,
+        spec: &DevSpec,
+        console: Option<BuildConsole>,
+    ) -> Result<DevCluster, Error> {
         let mut cluster = DevCluster::describe(process, spec).await?;
         let ids: Vec<NodeId> = node_ids(spec).collect();
         cluster.brokers = cluster.cluster.start_nodes(&ids).await?;
-        let http = HttpPorts::open(&cluster.chaos).await;
+        let http = HttpPorts::open(&cluster.chaos, console).await;
         if http.is_err() {
             cluster.stop().await;
         }

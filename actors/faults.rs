@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use control::{Command, DiskFault, Endpoint, NodeRef};
 use net::route::{Condition, Cut, Direction, Route};
 use parking_lot::Mutex;
 use protocol::ids::NodeId;
@@ -34,6 +35,26 @@ impl fmt::Display for Party {
             Party::Source => f.write_str("source"),
         }
     }
+}
+
+impl From<&Party> for Endpoint {
+    fn from(party: &Party) -> Endpoint {
+        match party {
+            Party::Node(id) => Endpoint::Node(NodeRef::Id(id.0)),
+            Party::Clients => Endpoint::Clients,
+            Party::Mirror(name) => Endpoint::Mirror(name.clone()),
+            Party::Source => Endpoint::Source,
+        }
+    }
+}
+
+/// A fault that is in effect.
+#[derive(Debug)]
+pub struct ActiveFault {
+    /// Such as `cut 1 -> 2`.
+    pub description: String,
+    /// The command that ends it.
+    pub undo: Command,
 }
 
 /// The faults of one cluster in this process.
@@ -76,25 +97,37 @@ impl InjectedFaults {
 
     /// One line for each fault of a link or disk.
     pub fn describe(&self) -> Vec<String> {
-        let mut lines = Vec::new();
+        self.active().into_iter().map(|fault| fault.description).collect()
+    }
+
+    /// The faults of links and disks.
+    pub fn active(&self) -> Vec<ActiveFault> {
+        let mut faults = Vec::new();
         for ((from, to), direction) in self.directions.lock().iter() {
             let Condition { cut, delay } = direction.condition();
-            lines.extend(cut.map(|cut| match cut {
+            let cut = cut.map(|cut| match cut {
                 Cut::Silent => format!("cut {from} -> {to}"),
                 Cut::Reset => format!("cut {from} -> {to} (reset)"),
+            });
+            let slow = (!delay.is_zero())
+                .then(|| format!("slow {from} -> {to} ({} ms)", delay.as_millis()));
+            faults.extend(cut.into_iter().chain(slow).map(|description| ActiveFault {
+                description,
+                undo: Command::Heal { from: from.into(), to: to.into(), one_way: true },
             }));
-            if !delay.is_zero() {
-                lines.push(format!("slow {from} -> {to} ({} ms)", delay.as_millis()));
-            }
         }
         for (node, switch) in self.disks.lock().iter() {
-            lines.extend(switch.get().map(|fault| match fault {
-                Fault::Full => format!("disk {node} full"),
-                Fault::Slow(delay) => format!("disk {node} slow ({} ms)", delay.as_millis()),
-                Fault::Failing => format!("disk {node} failing"),
-            }));
+            let description = match switch.get() {
+                Some(Fault::Full) => format!("disk {node} full"),
+                Some(Fault::Slow(delay)) => format!("disk {node} slow ({} ms)", delay.as_millis()),
+                Some(Fault::Failing) => format!("disk {node} failing"),
+                None => continue,
+            };
+            let (node, fault) = (NodeRef::Id(node.0), DiskFault::Ok);
+            let undo = Command::Disk { node, fault, delay_ms: None };
+            faults.push(ActiveFault { description, undo });
         }
-        lines
+        faults
     }
 
     /// Removes every fault and rule, and returns one line for each.

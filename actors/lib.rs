@@ -18,6 +18,8 @@ pub mod server;
 
 pub mod http;
 
+pub mod internal_client;
+
 pub mod chaos;
 
 pub mod process;

@@ -26,7 +26,7 @@ use crate::controller_client::retry_pauses;
 use crate::entropy::Entropy;
 use crate::folder::STORE_DIRECTORY;
 use crate::host::Host;
-use crate::http::HttpPorts;
+use crate::http::{BuildConsole, HttpPorts};
 use crate::node::NodeArgs;
 use crate::node_security::{self, LinkSecurity, NodeSecurity};
 use crate::peers::LinkMode;
@@ -66,6 +66,7 @@ impl Server {
         configs: &[Arc<BrokerConfig>],
         cluster_id: Option<&str>,
         data_threads: usize,
+        console: BuildConsole,
     ) -> Result<Server, cluster::Error> {
         let started = process.start_cluster(NAME).await;
         let cluster = started.map_err(|error| cluster::Error::Failed(error.to_string()))?;
@@ -87,7 +88,7 @@ impl Server {
         }
         cluster.start_nodes(&cluster.node_ids()).await?;
         let chaos = Chaos::new(cluster.clone());
-        Ok(Server { _http: HttpPorts::open(&chaos).await?, chaos, cluster })
+        Ok(Server { _http: HttpPorts::open(&chaos, Some(console)).await?, chaos, cluster })
     }
 
     /// The nodes that run, whatever their roles.

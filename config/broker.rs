@@ -5,6 +5,7 @@
 
 pub(crate) mod authorizer;
 pub(crate) mod chaos;
+pub(crate) mod console;
 pub(crate) mod cleaner;
 pub(crate) mod consumer_groups;
 pub(crate) mod fetch;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use self::authorizer::AuthorizerConfig;
 use self::chaos::ChaosConfig;
+use self::console::ConsoleConfig;
 use self::cleaner::CleanerConfig;
 use self::fetch::FetchConfig;
 use self::groups::GroupConfig;
@@ -77,6 +79,8 @@ pub struct BrokerConfig {
     pub security: SecurityConfig,
     /// `chaos.*`.
     pub chaos: ChaosConfig,
+    /// `console.token`.
+    pub console: ConsoleConfig,
     /// `controller.quorum.voters`, or this node if `controller.quorum.bootstrap.servers` names
     /// only it. Never empty.
     pub voters: Vec<Voter>,
@@ -143,6 +147,7 @@ impl BrokerConfig {
         let ignored = ignored::remove(&mut layers.fixed, &listeners, &mut faults);
         faults.extend(layers.faults());
         let log_dir = log_dir(&values, &mut faults);
+        let chaos = chaos::read(&values, profile, &mut faults);
         let config = BrokerConfig {
             node_id: values.int("node.id"),
             roles,
@@ -154,7 +159,8 @@ impl BrokerConfig {
             listeners: listeners.bound,
             mirror_admin_listeners: listener_names(&values, "mirror.admin.listeners"),
             http_listener,
-            chaos: chaos::read(&values, profile, &mut faults),
+            console: console::read(&values, profile, &chaos, &mut faults),
+            chaos,
             metadata_log_dir: values
                 .text("metadata.log.dir")
                 .filter(|path| !path.is_empty())

@@ -542,5 +542,11 @@ const MIRROR: &[Key] = &[
 /// DescribeConfigs does not list these.
 pub(crate) const CHAOS: &[Key] = &[
     Key::new("chaos.enable", Boolean, Some("false"), "Whether the HTTP API may inject faults."),
-    Key::new("chaos.token", Password, None, "The bearer token that the HTTP API requires."),
+    Key::new("chaos.token", Password, None, "The bearer token that the chaos API requires."),
+    Key::new(
+        "console.token",
+        Password,
+        None,
+        "Turns a server's console on. With this token, one can read all topics and stop mirrors.",
+    ),
 ];

@@ -88,7 +88,7 @@ fn coordinator(image: &MetadataImage, group: &str) -> Result<Option<NodeId>, Err
 }
 
 /// A node that is frozen or cut off may name a former leader, so the highest term decides.
-fn controller(cluster: &ClusterHandle) -> Option<NodeId> {
+pub fn controller(cluster: &ClusterHandle) -> Option<NodeId> {
     let views = cluster.brokers().into_values().filter_map(|node| {
         let term = node.host.consensus().map(|own| own.metrics().term);
         Some((term, node.host.quorum_leader()?))

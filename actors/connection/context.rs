@@ -111,10 +111,11 @@ impl RequestContext {
     }
 
     /// Whether mirrors may be administered over this listener. `mirror.admin.listeners` can
-    /// restrict that, even where brokers and clients share a listener.
+    /// restrict that, even where brokers and clients share a listener. This process itself uses no
+    /// listener.
     pub fn administers_mirrors(&self) -> bool {
         let confined = &self.broker.host.config.mirror_admin_listeners;
-        confined.is_empty() || confined.iter().any(|name| **name == *self.listener_name)
+        self.session.internal || confined.is_empty() || confined.iter().any(|name| **name == *self.listener_name)
     }
 
     /// Whether the caller may act as a broker: it is a peer, or not on a client listener.

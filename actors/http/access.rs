@@ -4,40 +4,81 @@
 use std::net::IpAddr;
 
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, header};
-use config::{ChaosConfig, Secret};
+use axum::http::{HeaderMap, HeaderName, header};
+use config::{BrokerConfig, Secret};
 use control::{Error, ErrorKind};
 use subtle::ConstantTimeEq;
 
-/// Checks the headers of a request to any API route.
+/// What a request to the console gets from a server without its token.
+pub(super) const CONSOLE_IS_OFF: &str =
+    "the console is off: start the process with 'console.token'";
+
+/// Checks the headers of a request to a route of chaos.
 ///
 /// # Errors
 /// Why the request is refused.
-pub fn check(config: &ChaosConfig, headers: &HeaderMap) -> Result<(), Error> {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let (host, forbidden) = (text(header::HOST), |why| Err(ErrorKind::Forbidden.because(why)));
-    let own = ["http", "https"].map(|scheme| format!("{scheme}://{host}"));
-    if headers.get_all(header::ORIGIN).iter().any(|origin| own.iter().all(|own| *origin != *own)) {
-        return forbidden("requests from other web pages are refused");
-    }
-    match &config.token {
-        Some(token) if !bears(text(header::AUTHORIZATION), token) => Err(ErrorKind::Unauthorized
-            .because(
-                "the token is missing or wrong: send 'chaos.token' as 'Authorization: Bearer \
-                 TOKEN', or set HELIOGRAPH_TOKEN for heliograph chaos",
-            )),
-        _ if !config.enable => {
+pub fn check_chaos(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
+    check_origin(headers)?;
+    match &config.chaos.token {
+        Some(token) if !bears(headers, token) => Err(ErrorKind::Unauthorized.because(
+            "the token is missing or wrong: send 'chaos.token' as 'Authorization: Bearer TOKEN', \
+             or set HELIOGRAPH_TOKEN for heliograph chaos",
+        )),
+        _ if !config.chaos.enable => {
             forbidden("chaos is off: start the process with 'chaos.enable=true' and 'chaos.token'")
         }
-        None if !is_loopback(host) => {
-            forbidden("without 'chaos.token', the API answers only to localhost and 127.0.0.1")
-        }
-        Some(_) | None => Ok(()),
+        None => check_loopback(headers),
+        Some(_) => Ok(()),
     }
 }
 
-fn bears(authorization: &str, token: &Secret) -> bool {
-    authorization.split_once(' ').is_some_and(|(scheme, given)| {
+/// Checks the headers of a request to a route of the console.
+pub(super) fn check_console(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
+    check_origin(headers)?;
+    match &config.console.tokens[..] {
+        _ if !config.console.enable => forbidden(CONSOLE_IS_OFF),
+        [] => check_loopback(headers),
+        tokens if tokens.iter().any(|token| bears(headers, token)) => Ok(()),
+        _ => Err(ErrorKind::Unauthorized.because(
+            "the token is missing or wrong: send 'console.token', or the token in the address \
+             that dev prints, as 'Authorization: Bearer TOKEN'",
+        )),
+    }
+}
+
+/// Admits the users of chaos and those of the console.
+pub(super) fn check_either(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
+    match check_chaos(config, headers) {
+        Err(_) if config.console.enable => check_console(config, headers),
+        checked => checked,
+    }
+}
+
+fn check_origin(headers: &HeaderMap) -> Result<(), Error> {
+    let own = ["http", "https"].map(|scheme| format!("{scheme}://{}", text(headers, header::HOST)));
+    if headers.get_all(header::ORIGIN).iter().any(|origin| own.iter().all(|own| *origin != *own)) {
+        return forbidden("requests from other web pages are refused");
+    }
+    Ok(())
+}
+
+fn check_loopback(headers: &HeaderMap) -> Result<(), Error> {
+    if !is_loopback(text(headers, header::HOST)) {
+        return forbidden("without 'chaos.token', the API answers only to localhost and 127.0.0.1");
+    }
+    Ok(())
+}
+
+fn forbidden(why: &str) -> Result<(), Error> {
+    Err(ErrorKind::Forbidden.because(why))
+}
+
+fn text(headers: &HeaderMap, name: HeaderName) -> &str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+fn bears(headers: &HeaderMap, token: &Secret) -> bool {
+    text(headers, header::AUTHORIZATION).split_once(' ').is_some_and(|(scheme, given)| {
         let is_equal = given.trim().as_bytes().ct_eq(token.reveal().as_bytes());
         scheme.eq_ignore_ascii_case("Bearer") && bool::from(is_equal)
     })

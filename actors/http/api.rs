@@ -1,53 +1,70 @@
-//! The routes under `/api`: a thin JSON front end for [`Chaos`], and its OpenAPI document.
+//! The routes under `/api`: a thin JSON front end for [`Chaos`], the place of the console's
+//! routes, and the OpenAPI document of both.
+
+use std::sync::Arc;
 
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{Query, Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use config::ChaosConfig;
+use config::BrokerConfig;
 use control::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use serde::Deserialize;
 use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
-use utoipa::openapi::{RefOr, Schema};
+use utoipa::openapi::{self, RefOr, Schema};
 
-use super::access;
+use super::{ConsoleRoutes, access};
 use crate::chaos::Chaos;
 
 #[derive(OpenApi)]
 #[openapi(
-    info(title = "Heliograph", description = "Breaks the nodes of one process on purpose."),
+    info(title = "Heliograph", description = "Shows a cluster, and breaks its nodes on purpose."),
     paths(execute, status, tree, resolve),
     security((), ("token" = []))
 )]
 struct Document;
 
 /// An [`Error`] as a response.
-struct Refusal(Error);
+#[derive(Debug)]
+pub struct Refusal(pub Error);
+
+type Check = fn(&BrokerConfig, &HeaderMap) -> Result<(), Error>;
 
 #[derive(Deserialize)]
 struct NodeQuery {
     node: NodeRef,
 }
 
-/// All routes, relative to `/api` and behind the access check.
-pub fn routes(chaos: Chaos, access: ChaosConfig) -> Router {
+/// All routes, relative to `/api`, each behind its access check.
+pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerConfig>) -> Router {
+    let guard = |check: Check| from_fn_with_state((check, Arc::clone(config)), check_access);
     let unknown = || Refusal(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
-    Router::new()
+    let of_console = console.as_ref().map(|console| console.document);
+    let of_chaos = Router::new()
         .route("/chaos", get(status).post(execute))
         .route("/chaos/tree", get(tree))
         .route("/chaos/resolve", get(resolve))
-        .route("/openapi.json", get(document))
+        .route_layer(guard(access::check_chaos))
+        .with_state(chaos);
+    let console = console.map(|console| console.api.route_layer(guard(access::check_console)));
+    Router::new()
+        .route("/openapi.json", get(move || std::future::ready(document(of_console))))
         .fallback(move || std::future::ready(unknown()))
-        .layer(from_fn_with_state(access, check_access))
-        .with_state(chaos)
+        .layer(guard(access::check_either))
+        .merge(of_chaos)
+        .merge(console.unwrap_or_default())
 }
 
-async fn check_access(access: State<ChaosConfig>, request: Request, next: Next) -> Response {
-    match access::check(&access, request.headers()) {
+async fn check_access(
+    State((check, config)): State<(Check, Arc<BrokerConfig>)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match check(&config, request.headers()) {
         Ok(()) => next.run(request).await,
         Err(error) => Refusal(error).into_response(),
     }
@@ -102,8 +119,9 @@ async fn resolve(
     Ok(Json(nodes.iter().map(|node| node.0).collect()))
 }
 
-async fn document() -> Json<utoipa::openapi::OpenApi> {
+fn document(of_console: Option<fn() -> openapi::OpenApi>) -> Json<openapi::OpenApi> {
     let mut document = Document::openapi();
+    of_console.into_iter().for_each(|console| document.merge(console()));
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", bearer);
@@ -116,6 +134,12 @@ async fn document() -> Json<utoipa::openapi::OpenApi> {
 
 fn invalid(why: String) -> Refusal {
     Refusal(ErrorKind::Invalid.because(why))
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Refusal {
+        Refusal(error)
+    }
 }
 
 impl IntoResponse for Refusal {

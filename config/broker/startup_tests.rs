@@ -82,10 +82,20 @@ fn a_server_allows_chaos_only_with_a_token() {
     let config = read(COMBINED, "chaos.enable=true chaos.token=s3cret").unwrap();
     assert!(config.chaos.enable);
     let described = describe_broker(&DynamicConfig::at_start(&config));
-    for name in ["chaos.enable", "chaos.token"] {
+    for name in ["chaos.enable", "chaos.token", "console.token"] {
         assert!(described.iter().all(|setting| setting.name != name));
         assert!(validate_broker_change(ChangeScope::Cluster, name, "true").is_err());
     }
+}
+
+#[test]
+fn a_server_has_a_console_only_with_its_own_token() {
+    let console = read(COMBINED, "chaos.enable=true chaos.token=s3cret").unwrap().console;
+    assert!(!console.enable && console.tokens.is_empty());
+    assert_refused(COMBINED, "console.token=", "visible ASCII");
+    let config = read(COMBINED, "console.token=s3cret").unwrap();
+    assert!(config.console.enable && !config.chaos.enable);
+    assert!(!format!("{config:?}").contains("s3cret"));
 }
 
 #[test]
