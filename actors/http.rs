@@ -1,5 +1,5 @@
 //! The HTTP ports of this process. Each has the metrics and health checks of one node, and the API
-//! and console of the whole process. They run on the process's runtime, and so outlive their nodes.
+//! and console of the whole process. They run on the process's runtime, and outlive their nodes.
 
 pub mod access;
 mod api;
@@ -70,7 +70,10 @@ impl HttpPorts {
     ///
     /// # Errors
     /// A port cannot be bound, or its stores are unusable. The nodes are stopped then.
-    pub async fn open(chaos: &Chaos, console: Option<BuildConsole>) -> Result<HttpPorts, cluster::Error> {
+    pub async fn open(
+        chaos: &Chaos,
+        console: Option<BuildConsole>,
+    ) -> Result<HttpPorts, cluster::Error> {
         let (cluster, mut ports) = (chaos.cluster(), HttpPorts::default());
         for node in cluster.members().values() {
             let Some(address) = &node.config.http_listener else { continue };

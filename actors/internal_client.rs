@@ -150,8 +150,9 @@ impl Target {
         }
         let (broker, name) = (Arc::clone(&self.local), listener_name(&self.local).into());
         let address = Ipv4Addr::LOCALHOST.into();
-        let mut context = RequestContext::of_client(broker, ListenerPurpose::Client, name, address)
-            .with_request(header.api_version, header.client_id.clone());
+        let mut context =
+            RequestContext::of_client(broker, ListenerPurpose::Client, name, address)
+                .with_request(header.api_version, header.client_id.clone());
         context.session = Arc::new(Session::internal());
         Ok(Box::pin(apis::answer(context, request)).await.ok_or("the request is not served")?)
     }

@@ -5,8 +5,8 @@
 
 pub(crate) mod authorizer;
 pub(crate) mod chaos;
-pub(crate) mod console;
 pub(crate) mod cleaner;
+pub(crate) mod console;
 pub(crate) mod consumer_groups;
 pub(crate) mod fetch;
 pub(crate) mod groups;
@@ -25,8 +25,8 @@ use std::time::Duration;
 
 use self::authorizer::AuthorizerConfig;
 use self::chaos::ChaosConfig;
-use self::console::ConsoleConfig;
 use self::cleaner::CleanerConfig;
+use self::console::ConsoleConfig;
 use self::fetch::FetchConfig;
 use self::groups::GroupConfig;
 use self::ignored::IgnoredSetting;

@@ -38,8 +38,8 @@ mod topic_keys;
 
 pub use broker::authorizer::{AuthorizerConfig, STANDARD_AUTHORIZER};
 pub use broker::chaos::ChaosConfig;
-pub use broker::console::ConsoleConfig;
 pub use broker::cleaner::CleanerConfig;
+pub use broker::console::ConsoleConfig;
 pub use broker::consumer_groups::{ConsumerGroupConfig, MigrationPolicy};
 pub use broker::fetch::FetchConfig;
 pub use broker::groups::GroupConfig;

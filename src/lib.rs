@@ -69,6 +69,7 @@
 pub mod cli;
 
 mod admin;
+mod console;
 mod folder;
 mod library;
 mod temporary;

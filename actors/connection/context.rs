@@ -115,7 +115,9 @@ impl RequestContext {
     /// listener.
     pub fn administers_mirrors(&self) -> bool {
         let confined = &self.broker.host.config.mirror_admin_listeners;
-        self.session.internal || confined.is_empty() || confined.iter().any(|name| **name == *self.listener_name)
+        self.session.internal
+            || confined.is_empty()
+            || confined.iter().any(|name| **name == *self.listener_name)
     }
 
     /// Whether the caller may act as a broker: it is a peer, or not on a client listener.

@@ -55,7 +55,8 @@ pub(super) fn check_either(config: &BrokerConfig, headers: &HeaderMap) -> Result
 }
 
 fn check_origin(headers: &HeaderMap) -> Result<(), Error> {
-    let own = ["http", "https"].map(|scheme| format!("{scheme}://{}", text(headers, header::HOST)));
+    let own =
+        ["http", "https"].map(|scheme| format!("{scheme}://{}", text(headers, header::HOST)));
     if headers.get_all(header::ORIGIN).iter().any(|origin| own.iter().all(|own| *origin != *own)) {
         return forbidden("requests from other web pages are refused");
     }
@@ -64,7 +65,9 @@ fn check_origin(headers: &HeaderMap) -> Result<(), Error> {
 
 fn check_loopback(headers: &HeaderMap) -> Result<(), Error> {
     if !is_loopback(text(headers, header::HOST)) {
-        return forbidden("without 'chaos.token', the API answers only to localhost and 127.0.0.1");
+        return forbidden(
+            "without 'chaos.token', the API answers only to localhost and 127.0.0.1",
+        );
     }
     Ok(())
 }

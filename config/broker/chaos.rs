@@ -15,7 +15,8 @@ pub struct ChaosConfig {
 }
 
 pub(super) fn read(values: &Resolved, profile: Profile, faults: &mut Vec<Fault>) -> ChaosConfig {
-    let (enable, token) = (values.boolean("chaos.enable"), read_token(values, "chaos.token", faults));
+    let (enable, token) =
+        (values.boolean("chaos.enable"), read_token(values, "chaos.token", faults));
     if token.is_none() && enable && profile == Profile::Server {
         let why = "with 'chaos.enable' alone, anyone could crash this node";
         faults.push(Fault::missing("chaos.token", why));
@@ -24,10 +25,15 @@ pub(super) fn read(values: &Resolved, profile: Profile, faults: &mut Vec<Fault>)
 }
 
 /// Reads a bearer token, which has to fit into an HTTP header.
-pub(super) fn read_token(values: &Resolved, name: &str, faults: &mut Vec<Fault>) -> Option<Secret> {
+pub(super) fn read_token(
+    values: &Resolved,
+    name: &str,
+    faults: &mut Vec<Fault>,
+) -> Option<Secret> {
     let token = values.text(name)?;
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        let rule = format!("'{name}' must be one or more visible ASCII characters, without spaces");
+        let rule =
+            format!("'{name}' must be one or more visible ASCII characters, without spaces");
         faults.push(Fault::conflict(rule));
     }
     Some(Secret::new(token))

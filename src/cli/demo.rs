@@ -7,6 +7,7 @@ mod failover;
 mod findings;
 mod kills;
 mod load;
+mod playground;
 mod report;
 mod segments;
 mod stage;
@@ -36,6 +37,7 @@ use super::topic::{self, Topic};
 const EXAMPLES: &str = "\
 Examples:
   heliograph demo
+  heliograph demo --console
   heliograph demo --source localhost:9092
 
 Without --source, the demo runs two clusters of three nodes in this process and
@@ -43,8 +45,11 @@ crashes all nodes of the first. With --source, it creates the topic
 heliograph-demo-<random> on that Kafka, cuts its own link to it (nothing there
 crashes), and deletes the topic at the end.
 
+With --console, nothing is broken or checked for you. Both clusters keep running
+with a mirror, producers and a consumer group, until Ctrl-C.
+
 Exit codes:
-  0    every promise was kept; also --help
+  0    every promise was kept; Ctrl-C with --console; also --help
   1    a promise was broken or could not be checked, or the demo failed or was
        interrupted (the reason is on standard error)
   130  stopped immediately by a second Ctrl-C";
@@ -71,6 +76,9 @@ pub struct Arguments {
     /// Mirror from this running Kafka instead of a cluster in this process
     #[arg(long, value_name = "HOST:PORT")]
     source: Option<String>,
+    /// Keep both clusters running under load, and print the addresses of their consoles
+    #[arg(long, conflicts_with = "source")]
+    console: bool,
 }
 
 /// Runs the demo and returns the exit code.
@@ -83,12 +91,12 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         outcome
     });
     match outcome {
-        Ok(Verdict::Kept) => ExitCode::SUCCESS,
-        Ok(Verdict::Broken) => {
+        Ok(None | Some(Verdict::Kept)) => ExitCode::SUCCESS,
+        Ok(Some(Verdict::Broken)) => {
             eprintln!("heliograph demo: a promise was broken; see the table above");
             ExitCode::FAILURE
         }
-        Ok(Verdict::NotChecked) => {
+        Ok(Some(Verdict::NotChecked)) => {
             eprintln!("heliograph demo: not every promise could be checked; see the table above");
             ExitCode::FAILURE
         }
@@ -99,8 +107,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// Starts the clusters, runs the steps, and always cleans up.
-async fn run_and_clean_up(arguments: &Arguments) -> Result<Verdict> {
+/// Starts the clusters, runs the steps, and always cleans up. `--console` has no verdict.
+async fn run_and_clean_up(arguments: &Arguments) -> Result<Option<Verdict>> {
     let folder = Folder::open(None, "demo")?;
     let temporary = folder.temporary();
     let interrupt = Interrupt::listen(move || {
@@ -115,6 +123,14 @@ async fn run_and_clean_up(arguments: &Arguments) -> Result<Verdict> {
         stage.standby_bootstrap(),
         began.elapsed().as_millis()
     ));
+    if arguments.console {
+        let outcome = tokio::select! {
+            Err(error) = Box::pin(playground::run(&stage)) => Err(error),
+            () = interrupt.received() => Ok(None),
+        };
+        stage.tear_down().await;
+        return outcome;
+    }
     let name = format!("heliograph-demo-{:08x}", RandomState::new().hash_one(0) >> 32);
     let outcome = tokio::select! {
         outcome = run_steps(&mut stage, &name) => outcome,
@@ -129,11 +145,11 @@ async fn run_and_clean_up(arguments: &Arguments) -> Result<Verdict> {
     stage.tear_down().await;
     let verdict = outcome?;
     match cleanup {
-        Ok(()) => Ok(verdict),
+        Ok(()) => Ok(Some(verdict)),
         // A bad verdict matters more than a failed cleanup.
         Err(error) if verdict != Verdict::Kept => {
             eprintln!("heliograph demo: {error:#}");
-            Ok(verdict)
+            Ok(Some(verdict))
         }
         Err(error) => Err(error),
     }
@@ -155,7 +171,7 @@ async fn run_steps(stage: &mut Stage, name: &str) -> Result<Verdict> {
     let standby_bootstrap = stage.standby_bootstrap();
     let servers: Vec<String> = standby_bootstrap.split(',').map(str::to_owned).collect();
     let admin = MirrorAdmin::new(&servers, "heliograph-demo");
-    start_mirror(&admin, &stage.source_bootstrap(), name).await?;
+    start_mirror(&admin, &stage.source_bootstrap(), &[name]).await?;
     say(&format!("Mirror '{MIRROR}' created and started on the standby\n"));
     let watch = Watch::new(&admin, MIRROR, name, source.partitions().len());
     let caught_up = watch.until_caught_up().await?;
@@ -215,10 +231,10 @@ async fn head_start(load: &Load) -> Result<()> {
     Ok(())
 }
 
-async fn start_mirror(admin: &MirrorAdmin, source: &str, topic: &str) -> Result<()> {
+async fn start_mirror(admin: &MirrorAdmin, source: &str, names: &[&str]) -> Result<()> {
     let settings = BTreeMap::from([("bootstrap.servers".to_owned(), source.to_owned())]);
     admin.create(MIRROR, &settings).await.context("the mirror was not created")?;
-    let topics = TopicArguments { literals: vec![topic.to_owned()], patterns: Vec::new() };
+    let topics = TopicArguments::parse(&names.join(","));
     let request = TopicRequest { mirror: MIRROR, topics: &topics, exclude: &[] };
     let outcomes = admin
         .start(&request, LocalRecordsPolicy::Keep)

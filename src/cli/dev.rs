@@ -74,15 +74,15 @@ pub struct Arguments {
     /// on every interface unless --listen is given
     #[arg(long, value_name = "NAME:PORT", value_parser = parse_container_listener)]
     container_listener: Option<HostPort>,
-    /// Port of the first node for the chaos API, /metrics, /healthz and /readyz; the others count
-    /// up from it. By default, each node takes a free port
+    /// Port of the first node for the console, the chaos API, /metrics, /healthz and /readyz; the
+    /// others count up from it. By default, each node takes a free port
     #[arg(long, value_name = "PORT", default_value_t = 0, hide_default_value = true)]
     http_port: u16,
     /// Use TLS on every listener, with a generated CA and certificates
     #[arg(long)]
     tls: bool,
     /// Add a user for PLAIN and SCRAM; can be repeated. Every listener then needs a login, and the
-    /// chaos API a token
+    /// console and the chaos API a token
     #[arg(long = "user", value_name = "NAME:PASSWORD")]
     users: Vec<String>,
     /// Enforce ACLs. The first --user is a super user
@@ -107,9 +107,9 @@ pub struct Arguments {
     /// process, even if that is killed
     #[arg(long)]
     until_stdin_closes: bool,
-    /// Write bootstrap, cluster_id, http, nodes and ready_ms to this JSON file once the cluster
-    /// serves every kind of request. With --tls or --user, also client_config and users (files for
-    /// Java and librdkafka), ca_certificate and http_token
+    /// Write bootstrap, cluster_id, http, console, nodes and ready_ms to this JSON file once the
+    /// cluster serves every kind of request. With --tls or --user, also client_config and users
+    /// (files for Java and librdkafka), ca_certificate and http_token
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
@@ -244,6 +244,7 @@ async fn serve(
     });
     let ready = Ready {
         access: ReadyAccess::of(cluster),
+        console: Some(crate::console::address(cluster.http_url(), cluster.http_token())),
         ..Ready::of(cluster.nodes.brokers(), facts.ready)
     };
     let file = arguments.ready_file.as_ref();

@@ -9,12 +9,12 @@ mod dialect;
 mod dry_run;
 mod export;
 pub mod plan;
-mod problems;
+pub mod problems;
 pub mod render;
 mod selection;
 mod start;
 mod stop;
-mod syncs;
+pub mod syncs;
 mod timestamp;
 mod verify;
 mod wait;
@@ -29,9 +29,9 @@ use anyhow::Result;
 use clap::CommandFactory;
 
 use super::cluster;
-use super::columns::{fit, paragraph, printable, terminal_width};
+use super::columns::{fit, paragraph, printable, terminal_width, unattended};
 use admin::{Description, MirrorAdmin, TopicOutcome, TopicRequest};
-use plan::{Action, Plan, StartMode, TopicArguments, UsageError};
+use plan::{Action, Plan, StartMode, StopMode, TopicArguments, UsageError};
 use selection::{Filter, Scope, Selection};
 
 pub use start::obstacles;
@@ -191,12 +191,20 @@ pub struct Arguments {
 /// The exit code if `--verify` finds a difference.
 const DIFFERENT: u8 = 2;
 
+/// What the console may do to a mirror's topics.
+#[derive(Clone, Copy, Debug)]
+pub enum Change {
+    Pause,
+    Resume,
+    Stop(StopMode),
+}
+
 /// The result of an action: text for standard output, additional notes, and a line per failure.
 #[derive(Default)]
-struct Outcome {
-    output: String,
-    notes: Vec<String>,
-    failures: Vec<String>,
+pub struct Outcome {
+    pub output: String,
+    pub notes: Vec<String>,
+    pub failures: Vec<String>,
     /// The topics that `--start` has started.
     started: Vec<String>,
     /// `--verify` has found a difference.
@@ -301,6 +309,20 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Outcome> {
         Action::Verify { mirror, config, topics, rate_mb, complete } => {
             Box::pin(verify::run(&admin, mirror, config, topics, *rate_mb, *complete)).await
         }
+    }
+}
+
+/// Pauses, resumes or stops topics for the console, without this process's terminal and signals.
+pub async fn change_unattended(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    change: Change,
+) -> Result<Outcome> {
+    let TopicRequest { mirror, topics, .. } = request;
+    match change {
+        Change::Pause => unattended(Box::pin(pause(admin, mirror, topics))).await,
+        Change::Resume => unattended(Box::pin(resume(admin, mirror, topics))).await,
+        Change::Stop(mode) => unattended(Box::pin(stop::run(admin, request, mode))).await,
     }
 }
 

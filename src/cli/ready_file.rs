@@ -26,6 +26,8 @@ pub struct Ready {
     pub cluster_id: String,
     /// The base URL of the HTTP API, if the process serves one.
     pub http: Option<String>,
+    /// The address of the console, if it is on. It holds no token but `http_token`.
+    pub console: Option<String>,
     /// The nodes of this process.
     pub nodes: Vec<ReadyNode>,
     /// From the start of the process until the nodes were ready, in milliseconds.
@@ -80,10 +82,12 @@ impl Ready {
         let brokers: Vec<_> =
             hosts().filter_map(Host::client_address).map(|at| at.to_string()).collect();
         let cluster_id = hosts().find_map(|host| host.image().cluster.id().map(str::to_owned));
+        let console = hosts().filter(|host| host.config.console.enable).find_map(Host::http_url);
         Ready {
             bootstrap: brokers.join(","),
             cluster_id: cluster_id.unwrap_or_default(),
             http: hosts().find_map(|host| describe(host)?.http),
+            console: console.map(|url| crate::console::address(&url, None)),
             nodes: hosts().filter_map(describe).collect(),
             ready_ms: elapsed.as_millis(),
             access: None,
@@ -150,6 +154,7 @@ mod tests {
             bootstrap: "127.0.0.1:9092,127.0.0.1:9093".to_owned(),
             cluster_id: "id".to_owned(),
             http: None,
+            console: None,
             nodes: vec![node(1, 9092), node(2, 9093)],
             ready_ms: 87,
             access: None,
@@ -180,7 +185,8 @@ mod tests {
         assert_eq!(
             text,
             "{\"bootstrap\":\"127.0.0.1:9092,127.0.0.1:9093\",\"cluster_id\":\"id\",\
-             \"http\":null,\"nodes\":[{\"id\":1,\"address\":\"127.0.0.1:9092\",\
+             \"http\":null,\"console\":null,\
+             \"nodes\":[{\"id\":1,\"address\":\"127.0.0.1:9092\",\
              \"http\":\"http://127.0.0.1:59092\"},\
              {\"id\":2,\"address\":\"127.0.0.1:9093\",\
              \"http\":\"http://127.0.0.1:59093\"}],\"ready_ms\":87}\n"

@@ -130,7 +130,8 @@ async fn serve(
         () = interrupt.received() => return Ok(()),
     }
     let threads = super::data_threads(configs.iter().filter(|one| one.roles.broker).count());
-    let server = Server::start(&process, &configs, cluster_id, threads).await?;
+    let console = crate::console::new(None);
+    let server = Server::start(&process, &configs, cluster_id, threads, console).await?;
     let outcome = tokio::select! {
         Err(error) = announce(&server, arguments, started) => Err(error),
         never = server.report_waiting() => match never {},
@@ -158,15 +159,19 @@ fn warn_of_open_listeners(config: &BrokerConfig) {
             );
         }
     }
-    let sends_token = config.chaos.token.is_some() && config.security.http_tls.is_none();
-    if sends_token
-        && let Some(bind) = config.http_listener.as_ref()
-        && !is_loopback(&bind.host)
-    {
-        tracing::warn!(
-            node = config.node_id,
-            "chaos.token reaches {bind} unencrypted: begin http.listener with https://"
-        );
+    let tokens =
+        [("chaos.token", config.chaos.token.is_some()), ("console.token", config.console.enable)];
+    for (token, is_set) in tokens {
+        if is_set
+            && config.security.http_tls.is_none()
+            && let Some(bind) = config.http_listener.as_ref()
+            && !is_loopback(&bind.host)
+        {
+            tracing::warn!(
+                node = config.node_id,
+                "{token} reaches {bind} unencrypted: begin http.listener with https://"
+            );
+        }
     }
 }
 
@@ -181,6 +186,9 @@ async fn announce(server: &Server, arguments: &Arguments, started: Instant) -> R
     let nodes: Vec<String> =
         ready.nodes.iter().map(|node| format!("node {} at {}", node.id, node.address)).collect();
     say(&format!("Ready: {}, in cluster {}\n", nodes.join(", "), ready.cluster_id));
+    if let Some(console) = &ready.console {
+        tracing::info!("the console is at {console}");
+    }
     let file = arguments.ready_file.as_ref();
     let _lock = file.map(|file| ready_file::write(file, &ready)).transpose()?;
     if arguments.container {
@@ -228,6 +236,10 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
         configs.iter().any(|(_, config)| !config.chaos.enable || config.http_listener.is_some()),
         "'chaos.enable' needs a port for its API: set 'http.listener' to host:port"
     );
+    ensure!(
+        configs.iter().any(|(_, config)| !config.console.enable || config.http_listener.is_some()),
+        "'console.token' needs a port for the console: set 'http.listener' to host:port"
+    );
     Ok(configs.into_iter().map(|(_, config)| Arc::new(config)).collect())
 }
 
@@ -247,6 +259,10 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
     ensure!(
         one.chaos == other.chaos,
         "differ in 'chaos.enable' or 'chaos.token', which apply to the whole process"
+    );
+    ensure!(
+        one.console == other.console,
+        "differ in 'console.token', which applies to the whole process"
     );
     let path = folder::path_of(one);
     ensure!(

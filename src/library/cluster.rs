@@ -53,8 +53,8 @@ impl Cluster {
         &self.bootstrap
     }
 
-    /// The base URL of the HTTP API, for `heliograph chaos --http`. It also serves the first
-    /// node's `/metrics`.
+    /// The base URL of the HTTP API, for `heliograph chaos --http`. It also serves the console,
+    /// and the first node's `/metrics`.
     pub fn http_url(&self) -> &str {
         &self.http_url
     }
@@ -116,7 +116,8 @@ impl Cluster {
         security: Security,
     ) -> Result<Cluster> {
         let process = runtime.block_on(ProcessHandle::start()).map_err(Error::start)?;
-        let nodes = runtime.block_on(DevCluster::start(&process, spec)).map_err(Error::start)?;
+        let nodes = DevCluster::start_with(&process, spec, Some(crate::console::new(None)));
+        let nodes = runtime.block_on(nodes).map_err(Error::start)?;
         let mut cluster = Cluster {
             bootstrap: nodes.bootstrap(),
             http_url: nodes.http_url().expect("only simulated nodes have no HTTP port"),

@@ -79,7 +79,7 @@ def test_kafka_apis_neither_show_nor_change_the_settings(guarded):
     client = harness.admin(guarded.bootstrap)
     (described,) = client.describe_configs([ConfigResource("broker", "1")]).values()
     assert "node.id" in described.result(20)
-    for name in ("chaos.enable", "chaos.token"):
+    for name in ("chaos.enable", "chaos.token", "console.token"):
         assert name not in described.result()
         entry = ConfigEntry(name, "true", incremental_operation=AlterConfigOpType.SET)
         change = ConfigResource("broker", "1", incremental_configs=[entry])
@@ -99,7 +99,9 @@ def test_a_server_refuses_chaos_by_default():
 def test_the_openapi_document_has_every_route_and_type(unguarded):
     text = request(unguarded, "/api/openapi.json")[1]
     document = json.loads(text)
-    assert set(document["paths"]) == {path.split("?")[0] for path in READS[:-1]}
+    of_console = "cluster actors topics topic records groups group mirrors mirror".split()
+    assert set(document["paths"]) == ({path.split("?")[0] for path in READS[:-1]}
+                                      | {f"/api/{route}" for route in of_console})
     used = set(re.findall(r"#/components/schemas/(\w+)", text))
     assert {"Command", "Status", "NodeRef"} <= used <= set(document["components"]["schemas"])
 

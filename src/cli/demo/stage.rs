@@ -4,6 +4,7 @@
 //! fails. Knows nothing about topics and mirrors.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::chaos::Chaos;
@@ -17,6 +18,7 @@ use net::{Client, ClientOptions};
 
 use crate::cli::folder::Folder;
 use crate::cli::interrupt::Interrupt;
+use crate::console::{self, ConsoleLink, Siblings};
 
 /// Nodes of each cluster.
 const NODES: usize = 3;
@@ -31,8 +33,12 @@ pub struct Stage {
     source: Source,
     standby: DevCluster,
     folder: PathBuf,
+    consoles: Consoles,
     _process: ProcessHandle,
 }
+
+/// Set once the clusters have their ports.
+type Consoles = Arc<OnceLock<Vec<ConsoleLink>>>;
 
 #[derive(Debug)]
 enum Source {
@@ -54,17 +60,20 @@ impl Stage {
         interrupt: &Interrupt,
     ) -> Result<Stage> {
         let process = ProcessHandle::start().await.context("cannot start the root actor")?;
-        let folder = folder.path().to_owned();
+        let (folder, consoles) = (folder.path().to_owned(), Consoles::default());
         let source = async {
             match source {
                 Some(bootstrap) => unless_interrupted(interrupt, reach(bootstrap)).await,
-                None => start(&process, &folder, "primary").await.map(Source::Primary),
+                None => start(&process, &folder, "primary", &consoles).await.map(Source::Primary),
             }
         };
         // Waits for both even if one fails: nodes that are still starting would run on.
-        let (source, standby) = tokio::join!(source, start(&process, &folder, "standby"));
+        let (source, standby) =
+            tokio::join!(source, start(&process, &folder, "standby", &consoles));
         let stage = match (source, standby) {
-            (Ok(source), Ok(standby)) => Stage { source, standby, folder, _process: process },
+            (Ok(source), Ok(standby)) => {
+                Stage { source, standby, folder, consoles, _process: process }
+            }
             (Err(error), standby) => {
                 if let Ok(mut standby) = standby {
                     standby.crash().await;
@@ -99,6 +108,21 @@ impl Stage {
         let standby =
             async { self.standby.wait_until_ready(READY_DEADLINE).await.context("standby") };
         tokio::try_join!(primary, standby).map(|_both| ())
+    }
+
+    /// The consoles of the clusters in this process. From now on, they link to each other.
+    pub fn consoles(&self) -> &[ConsoleLink] {
+        self.consoles.get_or_init(|| {
+            let primary = match &self.source {
+                Source::Primary(primary) => primary.http_url(),
+                Source::Elsewhere { .. } => None,
+            };
+            let urls = [("primary", primary), ("standby", self.standby.http_url())].into_iter();
+            let links = urls.filter_map(|(name, url)| {
+                Some(ConsoleLink { name: name.to_owned(), url: console::address(&url?, None) })
+            });
+            links.collect()
+        })
     }
 
     /// Where the load writes, and the mirror reads.
@@ -148,8 +172,10 @@ impl Stage {
     /// Crashes everything: there is no data worth a clean shutdown.
     pub async fn tear_down(mut self) {
         if let Source::Primary(primary) = &mut self.source {
+            primary.chaos().close().await;
             primary.crash().await;
         }
+        self.standby.chaos().close().await;
         self.standby.crash().await;
     }
 }
@@ -158,6 +184,7 @@ async fn start(
     process: &ProcessHandle,
     folder: &std::path::Path,
     name: &str,
+    consoles: &Consoles,
 ) -> Result<DevCluster> {
     let spec = DevSpec {
         name: name.to_owned(),
@@ -171,7 +198,10 @@ async fn start(
         links: LinkMode::Local,
         world: World::Machine { data_threads: crate::cli::data_threads(2 * NODES) },
     };
-    DevCluster::start(process, &spec).await.with_context(|| name.to_owned())
+    let siblings = Siblings { own_name: name.to_owned(), links: Arc::clone(consoles) };
+    DevCluster::start_with(process, &spec, Some(console::new(Some(siblings))))
+        .await
+        .with_context(|| name.to_owned())
 }
 
 /// A client to the cluster with these bootstrap servers.

@@ -1,6 +1,7 @@
 //! What `dev` prints once the cluster is ready: a table and commands to try. Takes its facts
 //! from the cluster in this process, never over the network.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use comfy_table::{Attribute, Cell, ContentArrangement, Table, presets};
@@ -17,6 +18,8 @@ pub struct Facts {
     pub cluster_id: String,
     /// The base URL of the HTTP API.
     pub http: String,
+    /// The address of the console, and where its token is if that is not in it.
+    pub console: String,
     /// The running nodes.
     pub nodes: Vec<NodeFacts>,
     /// The default replication factor.
@@ -43,7 +46,7 @@ pub struct NodeFacts {
 impl Facts {
     /// The facts of a cluster that took `ready` to start.
     pub fn of(cluster: &Cluster, ready: Duration) -> Facts {
-        let client_files = cluster.client_files().cloned();
+        let (client_files, console) = (cluster.client_files().cloned(), console(cluster));
         let (http, folder, cluster) = (cluster.http_url(), &cluster.folder, &cluster.nodes);
         let nodes: Vec<NodeFacts> = cluster
             .brokers()
@@ -71,12 +74,24 @@ impl Facts {
             bootstrap: cluster.bootstrap(),
             cluster_id: cluster_id.unwrap_or_default(),
             http: http.to_owned(),
+            console,
             replication,
             nodes,
             folder: (folder.path().display().to_string(), temporary),
             ready,
             client_files,
         }
+    }
+}
+
+/// Shows a token only on a terminal, because anything else may end up in a log.
+fn console(cluster: &Cluster) -> String {
+    let address = |token| crate::console::address(cluster.http_url(), token);
+    match cluster.http_token() {
+        Some(_) if !std::io::stdout().is_terminal() => {
+            format!("{} (--ready-file has it with its token)", address(None))
+        }
+        token => address(token),
     }
 }
 
@@ -92,9 +107,11 @@ pub fn text(facts: &Facts) -> String {
         None => format!("-b {broker}"),
     };
     format!(
-        "{}\n\nTry:\n  {program} kafka-mirrors --bootstrap-server {broker} --list{login}\n  \
+        "{}\n\nConsole: {}\n\nTry:\n  \
+         {program} kafka-mirrors --bootstrap-server {broker} --list{login}\n  \
          kcat {kcat} -L\n  {program} chaos tree\nCtrl-C stops it.\n",
-        table(facts)
+        table(facts),
+        facts.console
     )
 }
 
@@ -153,6 +170,7 @@ pub mod tests {
             cluster_id: "id".to_owned(),
             nodes: vec![node(1, 9092), node(2, 9093)],
             http: "http://127.0.0.1:59092".to_owned(),
+            console: "http://127.0.0.1:59092/".to_owned(),
             replication: 2,
             folder: ("/tmp/x".to_owned(), true),
             ready: Duration::from_micros(87_654),
@@ -170,6 +188,7 @@ pub mod tests {
             "(temporary)",
             "--list",
             "http://127.0.0.1:59092/api/chaos",
+            "Console: http://127.0.0.1:59092/\n",
             " chaos tree",
         ] {
             assert!(text.contains(needed), "{needed} is missing in\n{text}");

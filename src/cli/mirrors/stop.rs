@@ -19,9 +19,9 @@ use super::problems::some_of;
 use super::render::PartitionRow;
 use super::wait::{self, WaitStatus};
 use super::{Outcome, succeeded};
-use crate::cli::columns::{paragraph, terminal_width};
+use crate::cli::columns::{is_unattended, paragraph, terminal_width};
 
-/// How long to wait without `--wait`.
+/// How long to wait without `--wait`, or where nobody can press Ctrl-C.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// How long the source is watched for writes.
@@ -149,7 +149,8 @@ async fn await_writable(
         problem = format!("{} partition(s) are not STOPPED yet", rows.len() - done);
         WaitStatus { done, is_over: done == rows.len(), text: wait::text(done, rows, is_stopped) }
     };
-    let patience = if mode == StopMode::Briefly { PATIENCE } else { Duration::MAX };
+    let is_limited = mode == StopMode::Briefly || is_unattended();
+    let patience = if is_limited { PATIENCE } else { Duration::MAX };
     let following = wait::follow(admin, mirror, topics, "stopped", status);
     let result = tokio::time::timeout(patience, following).await;
     match result {

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 
 use super::admin::{Description, MirrorAdmin, Refusal};
 use super::render::PartitionRow;
+use crate::cli::columns::is_unattended;
 use crate::cli::interrupt::Interrupt;
 use crate::cli::progress::Progress;
 
@@ -35,9 +36,14 @@ pub async fn follow(
     label: &str,
     status: impl FnMut(&[PartitionRow]) -> WaitStatus,
 ) -> Result<Option<Description>> {
+    if is_unattended() {
+        let silent = Progress::Lines { period: LINE_PERIOD, last: None, print: |_| {} };
+        return poll(admin, mirror, topics, silent, status).await.map(Some);
+    }
+    let progress = Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     tokio::select! {
-        rows = poll(admin, mirror, topics, label, status) => rows.map(Some),
+        rows = poll(admin, mirror, topics, progress, status) => rows.map(Some),
         () = interrupt.received() => Ok(None),
     }
 }
@@ -46,10 +52,9 @@ async fn poll(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[&str],
-    label: &str,
+    mut progress: Progress,
     mut status: impl FnMut(&[PartitionRow]) -> WaitStatus,
 ) -> Result<Description> {
-    let mut progress = Progress::new(label, LINE_PERIOD, |line| eprint!("{line}"));
     let topics: BTreeSet<&str> = topics.iter().copied().collect();
     loop {
         match admin.describe_after_stops(mirror).await {

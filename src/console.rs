@@ -1,0 +1,140 @@
+//! The console: its page, and the routes under `/api` that the page uses. It is an admin client of
+//! its own cluster. The HTTP ports decide who may use it.
+
+mod assets;
+mod cluster;
+mod groups;
+mod mirrors;
+mod query;
+mod records;
+mod survey;
+mod throughput;
+mod topics;
+mod tree;
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actors::chaos::Chaos;
+use actors::clock::Clock;
+use actors::http::{BuildConsole, ConsoleRoutes, Refusal};
+use axum::routing::get;
+use axum::{Json, Router};
+use control::{Error, ErrorKind};
+use parking_lot::Mutex;
+use serde::Serialize;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use utoipa::{OpenApi, ToSchema};
+
+use self::throughput::ThroughputMeter;
+
+/// The client id of its requests.
+const CLIENT_ID: &str = "heliograph-console";
+
+/// Requests that query brokers at a time.
+const READS_MAX: usize = 8;
+/// Changes at a time. They have their own limit, so that slow reads cannot hold up a failover.
+const CHANGES_MAX: usize = 4;
+/// How long a request waits for its turn.
+const TURN_DEADLINE: Duration = Duration::from_secs(10);
+
+#[derive(OpenApi)]
+#[openapi(paths(
+    cluster::describe,
+    tree::list,
+    topics::list,
+    topics::describe,
+    records::latest,
+    groups::list,
+    groups::describe,
+    mirrors::list,
+    mirrors::describe,
+    mirrors::change,
+))]
+struct Document;
+
+/// The console of one of several clusters in a process.
+#[derive(Debug, Clone, Serialize, ToSchema)]
+pub struct ConsoleLink {
+    pub name: String,
+    pub url: String,
+}
+
+/// A cluster's place among those of its process.
+#[derive(Debug)]
+pub struct Siblings {
+    pub own_name: String,
+    /// All consoles, once their ports are known.
+    pub links: Arc<OnceLock<Vec<ConsoleLink>>>,
+}
+
+/// The state of the handlers.
+#[derive(Clone)]
+struct Console {
+    chaos: Chaos,
+    shared: Arc<Shared>,
+}
+
+/// What all ports of a cluster share.
+struct Shared {
+    siblings: Option<Siblings>,
+    reads: Semaphore,
+    changes: Semaphore,
+    throughput: Mutex<ThroughputMeter>,
+}
+
+type Reply<T> = Result<Json<T>, Refusal>;
+
+/// The console of one cluster. Nothing is built before the first request.
+pub fn new(siblings: Option<Siblings>) -> BuildConsole {
+    let shared = Arc::new(Shared {
+        siblings,
+        reads: Semaphore::new(READS_MAX),
+        changes: Semaphore::new(CHANGES_MAX),
+        throughput: Mutex::default(),
+    });
+    Arc::new(move |chaos: &Chaos| {
+        let api = Router::new()
+            .route("/cluster", get(cluster::describe))
+            .route("/actors", get(tree::list))
+            .route("/topics", get(topics::list))
+            .route("/topic", get(topics::describe))
+            .route("/records", get(records::latest))
+            .route("/groups", get(groups::list))
+            .route("/group", get(groups::describe))
+            .route("/mirrors", get(mirrors::list))
+            .route("/mirror", get(mirrors::describe).post(mirrors::change))
+            .with_state(Console { chaos: chaos.clone(), shared: Arc::clone(&shared) });
+        ConsoleRoutes { assets: assets::routes(), api, document: Document::openapi }
+    })
+}
+
+/// The address of the console on an HTTP port. The token is in the fragment, which browsers do not
+/// send.
+pub fn address(http_url: &str, token: Option<&str>) -> String {
+    let encoded =
+        |token: &str| String::from_iter(form_urlencoded::byte_serialize(token.as_bytes()));
+    let fragment = token.map(|token| format!("#token={}", encoded(token)));
+    format!("{http_url}/{}", fragment.unwrap_or_default())
+}
+
+async fn take_turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, Error> {
+    let turn = tokio::time::timeout(TURN_DEADLINE, turns.acquire()).await;
+    let busy = || ErrorKind::TimedOut.because("the console has too many requests: try again");
+    turn.ok().and_then(Result::ok).ok_or_else(busy)
+}
+
+fn now_ms() -> i64 {
+    Clock::System.wall_time().0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_is_encoded_in_the_fragment() {
+        assert_eq!(address("http://h:1", None), "http://h:1/");
+        assert_eq!(address("http://h:1", Some("a+b&c")), "http://h:1/#token=a%2Bb%26c");
+    }
+}

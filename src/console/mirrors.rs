@@ -1,0 +1,279 @@
+//! `/api/mirrors` and `/api/mirror`: what `kafka-mirrors` shows and does, with its code and its
+//! text.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actors::internal_client::{self, Routing};
+use axum::Json;
+use axum::extract::State;
+use axum::extract::rejection::JsonRejection;
+use control::{Error, ErrorKind};
+use mirror::patterns::PatternSet;
+use raft::MetadataImage;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::query::{Filter, Named, Paging, Parameters};
+use super::survey::{Survey, abridged, best_broker};
+use super::{CLIENT_ID, Console, Reply, now_ms, take_turn};
+use crate::cli::mirrors::admin::{Description, MirrorAdmin, TopicRequest};
+use crate::cli::mirrors::plan::{StopMode, TopicArguments};
+use crate::cli::mirrors::render::{ListRow, PartitionRow};
+use crate::cli::mirrors::{Change, change_unattended, problems};
+
+/// A broker itself waits up to 3 s for silent leaders, and as long for a silent coordinator.
+const DESCRIBE_DEADLINE: Duration = Duration::from_secs(7);
+/// Longer than a stop waits for its partitions.
+const CHANGE_DEADLINE: Duration = Duration::from_secs(40);
+
+#[derive(Serialize, ToSchema)]
+pub struct MirrorList {
+    /// Milliseconds since 1970.
+    now_ms: i64,
+    mirrors: Vec<ListedMirror>,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListedMirror {
+    name: String,
+    /// Its `bootstrap.servers`.
+    source: String,
+    source_cluster_id: Option<String>,
+    /// With the stopped ones.
+    topics: usize,
+    partitions: usize,
+    /// How many partitions are in each state.
+    states: BTreeMap<String, usize>,
+    /// The sum of the known lags, without partitions that are stopping or stopped.
+    lag: Option<i64>,
+    /// The longest time that one of these has been behind.
+    lag_ms: Option<i64>,
+    /// How many of them have no known lag.
+    lag_unknown: usize,
+    syncs: Vec<ListedSync>,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListedSync {
+    name: String,
+    last_success_ms: Option<i64>,
+    /// Why its latest run failed.
+    last_error: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct MirrorDetails {
+    name: String,
+    total: usize,
+    partitions: Vec<MirroredPartition>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MirroredPartition {
+    topic: String,
+    partition: i32,
+    state: String,
+    source_offset: Option<i64>,
+    destination_offset: Option<i64>,
+    /// A lower bound while it is stopping or stopped.
+    lag: Option<i64>,
+    lag_ms: Option<i64>,
+    reason: Option<String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct MirrorChange {
+    name: String,
+    action: MirrorAction,
+    /// Names or regular expressions, comma-separated; `.*` is all.
+    topics: String,
+}
+
+/// `--pause`, `--resume`, `--stop --dry-run` and `--stop --wait` of `kafka-mirrors`.
+#[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+enum MirrorAction {
+    Pause,
+    Resume,
+    FailoverDryRun,
+    Failover,
+}
+
+/// What `kafka-mirrors` would print.
+#[derive(Serialize, ToSchema)]
+pub struct MirrorOutcome {
+    /// False if there are errors. The action may still have succeeded for other topics.
+    ok: bool,
+    output: String,
+    notes: Vec<String>,
+    errors: Vec<String>,
+}
+
+/// Lists the mirrors with their states, lag, syncs and problems.
+#[utoipa::path(get, path = "/api/mirrors", operation_id = "mirrors", responses(
+    (status = 200, description = "All mirrors", body = MirrorList),
+    (status = "default", description = "Why it failed", body = Error),
+))]
+pub async fn list(console: State<Console>) -> Reply<MirrorList> {
+    let (survey, admin) = begin(&console).await?;
+    let listed = survey.ask("the list of mirrors", Box::pin(admin.list())).await;
+    let listed = listed.ok_or_else(|| ErrorKind::Failed.because(survey.problems().join(" ")))?;
+    let all = survey.ask("the state of the mirrors", Box::pin(admin.describe_all(None))).await;
+    let mut all = all.unwrap_or_default();
+    let mut mirrors: Vec<ListedMirror> = listed
+        .into_iter()
+        .map(|row| summary(&take_mirror(&mut all, &row.mirror), row, &survey.image))
+        .collect();
+    mirrors.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(Json(MirrorList { now_ms: now_ms(), mirrors, problems: survey.problems() }))
+}
+
+/// Lists a page of a mirror's partitions. The filter applies to their topics.
+#[utoipa::path(get, path = "/api/mirror", operation_id = "mirror", params(Named, Filter, Paging),
+    responses(
+        (status = 200, description = "The partitions", body = MirrorDetails),
+        (status = "default", description = "Why it failed", body = Error),
+    )
+)]
+pub async fn describe(
+    console: State<Console>,
+    Parameters(Named { name }): Parameters<Named>,
+    Parameters(filter): Parameters<Filter>,
+    Parameters(paging): Parameters<Paging>,
+) -> Reply<MirrorDetails> {
+    let ((survey, admin), matches) = (begin(&console).await?, filter.matcher());
+    check_exists(&survey.image, &name)?;
+    let rows = survey.ask("the mirror", Box::pin(admin.describe(Some(&name)))).await;
+    let mut rows = rows.ok_or_else(|| ErrorKind::Failed.because(survey.problems().join(" ")))?;
+    rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    let (total, page) = paging.page(rows.into_iter().filter(|row| matches(&row.topic)))?;
+    let partitions = page.into_iter().map(|row| MirroredPartition {
+        topic: row.topic,
+        partition: row.partition,
+        state: row.state,
+        source_offset: known(row.source_offset),
+        destination_offset: known(row.destination_offset),
+        lag: known(row.lag),
+        lag_ms: known(row.lag_ms),
+        reason: row.reason,
+    });
+    Ok(Json(MirrorDetails { name, total, partitions: partitions.collect() }))
+}
+
+/// Pauses, resumes or fails over topics of a mirror, or shows what a failover would lose.
+#[utoipa::path(post, path = "/api/mirror", operation_id = "change_mirror",
+    request_body = MirrorChange,
+    responses(
+        (status = 200, description = "The result for the topics", body = MirrorOutcome),
+        (status = "default", description = "Why it failed as a whole", body = Error),
+    )
+)]
+pub async fn change(
+    console: State<Console>,
+    change: Result<Json<MirrorChange>, JsonRejection>,
+) -> Reply<MirrorOutcome> {
+    // The extractor demands a JSON content type, which no HTML form can send.
+    let Json(change) = change.map_err(|error| ErrorKind::Invalid.because(error.body_text()))?;
+    let topics = parse_topics(&change.topics)?;
+    let _turn = take_turn(&console.shared.changes).await?;
+    check_exists(&best_broker(&console)?.host.image(), &change.name)?;
+    tracing::info!(?change, "console");
+    let client =
+        internal_client::client(console.chaos.cluster(), CLIENT_ID, Routing::ToBestBroker);
+    let admin = MirrorAdmin::with_client(client);
+    let request = TopicRequest { mirror: &change.name, topics: &topics, exclude: &[] };
+    let performed = change_unattended(&admin, &request, change.action.into());
+    let late = "the cluster did not respond in time, and may still carry this out: watch the \
+                mirror's states";
+    let outcome = tokio::time::timeout(CHANGE_DEADLINE, performed)
+        .await
+        .map_err(|_| ErrorKind::TimedOut.because(late))?
+        .map_err(|error| ErrorKind::Failed.because(format!("{error:#}")))?;
+    Ok(Json(MirrorOutcome {
+        ok: outcome.failures.is_empty(),
+        output: outcome.output,
+        notes: outcome.notes,
+        errors: outcome.failures,
+    }))
+}
+
+fn parse_topics(list: &str) -> Result<TopicArguments, Error> {
+    let topics = TopicArguments::parse(list);
+    if topics == TopicArguments::default() {
+        return Err(ErrorKind::Invalid.because("'topics' is empty: name some, or give '.*'"));
+    }
+    let patterns = PatternSet::new(&topics.patterns);
+    patterns.map_err(|error| ErrorKind::Invalid.because(error.to_string()))?;
+    Ok(topics)
+}
+
+impl From<MirrorAction> for Change {
+    fn from(action: MirrorAction) -> Change {
+        match action {
+            MirrorAction::Pause => Change::Pause,
+            MirrorAction::Resume => Change::Resume,
+            MirrorAction::FailoverDryRun => Change::Stop(StopMode::DryRun),
+            MirrorAction::Failover => Change::Stop(StopMode::UntilStopped),
+        }
+    }
+}
+
+async fn begin(console: &Console) -> Result<(Survey<'_>, MirrorAdmin), Error> {
+    let survey = Survey::begin_with(console, Routing::ToBestBroker, DESCRIBE_DEADLINE).await?;
+    let admin = MirrorAdmin::with_client(survey.admin.client().clone());
+    Ok((survey, admin))
+}
+
+fn check_exists(image: &MetadataImage, mirror: &str) -> Result<(), Error> {
+    let unknown = || ErrorKind::NoMatch.because(format!("there is no mirror '{mirror}'"));
+    image.mirror_exists(mirror).then_some(()).ok_or_else(unknown)
+}
+
+/// Removes one mirror's part from the description of all.
+fn take_mirror(all: &mut Description, mirror: &str) -> Description {
+    Description {
+        rows: all.rows.extract_if(.., |row| row.mirror == mirror).collect(),
+        problems: all.problems.remove_entry(mirror).into_iter().collect(),
+        syncs: all.syncs.remove_entry(mirror).into_iter().collect(),
+    }
+}
+
+fn summary(description: &Description, listed: ListRow, image: &MetadataImage) -> ListedMirror {
+    let mut states: BTreeMap<String, usize> = BTreeMap::new();
+    for row in &description.rows {
+        *states.entry(row.state.clone()).or_default() += 1;
+    }
+    let active: Vec<&PartitionRow> =
+        description.rows.iter().filter(|row| !row.has_left_source()).collect();
+    let lags: Vec<i64> = active.iter().filter_map(|row| known(row.lag)).collect();
+    let syncs = description.syncs.values().flatten().map(|sync| ListedSync {
+        name: sync.name.clone(),
+        last_success_ms: known(sync.last_success_ms),
+        last_error: sync.last_error.clone(),
+    });
+    // From the metadata, which is there even if the description is not.
+    let topics: BTreeMap<_, _> =
+        image.mirror_topics(&listed.mirror).map(|it| (it.id, it.partitions.len())).collect();
+    ListedMirror {
+        source: listed.source_bootstrap,
+        source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),
+        topics: topics.len(),
+        partitions: topics.values().sum(),
+        states,
+        lag_ms: active.iter().filter_map(|row| known(row.lag_ms)).max(),
+        lag_unknown: active.len() - lags.len(),
+        lag: lags.into_iter().reduce(i64::saturating_add),
+        syncs: syncs.collect(),
+        problems: abridged(problems::all(description)),
+        name: listed.mirror,
+    }
+}
+
+/// Brokers send a negative number for an unknown one.
+fn known(number: i64) -> Option<i64> {
+    (number >= 0).then_some(number)
+}

@@ -1,0 +1,240 @@
+//! `/api/records`: the latest records of a topic. What is fetched, decompressed and returned is
+//! bounded, whatever the records hold.
+
+use std::cmp::Reverse;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::Context;
+use axum::Json;
+use axum::extract::State;
+use control::{Error, ErrorKind};
+use futures_util::stream::{self, StreamExt};
+use protocol::batch::RecordBatch;
+use protocol::ids::TopicPartition;
+use protocol::record::Record;
+use raft::TopicImage;
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::query::{Parameters, checked_limit};
+use super::survey::Survey;
+use super::{Console, Reply, topics};
+use crate::admin::fetch::{FetchOptions, Isolation, Position};
+use crate::admin::offsets::OffsetSpec;
+use crate::admin::{self, Admin};
+
+const LIMIT_DEFAULT: usize = 20;
+const LIMIT_MAX: usize = 100;
+/// Partitions that are read for a whole topic, and how many at a time.
+const PARTITIONS_MAX: usize = 32;
+const PARTITIONS_AT_ONCE: usize = 4;
+const FETCH_BYTES_MAX: i32 = 1 << 20;
+/// After a full fetch, this many offsets are still read without skipping any.
+const TAIL_OFFSETS: i64 = 4;
+/// Limits a decompressed batch; a partition's older batches are not opened beyond it.
+const PLAIN_BYTES_MAX: usize = 16 << 20;
+/// What is returned of a key or a value, and of those of a header.
+const SHOWN_BYTES_MAX: usize = 4_096;
+const HEADER_BYTES_MAX: usize = 256;
+const HEADERS_MAX: usize = 20;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct RecordQuery {
+    topic: String,
+    /// By default the first 32, merged by timestamp.
+    partition: Option<i32>,
+    /// 20 by default, 100 at most. Fewer are returned if they are large or far apart.
+    limit: Option<usize>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct RecordList {
+    /// The number of the topic's partitions.
+    partitions: usize,
+    partitions_read: usize,
+    /// Newest first. Those of aborted transactions are among them.
+    records: Vec<ListedRecord>,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListedRecord {
+    partition: i32,
+    offset: i64,
+    timestamp_ms: i64,
+    key: Option<Excerpt>,
+    value: Option<Excerpt>,
+    /// The first 20.
+    headers: Vec<ListedHeader>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListedHeader {
+    name: String,
+    value: Option<Excerpt>,
+}
+
+/// The first 4,096 bytes of a key or value, or the first 256 of a header.
+#[derive(Serialize, ToSchema)]
+struct Excerpt {
+    text: String,
+    /// `utf-8` or `hex`.
+    encoding: &'static str,
+    /// The full length.
+    bytes: usize,
+    truncated: bool,
+}
+
+/// Reads the latest records of a topic or partition.
+#[utoipa::path(get, path = "/api/records", operation_id = "records", params(RecordQuery),
+    responses(
+        (status = 200, description = "The records", body = RecordList),
+        (status = "default", description = "Why it failed", body = Error),
+    )
+)]
+pub async fn latest(
+    console: State<Console>,
+    Parameters(query): Parameters<RecordQuery>,
+) -> Reply<RecordList> {
+    let limit = checked_limit(query.limit, LIMIT_DEFAULT, LIMIT_MAX)?;
+    let survey = Survey::begin(&console).await?;
+    let topic = survey.topic(&query.topic)?;
+    let partitions = selected(topic, query.partition)?;
+    let (starts, ends) = tokio::join!(
+        survey.offsets(&partitions, OffsetSpec::Earliest),
+        survey.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)),
+    );
+    // Every other offset may be a transaction's marker.
+    let window = i64::try_from(2 * limit).unwrap_or(i64::MAX);
+    let mut reads = Vec::new();
+    for (leader, led) in survey.by_leader(&partitions) {
+        for at in led {
+            let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
+            let offsets = (end - window).max(*start)..*end;
+            let position = Position { partition: at.clone(), topic_id: topic.id, offset: 0 };
+            let read = Box::pin(read(&survey.admin, leader, position, offsets, limit));
+            reads.push(survey.ask(format!("the records of {at}"), read));
+        }
+    }
+    let (mut records, mut partitions_read) = (Vec::new(), 0);
+    let mut reads = stream::iter(reads).buffer_unordered(PARTITIONS_AT_ONCE);
+    while let Some(read) = reads.next().await {
+        partitions_read += usize::from(read.is_some());
+        records.extend(read.unwrap_or_default());
+        if partitions.len() > 1 {
+            records.sort_by_key(|it| Reverse((it.timestamp_ms, it.offset, it.partition)));
+            records.truncate(limit);
+        }
+    }
+    let (partitions, problems) = (topic.partitions.len(), survey.problems());
+    Ok(Json(RecordList { partitions, partitions_read, records, problems }))
+}
+
+fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition>, Error> {
+    let mut all = topics::partitions(topic);
+    let Some(index) = index else { return Ok(all.take(PARTITIONS_MAX).collect()) };
+    let unknown = format!("there is no partition {}-{index}", topic.name);
+    let found =
+        all.find(|at| at.partition.0 == index).ok_or(ErrorKind::NoMatch.because(unknown))?;
+    Ok(vec![found])
+}
+
+/// The last `limit` records among `offsets`, newest first.
+async fn read(
+    admin: &Admin,
+    leader: i32,
+    mut position: Position,
+    offsets: Range<i64>,
+    limit: usize,
+) -> anyhow::Result<Vec<ListedRecord>> {
+    let options = FetchOptions {
+        isolation: Isolation::Uncommitted,
+        wait: Duration::ZERO,
+        bytes_max: FETCH_BYTES_MAX,
+        partition_bytes_max: FETCH_BYTES_MAX,
+    };
+    let mut batches = VecDeque::new();
+    position.offset = offsets.start;
+    while position.offset < offsets.end {
+        let results = admin.fetch(leader, std::slice::from_ref(&position), options).await?;
+        let fetched = admin::only(&position.partition.topic, results)?.1?;
+        if fetched.next_offset == position.offset {
+            break;
+        }
+        position.offset = fetched.next_offset;
+        batches.extend(fetched.batches);
+        let left = offsets.end - position.offset;
+        if left > TAIL_OFFSETS {
+            // The records are large, and the newest matter most.
+            position.offset += left / 2;
+            batches.clear();
+        }
+    }
+    let partition = position.partition.partition.0;
+    tokio::task::spawn_blocking(move || newest(partition, &batches, limit)).await?
+}
+
+fn newest(
+    partition: i32,
+    batches: &VecDeque<RecordBatch>,
+    limit: usize,
+) -> anyhow::Result<Vec<ListedRecord>> {
+    let (mut listed, mut plain_bytes) = (Vec::new(), 0);
+    for batch in batches.iter().rev() {
+        let wanted = limit - listed.len();
+        if wanted == 0 || plain_bytes > PLAIN_BYTES_MAX {
+            break;
+        }
+        let records = batch.records_within(PLAIN_BYTES_MAX);
+        let records = records.with_context(|| format!("offset {}", batch.header.base_offset))?;
+        let mut last = VecDeque::new();
+        for record in records {
+            let record = record?;
+            plain_bytes += size(&record);
+            last.push_front(record);
+            last.truncate(wanted);
+        }
+        listed.extend(last.iter().map(|record| ListedRecord::new(partition, record)));
+    }
+    Ok(listed)
+}
+
+/// About how much work a record is to decode.
+fn size(record: &Record) -> usize {
+    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, |it| it.len()) + 1;
+    let headers = record.headers.iter().map(|header| header.key.len() + length(&header.value));
+    length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+impl ListedRecord {
+    fn new(partition: i32, record: &Record) -> ListedRecord {
+        let headers = record.headers.iter().take(HEADERS_MAX).map(|header| ListedHeader {
+            name: Excerpt::new(&header.key, HEADER_BYTES_MAX).text,
+            value: header.value.as_ref().map(|value| Excerpt::new(value, HEADER_BYTES_MAX)),
+        });
+        ListedRecord {
+            partition,
+            offset: record.offset.0,
+            timestamp_ms: record.timestamp.0,
+            key: record.key.as_ref().map(|key| Excerpt::new(key, SHOWN_BYTES_MAX)),
+            value: record.value.as_ref().map(|value| Excerpt::new(value, SHOWN_BYTES_MAX)),
+            headers: headers.collect(),
+        }
+    }
+}
+
+impl Excerpt {
+    fn new(bytes: &[u8], bytes_max: usize) -> Excerpt {
+        let is_binary = |letter: char| letter.is_control() && !letter.is_ascii_whitespace();
+        let text = str::from_utf8(bytes).ok();
+        let text = text.map(|text| &text[..text.floor_char_boundary(bytes_max)]);
+        let (text, encoding) = match text.filter(|text| !text.contains(is_binary)) {
+            Some(text) => (text.to_owned(), "utf-8"),
+            None => (bytes.iter().take(bytes_max).map(|it| format!("{it:02x}")).collect(), "hex"),
+        };
+        Excerpt { text, encoding, bytes: bytes.len(), truncated: bytes.len() > bytes_max }
+    }
+}

@@ -1,0 +1,138 @@
+//! The queries behind one response. They share a deadline, and one that fails leaves a gap and a
+//! stated problem instead of failing the response.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::connection::broker::Broker;
+use actors::internal_client::{self, Routing};
+use control::{Error, ErrorKind};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use protocol::ids::TopicPartition;
+use raft::{MetadataImage, TopicImage};
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, timeout_at};
+
+use super::{CLIENT_ID, Console, take_turn};
+use crate::admin::Admin;
+use crate::admin::offsets::{OffsetSpec, Offsets};
+
+/// Time limit for all queries together.
+const DEADLINE: Duration = Duration::from_secs(3);
+/// Time limit for one request, so that a silent broker leaves time for the others.
+const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
+/// Problems that a response lists; the rest are counted.
+const PROBLEMS_MAX: usize = 20;
+
+pub struct Survey<'a> {
+    pub admin: Admin,
+    /// The broker whose view of the cluster the response shows.
+    pub broker: Arc<Broker>,
+    pub image: Arc<MetadataImage>,
+    until: Instant,
+    problems: Mutex<BTreeSet<String>>,
+    _turn: SemaphorePermit<'a>,
+}
+
+impl Survey<'_> {
+    /// For requests to particular brokers.
+    pub async fn begin(console: &Console) -> Result<Survey<'_>, Error> {
+        Survey::begin_with(console, Routing::AsAddressed, DEADLINE).await
+    }
+
+    pub async fn begin_with(
+        console: &Console,
+        routing: Routing,
+        deadline: Duration,
+    ) -> Result<Survey<'_>, Error> {
+        let _turn = take_turn(&console.shared.reads).await?;
+        let broker = best_broker(console)?;
+        let client = internal_client::client(console.chaos.cluster(), CLIENT_ID, routing);
+        let outdated = broker.host.why_not_ready().map(|why| {
+            format!("This is the view of node {}, which is {why}.", broker.host.node_id())
+        });
+        Ok(Survey {
+            admin: Admin::new(client, REQUEST_DEADLINE),
+            image: broker.host.image(),
+            broker,
+            until: Instant::now() + deadline,
+            problems: Mutex::new(outdated.into_iter().collect()),
+            _turn,
+        })
+    }
+
+    /// The result of a query. If there is none in time, a problem says that `what` is missing.
+    pub async fn ask<T, E: Display>(
+        &self,
+        what: impl Display,
+        query: impl Future<Output = Result<T, E>>,
+    ) -> Option<T> {
+        match timeout_at(self.until, Box::pin(query)).await {
+            Ok(Ok(result)) => return Some(result),
+            Ok(Err(error)) => self.report(format!("Cannot read {what}: {error:#}")),
+            Err(_) => self.report(format!("Cannot read {what}: no response in time.")),
+        }
+        None
+    }
+
+    pub fn report(&self, problem: String) {
+        self.problems.lock().insert(problem);
+    }
+
+    pub fn problems(&self) -> Vec<String> {
+        abridged(self.problems.lock().iter().cloned().collect())
+    }
+
+    pub fn topic(&self, name: &str) -> Result<&TopicImage, Error> {
+        let unknown = || ErrorKind::NoMatch.because(format!("there is no topic '{name}'"));
+        self.image.topics.by_name(name).map(Arc::as_ref).ok_or_else(unknown)
+    }
+
+    /// Groups partitions by their leader, and reports those without one.
+    pub fn by_leader<'p>(
+        &self,
+        partitions: &'p [TopicPartition],
+    ) -> BTreeMap<i32, Vec<&'p TopicPartition>> {
+        let mut by_leader: BTreeMap<i32, Vec<&TopicPartition>> = BTreeMap::new();
+        for partition in partitions {
+            let topic = self.image.topics.by_name(&partition.topic);
+            let found = topic.and_then(|topic| topic.partitions.get(&partition.partition));
+            match found.map(|found| found.leader) {
+                Some(Some(leader)) => by_leader.entry(leader.0).or_default().push(partition),
+                Some(None) => {
+                    self.report(format!("Topic {} has offline partitions.", partition.topic));
+                }
+                None => {}
+            }
+        }
+        by_leader
+    }
+
+    /// The offsets of those partitions whose leader responds.
+    pub async fn offsets(&self, partitions: &[TopicPartition], spec: OffsetSpec) -> Offsets {
+        let (by_leader, mut queries) = (self.by_leader(partitions), Vec::new());
+        for (leader, led) in &by_leader {
+            let query = Box::pin(self.admin.offsets_at(*leader, led, spec));
+            queries.push(self.ask(format!("the offsets on node {leader}"), query));
+        }
+        join_all(queries).await.into_iter().flatten().flatten().collect()
+    }
+}
+
+/// The first problems, and a sentence on the rest.
+pub fn abridged(problems: Vec<String>) -> Vec<String> {
+    let more = problems.len().saturating_sub(PROBLEMS_MAX);
+    let more = (more > 0).then(|| format!("There are {more} more problem(s)."));
+    problems.into_iter().take(PROBLEMS_MAX).chain(more).collect()
+}
+
+/// The broker that the console works through.
+pub fn best_broker(console: &Console) -> Result<Arc<Broker>, Error> {
+    internal_client::best_broker(console.chaos.cluster()).ok_or_else(|| {
+        let why = "no broker is running in this process: start one, or use another's console";
+        ErrorKind::Failed.because(why)
+    })
+}

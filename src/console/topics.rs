@@ -1,0 +1,234 @@
+//! `/api/topics` and `/api/topic`: leaders and settings from the metadata, and offsets and sizes
+//! from the leaders of the partitions on the page.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use control::Error;
+use futures_util::future::join_all;
+use protocol::ids::{NodeId, PartitionIndex, TopicPartition};
+use protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use raft::{PartitionImage, TopicImage};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use super::query::{Filter, Named, Paging, Parameters};
+use super::survey::Survey;
+use super::{Console, Reply};
+use crate::admin::fetch::Isolation;
+use crate::admin::offsets::{OffsetSpec, by_topic};
+use crate::admin::{self, Admin};
+
+/// Bytes by partition.
+type Sizes = BTreeMap<TopicPartition, i64>;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct Internal {
+    /// Whether to list internal topics too.
+    internal: Option<bool>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct TopicList {
+    total: usize,
+    topics: Vec<ListedTopic>,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ListedTopic {
+    name: String,
+    internal: bool,
+    partitions: usize,
+    replication_factor: i16,
+    offline: usize,
+    under_replicated: usize,
+    /// Of the leaders' logs; null if any is unknown.
+    size_bytes: Option<i64>,
+    /// The mirror that it belongs to.
+    mirror: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub struct TopicDetails {
+    name: String,
+    id: String,
+    internal: bool,
+    mirror: Option<String>,
+    /// The number of its partitions.
+    total: usize,
+    partitions: Vec<PartitionDetails>,
+    settings: Vec<TopicSetting>,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct PartitionDetails {
+    partition: i32,
+    leader: Option<i32>,
+    leader_epoch: i32,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+    start_offset: Option<i64>,
+    /// The high watermark.
+    end_offset: Option<i64>,
+    /// Of the leader's log.
+    size_bytes: Option<i64>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct TopicSetting {
+    name: String,
+    /// Null for a secret.
+    value: Option<String>,
+    /// False if it is set on the topic.
+    is_default: bool,
+    sensitive: bool,
+}
+
+/// Lists topics by name.
+#[utoipa::path(get, path = "/api/topics", operation_id = "topics",
+    params(Internal, Filter, Paging),
+    responses(
+        (status = 200, description = "A page of topics", body = TopicList),
+        (status = "default", description = "Why it failed", body = Error),
+    )
+)]
+pub async fn list(
+    console: State<Console>,
+    Parameters(Internal { internal }): Parameters<Internal>,
+    Parameters(filter): Parameters<Filter>,
+    Parameters(paging): Parameters<Paging>,
+) -> Reply<TopicList> {
+    let (survey, matches) = (Survey::begin(&console).await?, filter.matcher());
+    let is_listed =
+        |name: &str| matches(name) && (internal == Some(true) || !raft::is_internal(name));
+    let (total, page) =
+        paging.page(survey.image.topics.iter_by_name().filter(|topic| is_listed(&topic.name)))?;
+    let all: Vec<TopicPartition> = page.iter().flat_map(|topic| partitions(topic)).collect();
+    let sizes = sizes(&survey, &all).await;
+    let topics = page.into_iter().map(|topic| {
+        let count = |is: fn(&PartitionImage) -> bool| {
+            topic.partitions.values().filter(|partition| is(partition)).count()
+        };
+        ListedTopic {
+            name: topic.name.to_string(),
+            internal: raft::is_internal(&topic.name),
+            partitions: topic.partitions.len(),
+            replication_factor: topic.replication_factor(),
+            offline: count(|partition| partition.leader.is_none()),
+            under_replicated: count(is_under_replicated),
+            size_bytes: partitions(topic).map(|partition| sizes.get(&partition)).sum(),
+            mirror: mirror(topic),
+        }
+    });
+    Ok(Json(TopicList { total, topics: topics.collect(), problems: survey.problems() }))
+}
+
+/// Describes a topic: its settings, and a page of its partitions.
+#[utoipa::path(get, path = "/api/topic", operation_id = "topic", params(Named, Paging), responses(
+    (status = 200, description = "The topic", body = TopicDetails),
+    (status = "default", description = "Why it failed", body = Error),
+))]
+pub async fn describe(
+    console: State<Console>,
+    Parameters(Named { name }): Parameters<Named>,
+    Parameters(paging): Parameters<Paging>,
+) -> Reply<TopicDetails> {
+    let survey = Survey::begin(&console).await?;
+    let topic = survey.topic(&name)?;
+    let (total, page) = paging.page(partitions(topic))?;
+    let (starts, ends, sizes) = tokio::join!(
+        survey.offsets(&page, OffsetSpec::Earliest),
+        survey.offsets(&page, OffsetSpec::Latest(Isolation::Uncommitted)),
+        sizes(&survey, &page),
+    );
+    let partitions = page.iter().map(|at| {
+        let partition = &topic.partitions[&at.partition];
+        PartitionDetails {
+            partition: at.partition.0,
+            leader: partition.leader.map(|leader| leader.0),
+            leader_epoch: partition.leader_epoch.0,
+            replicas: node_ids(&partition.replicas),
+            isr: node_ids(&partition.isr),
+            start_offset: starts.get(at).copied(),
+            end_offset: ends.get(at).copied(),
+            size_bytes: sizes.get(at).copied(),
+        }
+    });
+    Ok(Json(TopicDetails {
+        id: topic.id.to_string(),
+        internal: raft::is_internal(&name),
+        mirror: mirror(topic),
+        total,
+        partitions: partitions.collect(),
+        settings: settings(&survey, &name),
+        problems: survey.problems(),
+        name,
+    }))
+}
+
+/// Whether it has a leader, but not all replicas in sync.
+pub fn is_under_replicated(partition: &PartitionImage) -> bool {
+    partition.leader.is_some() && partition.isr.len() < partition.replicas.len()
+}
+
+pub fn node_ids(nodes: &[NodeId]) -> Vec<i32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
+pub fn partitions(topic: &TopicImage) -> impl Iterator<Item = TopicPartition> {
+    let at =
+        |index: &PartitionIndex| TopicPartition { topic: topic.name.clone(), partition: *index };
+    topic.partitions.keys().map(at)
+}
+
+fn mirror(topic: &TopicImage) -> Option<String> {
+    topic.mirror.as_ref().map(|it| it.mirror.to_string())
+}
+
+fn settings(survey: &Survey<'_>, topic: &str) -> Vec<TopicSetting> {
+    let (own, of_broker) =
+        (survey.image.configs.topic_settings(topic), survey.broker.host.settings());
+    let described = config::describe_topic(own, of_broker.broker()).into_iter();
+    described
+        .map(|setting| TopicSetting {
+            is_default: setting.source != config::Source::DynamicTopic,
+            name: setting.name.into_owned(),
+            value: setting.value,
+            sensitive: setting.sensitive,
+        })
+        .collect()
+}
+
+/// The sizes of those partitions whose leader responds.
+async fn sizes(survey: &Survey<'_>, partitions: &[TopicPartition]) -> Sizes {
+    let mut queries = Vec::new();
+    for (leader, led) in survey.by_leader(partitions) {
+        let query = Box::pin(sizes_at(&survey.admin, leader, led));
+        queries.push(survey.ask(format!("the sizes on node {leader}"), query));
+    }
+    join_all(queries).await.into_iter().flatten().flatten().collect()
+}
+
+async fn sizes_at(admin: &Admin, broker: i32, led: Vec<&TopicPartition>) -> admin::Result<Sizes> {
+    let topics = by_topic(led.into_iter().map(|at| (at, at.partition.0)))
+        .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
+    let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+    let response: DescribeLogDirsResponse = admin.call(broker, request).await?;
+    admin::check("its logs", response.error_code, None)?;
+    let mut sizes = Sizes::new();
+    for directory in response.results {
+        admin::check(&directory.log_dir, directory.error_code, None)?;
+        for topic in directory.topics {
+            for log in topic.partitions {
+                let partition = TopicPartition::new(&topic.name, log.partition_index);
+                sizes.insert(partition, log.partition_size);
+            }
+        }
+    }
+    Ok(sizes)
+}
