@@ -34,7 +34,8 @@ export function actorsView() {
       .find((actor) => actor.path === path);
     const open = (actor) => openActor(actor, cluster, latest);
     const hint = cluster.chaos === "allowed" ? " Choose one to break it." : "";
-    const detail = trees.data && `${plural(trees.data.total, "actor")} in this process.${hint}`;
+    const where = scope(cluster) ? " in this process" : "";
+    const detail = trees.data && `${plural(trees.data.total, "actor")}${where}.${hint}`;
     return [
       heading("Actors", { detail, actions: paging.search("Filter actors") }),
       chaosNotice(cluster),
@@ -74,6 +75,11 @@ function isFresh(actor) {
   return actor.restarts > 0 && actor.uptime_ms !== null && actor.uptime_ms < FRESH_MS;
 }
 
+/** The many partitions of internal topics are left to the list, unless something is wrong. */
+function isWorthARow(actor) {
+  return !actor.path.includes("/partition/__") || actor.paused || actor.uptime_ms === null;
+}
+
 function nodeCards(actors, context) {
   const children = Map.groupBy(actors, (actor) => actor.parent);
   return h("div.nodes", (children.get(null) ?? []).map((node) => {
@@ -96,10 +102,8 @@ function nodeCards(actors, context) {
 
 /** The rows below a supervisor: `{key, actor, level, isOpen}`, or `{key, rest, level}`. */
 function visibleRows(supervisor, level, children, view) {
-  const listed = (children.get(supervisor.path) ?? []).toSorted((left, right) =>
-    PROMINENT.test(right.path) - PROMINENT.test(left.path) ||
-    left.path.includes("/__") - right.path.includes("/__") ||
-    compare(left.path, right.path));
+  const listed = (children.get(supervisor.path) ?? []).filter(isWorthARow).sort((left, right) =>
+    PROMINENT.test(right.path) - PROMINENT.test(left.path) || compare(left.path, right.path));
   const rows = listed.flatMap((actor) => {
     const opensAtFirst = level > 1 || PROMINENT.test(actor.path);
     const isOpen = actor.children > 0 ? opensAtFirst !== view.toggled.has(actor.path) : null;

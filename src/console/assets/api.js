@@ -2,9 +2,10 @@
 // no longer asks for it. Nothing is polled while the tab is hidden or the token is refused.
 
 import { redraw } from "./dom.js";
+import { sentence } from "./format.js";
 
 const POLL_MS = 1000;
-const READ_TIMEOUT_MS = 8000;
+const READ_TIMEOUT_MS = 12_000;
 const WRITE_TIMEOUT_MS = 90_000;
 
 /** `kind` is that of the API's errors, or "unreachable". */
@@ -70,7 +71,7 @@ async function request(url, { body, signal, timeoutMs }) {
   } catch {
     throw new ApiError("unreachable", `The response (status ${response.status}) is not JSON.`);
   }
-  if (!response.ok) throw new ApiError(result.kind, result.message);
+  if (!response.ok) throw new ApiError(result.kind, sentence(result.message ?? text));
   return result;
 }
 

@@ -105,7 +105,7 @@ function sidebar({ data, error }) {
 function disconnected({ data, error }) {
   const age = data ? ` What you see is from ${clock(data.now_ms)}.` : "";
   const title = error.kind === "unreachable" ? "Disconnected." : "Refused.";
-  return notice("bad", title, `${error.message.replace(/\.?$/, ".")}${age} Trying again…`);
+  return notice("bad", title, `${error.message}${age} Trying again…`);
 }
 
 function page() {

@@ -4,10 +4,10 @@ import { h } from "./dom.js";
 import { clock } from "./format.js";
 
 // The window grows in these steps while the history fills.
-const WINDOWS_MS = [60_000, 120_000, 300_000, 600_000];
+const WINDOWS_MS = [60_000, 120_000, 240_000, 360_000, 600_000];
 
 // Points further apart than this are not joined: nothing is known about the time between them.
-const GAP_MS = 8000;
+const GAP_MS = 12_000;
 
 // Where the pointer is, as `{title, share}` with a share of the chart's width.
 let pointer = null;

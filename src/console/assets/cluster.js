@@ -18,7 +18,7 @@ export function clusterView() {
     summary(cluster),
     h("div.columns",
       card("Records per second", { note: scope(cluster) }, recordsChart(cluster)),
-      card("Network", { note: scope(cluster) }, networkChart(cluster))),
+      card("Client traffic", { note: scope(cluster) }, trafficChart(cluster))),
     card("Nodes", {}, nodes(cluster)),
     cluster.unhealthy.length > 0 && unhealthy(cluster),
   ];
@@ -42,12 +42,17 @@ export function scope(cluster) {
   return cluster.nodes.some((node) => !node.local) ? "Of the nodes in this process" : null;
 }
 
+/** A count from the metadata, which is not known while no node of this process has any. */
+function counted(cluster, number) {
+  return cluster.cluster_id === null ? UNKNOWN : count(number);
+}
+
 function summary(cluster) {
   const running = cluster.nodes.filter((node) => stateOf(node) === "running").length;
   const unknown = cluster.nodes.filter((node) => node.state === "unknown").length;
   const hasController = cluster.controller !== null;
   const partitions = (label, number, tone) => ({
-    label, value: count(number), note: number === 1 ? "partition" : "partitions",
+    label, value: counted(cluster, number), note: number === 1 ? "partition" : "partitions",
     tone: number > 0 && tone,
   });
   return figures(
@@ -57,8 +62,10 @@ function summary(cluster) {
     { label: "Controller", value: hasController ? `Node ${cluster.controller}` : "None",
       note: plural(cluster.nodes.filter((node) => node.voter).length, "voter"),
       tone: !hasController && "bad" },
-    { label: "Topics", value: count(cluster.topics), note: plural(cluster.mirrors, "mirror") },
-    { label: "Partitions", value: count(cluster.partitions), note: "with internal ones" },
+    { label: "Topics", value: counted(cluster, cluster.topics),
+      note: cluster.mirrors > 0 && plural(cluster.mirrors, "mirror") },
+    { label: "Partitions", value: counted(cluster, cluster.partitions),
+      note: "including internal" },
     partitions("Under-replicated", cluster.under_replicated, "warn"),
     partitions("Offline", cluster.offline, "bad"));
 }
@@ -69,12 +76,13 @@ export function recordsChart(cluster, marks) {
   return chart({ title: "Records per second", series, format: compact, now, marks });
 }
 
-function networkChart(cluster) {
+function trafficChart(cluster) {
   const series = [
     { label: "Produced", points: past.bytes_in },
     { label: "Fetched", points: past.bytes_out },
   ];
-  return chart({ title: "Network", series, format: byteRate, now: cluster.now_ms, least: 1000 });
+  const now = cluster.now_ms;
+  return chart({ title: "Client traffic", series, format: byteRate, now, least: 1000 });
 }
 
 function nodes(cluster) {
@@ -87,8 +95,8 @@ function nodes(cluster) {
     ["Roles", (node) => words(roles(node).join(", "))],
     ["Address", (node) => [h("span.mono", name(node.address ?? UNKNOWN)),
       node.rack && h("p.note", name(`Rack ${node.rack}`))], "long"],
-    ["Leaders", (node) => count(node.leaders), "number"],
-    ["Replicas", (node) => count(node.replicas), "number"],
+    ["Leaders", (node) => counted(cluster, node.leaders), "number"],
+    ["Replicas", (node) => counted(cluster, node.replicas), "number"],
     ["Restarts", (node) => count(node.restarts), "number"],
     ["Uptime", (node) => duration(node.uptime_ms), "number"]);
 }

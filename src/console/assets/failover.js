@@ -28,7 +28,7 @@ async function send(mirror, action, topics) {
 
 function report({ output, notes, errors }) {
   return [
-    output.trim() && h("pre.output", { tabindex: 0 }, output.trimEnd()),
+    output.trim() && h("pre", { tabindex: 0 }, output.trimEnd()),
     notes.map((text) => notice("warn", "", text)),
     errors.map((text) => notice("bad", "", text)),
   ];

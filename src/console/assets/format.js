@@ -61,11 +61,13 @@ export function words(name) {
   return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
-/** Orders numbers by value, and names so that orders-2 comes before orders-10. */
-export function compare(left, right) {
-  if (typeof left === "string" && typeof right === "string") return COLLATOR.compare(left, right);
-  return (left ?? -1) - (right ?? -1);
+/** A message with a capital letter and a full stop. */
+export function sentence(text) {
+  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.?!]$/.test(text) ? "" : ".");
 }
+
+/** Orders names so that orders-2 comes before orders-10. */
+export const compare = COLLATOR.compare;
 
 /** Adds up what `value` returns for each item. */
 export function sum(items, value) {

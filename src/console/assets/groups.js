@@ -63,9 +63,8 @@ function groupDetails(group) {
 function summary(group) {
   const coordinator = group.coordinator === null ? UNKNOWN : `Node ${group.coordinator}`;
   return figures(
-    { label: "Lag", value: count(group.lag), note: "records" },
-    { label: "Members", value: count(group.members.length),
-      note: plural(group.total, "partition") },
+    { label: "Lag", value: count(group.lag), note: `in ${plural(group.total, "partition")}` },
+    { label: "Members", value: count(group.members.length) },
     { label: "Protocol", value: words(group.type), note: name(group.assignor ?? "") },
     { label: "Coordinator", value: coordinator });
 }

@@ -63,7 +63,13 @@ function mirrorDetails(mirrorName) {
   };
 }
 
+/** The states are missing while no broker describes the mirror in time. */
+function isUnknown(mirror) {
+  return mirror.partitions > 0 && Object.keys(mirror.states).length === 0;
+}
+
 function states(mirror) {
+  if (isUnknown(mirror)) return badge("State unknown", "warn");
   return Object.entries(mirror.states).map(([state, partitions]) =>
     badge(`${count(partitions)} ${words(state).toLowerCase()}`, toneOf(state)));
 }
@@ -76,7 +82,7 @@ function actions(mirror) {
     button(label, onclick, { kind, disabled: !isPossible || isChanging(mirror.name) });
   return [
     action("Pause", unstopped > paused, () => changeMirror(mirror.name, "pause")),
-    action("Resume", paused > 0, () => changeMirror(mirror.name, "resume")),
+    action("Resume", paused > 0 || isUnknown(mirror), () => changeMirror(mirror.name, "resume")),
     action("Fail over…", unstopped > 0, () => openFailover(mirror.name), "danger"),
   ];
 }

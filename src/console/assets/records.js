@@ -34,8 +34,12 @@ export function recordsCard(topic) {
     const note = partition === null && read < total
       ? `From ${count(read)} of ${count(total)} partitions. Enter a number to see another.`
       : "Newest first, including those of aborted transactions";
+    // New records would push away the one that the user is about to open or select.
+    const hold = () => (follow = false);
     return card("Latest records", { actions, note }, loaded(query, ({ records }) =>
-      records.length ? recordTable(records) : empty("No records", "New ones appear here.")));
+      records.length
+        ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(records))
+        : empty("No records", "New ones appear here.")));
   };
 }
 
@@ -44,12 +48,12 @@ function recordTable(records) {
     "aria-label": `Record ${record.offset} of partition ${record.partition}`,
     onclick: () => openDialog(() => recordDialog(record)),
   }, count(record.offset));
-  return h("div.records", table(records, (record) => `${record.partition} ${record.offset}`,
+  return table(records, (record) => `${record.partition} ${record.offset}`,
     ["Offset", open],
     ["Partition", (record) => record.partition],
     ["Time", (record) => dateTime(record.timestamp_ms)],
     ["Key", (record) => preview(record.key), "long"],
-    ["Value", (record) => preview(record.value), "long"]));
+    ["Value", (record) => preview(record.value), "long"]);
 }
 
 function preview(field) {

@@ -98,8 +98,9 @@ function partitionTable(partitions) {
 
 function settingsCard() {
   let filter = "";
-  const value = (setting) =>
-    setting.sensitive ? h("span.muted", "Hidden") : h("span.mono.wrapped", setting.value);
+  const value = ({ sensitive, value }) => (sensitive || !value
+    ? h("span.muted", sensitive ? "hidden" : "empty")
+    : h("span.mono.wrapped", value));
   return ({ settings }) => {
     const matching = settings.filter((setting) => setting.name.includes(filter.toLowerCase()));
     matching.sort((left, right) => left.is_default - right.is_default);
