@@ -1,0 +1,348 @@
+"""The console's page in headless Chromium. Every test also fails on a script error, a violation of
+the content security policy, a request to another origin, or an unexpected error response."""
+
+import re
+import urllib.parse
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from playwright.sync_api import expect
+
+import browser
+import harness
+import load
+
+pytestmark = pytest.mark.mirroring
+
+TOKEN = "only/for+this-test"
+HTML = '<img src="http://attacker.invalid/x" onerror="alert(1)"><script>alert(2)</script>'
+WAIT_MS = 30_000
+
+REPORT_VIOLATIONS = """addEventListener("securitypolicyviolation",
+    (event) => console.error(`${event.violatedDirective} blocked ${event.blockedURI}`))"""
+
+expect.set_options(timeout=WAIT_MS)
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    with browser.chromium() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    timing = {"broker.session.timeout.ms": 2000, "broker.heartbeat.interval.ms": 200}
+    with harness.Heliograph(nodes=3, overrides=timing) as running:
+        yield running
+
+
+@pytest.fixture
+def page(chromium):
+    """A new tab. A test adds the errors that it provokes to `page.expected_errors`."""
+    context = chromium.new_context(viewport={"width": 1280, "height": 800})
+    context.set_default_timeout(WAIT_MS)
+    tab = context.new_page()
+    tab.expected_errors = []
+    errors, origins = [], set()
+    tab.add_init_script(REPORT_VIOLATIONS)
+    tab.on("console", lambda message: message.type == "error" and errors.append(message.text))
+    tab.on("pageerror", lambda error: errors.append(error.stack))
+    tab.on("dialog", lambda dialog: (errors.append(f"alert({dialog.message})"), dialog.dismiss()))
+    tab.on("request", lambda request: origins.add(request.url.split("/")[2]))
+    yield tab
+    context.close()
+    assert [text for text in errors if not any(part in text for part in tab.expected_errors)] == []
+    assert len(origins) <= 1, origins
+
+
+def button(scope, name):
+    return scope.get_by_role("button", name=name, exact=True)
+
+
+def link(scope, name):
+    return scope.get_by_role("link", name=name, exact=True)
+
+
+def card(page, title):
+    return page.get_by_role("region", name=title, exact=True)
+
+
+def row(scope, text):
+    return scope.get_by_role("row").filter(has_text=text)
+
+
+def figure(page, label):
+    return page.locator(".figure", has=page.get_by_text(label, exact=True)).locator(".value")
+
+
+def assert_fits(page):
+    """Nothing makes the page wider than a phone or a laptop."""
+    for width in (400, 1280):
+        page.set_viewport_size({"width": width, "height": 800})
+        assert page.evaluate("document.documentElement.scrollWidth") <= width
+
+
+def produce(cluster, topic, *records):
+    """Writes records, each a dictionary of the producer's arguments, and returns the errors."""
+    errors = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+    for record in records:
+        producer.produce(topic, **record, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(30) == 0
+    return [error for error in errors if error]
+
+
+def test_leader_killed_by_keyboard_returns_on_the_timeline(cluster, page):
+    harness.create_topic(cluster, "killed", 1, [[2, 1, 3]])
+    with load.Load(cluster.bootstrap, "killed", rate=100):
+        page.goto(f"{cluster.http}/#/actors")
+        node = card(page, "Node 2")
+        leader = node.get_by_role("treeitem").filter(has_text="partition/killed-0")
+        expect(leader).to_contain_text("leader")
+        node.get_by_role("treeitem").first.focus()
+        for _ in range(node.get_by_role("treeitem").count()):
+            if leader.evaluate("item => item === document.activeElement"):
+                break
+            page.keyboard.press("ArrowDown")
+        page.keyboard.press("Enter")
+        page.keyboard.press("Tab")
+        expect(button(page.get_by_role("dialog"), "Kill")).to_be_focused()
+        page.keyboard.press("Enter")
+
+        events = card(page, "Timeline").get_by_role("listitem").filter(has_text="killed-0")
+        expect(events).to_have_text([re.compile("^Restarted"), re.compile("^Killed")])
+        expect(leader.get_by_title("1 restart")).to_be_visible()
+        expect(leader).to_contain_text("leader")
+        expect(leader).to_be_focused()
+        throughput = card(page, "Records per second")
+        expect(throughput.locator(".mark")).to_have_count(2)
+        expect(throughput.locator(".legend b")).to_have_text(re.compile("^[1-9]"))
+    assert_fits(page)
+
+
+@pytest.mark.long
+def test_crash_and_cut_are_listed_as_faults_and_undone(cluster, page):
+    harness.create_topic(cluster, "crashed", 1, [[3, 1, 2]])
+    page.goto(f"{cluster.http}/#/actors")
+    faults = card(page, "Active faults")
+    button(page, "Crash: Node 3").click()
+    expect(card(page, "Node 3")).to_contain_text("This node is down")
+
+    link(page, "Cluster").click()
+    expect(row(card(page, "Nodes"), "Node 3")).to_contain_text("Down")
+    expect(row(page, "crashed")).to_contain_text("Under-replicated")
+    assert_fits(page)
+
+    link(page, "Actors").click()
+    button(faults, "Undo node 3 is down").click()
+    expect(card(page, "Timeline")).to_contain_text(re.compile(r"Restarted[\d:]+node/3"))
+    button(page, "Cut: Node 3").click()
+    expect(faults.get_by_role("listitem")).to_have_count(4)
+    button(faults, "Undo cut 3 -> 1").click()
+    expect(faults.get_by_role("listitem")).to_have_count(3)
+    button(faults, "Undo all").click()
+    expect(faults).to_contain_text("None")
+    link(page, "Cluster").click()
+    expect(page.get_by_text("Healthy")).to_be_visible()
+
+
+def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, page):
+    with harness.Heliograph(nodes=1) as source:
+        harness.create_topic(source, "copied", 1)
+        assert produce(source, "copied", *[{"value": "before"}] * 10) == []
+        cluster.mirrors().create("standby", source.bootstrap)
+        cluster.mirrors().start("standby", "copied")
+        page.goto(f"{cluster.http}/#/mirrors")
+        expect(card(page, "Mirror standby")).to_contain_text(source.bootstrap)
+        link(page, "standby").click()
+        expect(row(page, "copied")).to_contain_text("Mirroring")
+
+        button(page, "Pause").click()
+        expect(row(page, "copied")).to_contain_text("Paused")
+        assert produce(source, "copied", *[{"value": "during"}] * 7) == []
+        expect(page.get_by_role("img", name="Lag in records 7")).to_be_visible()
+        button(page, "Resume").click()
+        expect(page.get_by_role("img", name="Lag in records 0")).to_be_visible()
+
+    button(page, "Fail over…").click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog.locator("pre")).to_contain_text("copied")
+    assert_fits(page)
+    # The dry run changed nothing, and does not count for other topics.
+    assert produce(cluster, "copied", {"value": "too early"}) != []
+    dialog.get_by_label("Topics").fill("copied")
+    expect(button(dialog, "Fail over")).to_be_disabled()
+    button(dialog, "Dry run").click()
+    button(dialog, "Fail over").click()
+    expect(dialog).to_contain_text("Failed over.")
+    button(dialog, "Done").click()
+    expect(row(page, "copied")).to_contain_text("Stopped")
+    assert produce(cluster, "copied", {"value": "after"}) == []
+
+
+def test_html_binary_and_huge_records_are_shown_as_text(cluster, page):
+    harness.create_topic(cluster, "hostile", 1, **{"retention.ms": "123456789"})
+    assert produce(cluster, "hostile",
+                   {"key": HTML, "value": HTML, "headers": [(HTML, HTML)]},
+                   {"key": "invoice\u202efdp.exe", "value": b"\xff\x00\xfe"},
+                   {"value": "W" * 500_000},
+                   {"value": '{"id":12345678901234567890,"note":"a, b"}'}) == []
+    page.goto(f"{cluster.http}/#/topics")
+    link(page, "hostile").click()
+    expect(page.locator("td[data-label='End offset']")).to_have_text("4")
+    link(page, "Settings").click()
+    expect(row(page, "123456789")).to_contain_text("retention.ms")
+    link(page, "Records").click()
+    expect(page.get_by_text(HTML, exact=True)).to_have_count(2)
+    expect(row(page, "ff00fe")).to_contain_text(r"invoice\u202efdp.exe")
+
+    dialog = page.get_by_role("dialog")
+    for offset, text in [(0, f"Header {HTML}"), (1, "ff 00 fe"), (2, "only the start is shown"),
+                         (3, '"id": 12345678901234567890, "note": "a, b"')]:
+        button(page, f"Record {offset} of partition 0").click()
+        expect(dialog).to_contain_text(text)
+        expect(page.locator("main img, main script, dialog img, dialog script")).to_have_count(0)
+        page.keyboard.press("Escape")
+        expect(button(page, f"Record {offset} of partition 0")).to_be_focused()
+    expect(page.get_by_label("Follow")).not_to_be_checked()
+    assert_fits(page)
+
+
+def test_group_with_html_in_its_names_shows_members_and_lag(cluster, page):
+    group = f"{HTML}/#?%&" + "W" * 300
+    harness.create_topic(cluster, "consumed", 1)
+    assert produce(cluster, "consumed", *[{"value": "v"}] * 9) == []
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group,
+                         "client.id": HTML, "group.protocol": "consumer",
+                         "enable.auto.commit": False, "log_level": 0})
+    try:
+        consumer.subscribe(["consumed"])
+        harness.eventually(lambda: consumer.poll(0.05) or consumer.assignment())
+        consumer.commit(offsets=[TopicPartition("consumed", 0, 2)], asynchronous=False)
+        page.goto(f"{cluster.http}/#/groups")
+        expect(link(page, group)).to_be_visible()
+        assert_fits(page)
+        link(page, group).click()
+        expect(page.get_by_role("heading", level=1)).to_have_text(group)
+        expect(figure(page, "Lag")).to_have_text("7")
+        expect(card(page, "Members").locator("td[data-label=Client]")).to_have_text(HTML)
+        expect(page.locator("main img, main script")).to_have_count(0)
+        assert_fits(page)
+    finally:
+        consumer.close()
+
+
+def test_refresh_keeps_input_focus_and_selection_and_stops_in_a_hidden_tab(cluster, page):
+    harness.create_topic(cluster, "kept-2", 1)
+    page.clock.install()
+    page.goto(f"{cluster.http}/#/topics")
+    search = page.get_by_label("Filter topics")
+    search.press_sequentially("kept")
+    expect(page.locator("tbody a")).to_have_text(["kept-2"])
+    harness.create_topic(cluster, "kept-3", 1)
+    expect(page.locator("tbody a")).to_have_text(["kept-2", "kept-3"])
+    expect(search).to_have_value("kept")
+    expect(search).to_be_focused()
+
+    link(page, "kept-2").focus()
+    link(page, "kept-2").select_text()
+    harness.create_topic(cluster, "kept-1", 1)
+    expect(page.locator("tbody a")).to_have_text(["kept-1", "kept-2", "kept-3"])
+    expect(link(page, "kept-2")).to_be_focused()
+    assert page.evaluate("getSelection().toString().trim()") == "kept-2"
+
+    # A headless tab is never really hidden.
+    set_hidden = """hidden => {
+        Object.defineProperty(document, "hidden", {value: hidden, configurable: true});
+        const original = window.fetch;
+        window.requests = 0;
+        window.fetch = (...request) => (window.requests++, original(...request));
+        document.dispatchEvent(new Event("visibilitychange"));
+    }"""
+    page.evaluate(set_hidden, True)
+    page.clock.run_for(5000)
+    assert page.evaluate("window.requests") == 0
+    with page.expect_request("**/api/topics*"):
+        page.evaluate(set_hidden, False)
+
+
+def test_wrong_token_is_refused_and_the_right_one_leaves_the_address(page):
+    page.expected_errors += ["401"]
+    with harness.Heliograph(nodes=1, overrides={"console.token": TOKEN}) as guarded:
+        page.goto(guarded.http)
+        expect(page.get_by_label("Token")).to_be_focused()
+        expect(page.get_by_role("alert")).to_have_count(0)
+        page.get_by_label("Token").fill("wrong")
+        page.keyboard.press("Enter")
+        expect(page.get_by_role("alert")).to_contain_text("Wrong token")
+        assert guarded.cluster_id not in page.content()
+        assert_fits(page)
+
+        page.get_by_label("Token").fill(TOKEN)
+        page.keyboard.press("Enter")
+        expect(page.get_by_text(guarded.cluster_id)).to_be_visible()
+        button(page, "Sign out").click()
+        expect(page.get_by_label("Token")).to_be_visible()
+
+        page.goto(f"{guarded.http}/#token={urllib.parse.quote(TOKEN, safe='')}")
+        expect(page.get_by_text(guarded.cluster_id)).to_be_visible()
+        assert "token" not in page.url
+        page.reload()
+        expect(page.get_by_text(guarded.cluster_id)).to_be_visible()
+
+
+@pytest.mark.long
+def test_empty_cluster_without_chaos_and_lost_connection_are_explained(page):
+    page.expected_errors += ["net::ERR_"]
+    with harness.Heliograph(nodes=1, overrides={"chaos.enable": "false"},
+                            arguments=["--http-port", *harness.free_ports(1)]) as plain:
+        page.goto(plain.http)
+        for view, text in [("Topics", "No topics yet"), ("Groups", "No consumer groups"),
+                           ("Mirrors", "No mirrors"), ("Actors", "Chaos is off")]:
+            link(page, view).click()
+            expect(page.get_by_text(text)).to_be_visible()
+        expect(card(page, "Node 1")).to_contain_text("log-manager")
+        expect(button(page, "Crash: Node 1")).to_have_count(0)
+
+        plain.kill()
+        expect(page.get_by_role("alert")).to_contain_text("Disconnected")
+        plain.restart()
+        expect(page.get_by_text("Live", exact=True)).to_be_visible()
+        expect(page.get_by_role("alert")).to_have_count(0)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(600)
+def test_pages_and_responses_stay_small_with_ten_thousand_partitions(page):
+    def assert_small():
+        assert page.locator("*").count() < 3000
+
+    with harness.Heliograph(nodes=3) as large:
+        for index in range(10):
+            harness.create_topic(large, f"wide-{index}", 1000, [[1 + index % 3]] * 1000)
+        page.goto(large.http)
+        expect(figure(page, "Partitions")).to_have_text("10,000")
+        link(page, "Topics").click()
+        link(page, "wide-9").click()
+        button(page, "Last").click()
+        expect(page.locator("tbody tr:last-child td:first-child")).to_have_text("999")
+        assert_small()
+        link(page, "Records").click()
+        expect(page.get_by_text("From 32 of 1,000 partitions")).to_be_visible()
+
+        link(page, "Actors").click()
+        more = card(page, "Node 1").get_by_text(re.compile(r"3,9\d\d more"))
+        expect(more).to_be_visible()
+        assert_small()
+        more.click()
+        expect(page.get_by_text(re.compile(r"1–50 of 4,0\d\d"))).to_be_visible()
+        button(page, "Back to the trees").click()
+        page.get_by_label("Filter actors").fill("wide-9-999")
+        button(page, "node/1/partition/wide-9-999").click()
+        button(page, "Kill").click()
+        expect(card(page, "Timeline")).to_contain_text("Restarted")
+
+        sizes = page.evaluate("""performance.getEntriesByType("resource")
+            .map((entry) => entry.decodedBodySize)""")
+        assert max(sizes) < 100_000
