@@ -34,6 +34,8 @@ enum Guide {
     Failover,
     /// Break a cluster on purpose, by hand or from a test.
     Chaos,
+    /// Watch and operate a cluster in a browser.
+    Console,
 }
 
 /// Prints the guide as Markdown.
@@ -46,6 +48,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
+        Guide::Console => include_str!("../guides/console.md"),
     });
     ExitCode::SUCCESS
 }
