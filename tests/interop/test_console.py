@@ -3,6 +3,7 @@ the content security policy, a request to another origin, or an unexpected error
 
 import re
 import urllib.parse
+from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -39,7 +40,8 @@ def cluster():
 
 @pytest.fixture
 def page(chromium):
-    """A new tab. A test adds the errors that it provokes to `page.expected_errors`."""
+    """A new tab. A test adds the errors that it provokes to `page.expected_errors`, and closes
+    the tab before it ends a cluster of its own."""
     context = chromium.new_context(viewport={"width": 1280, "height": 800})
     context.set_default_timeout(WAIT_MS)
     tab = context.new_page()
@@ -269,7 +271,8 @@ def test_refresh_keeps_input_focus_and_selection_and_stops_in_a_hidden_tab(clust
 
 def test_wrong_token_is_refused_and_the_right_one_leaves_the_address(page):
     page.expected_errors += ["401"]
-    with harness.Heliograph(nodes=1, overrides={"console.token": TOKEN}) as guarded:
+    settings = {"console.token": TOKEN}
+    with harness.Heliograph(nodes=1, overrides=settings) as guarded, closing(page):
         page.goto(guarded.http)
         expect(page.get_by_label("Token")).to_be_focused()
         expect(page.get_by_role("alert")).to_have_count(0)
@@ -318,7 +321,7 @@ def test_pages_and_responses_stay_small_with_ten_thousand_partitions(page):
     def assert_small():
         assert page.locator("*").count() < 3000
 
-    with harness.Heliograph(nodes=3) as large:
+    with harness.Heliograph(nodes=3) as large, closing(page):
         for index in range(10):
             harness.create_topic(large, f"wide-{index}", 1000, [[1 + index % 3]] * 1000)
         page.goto(large.http)
