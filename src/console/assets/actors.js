@@ -40,7 +40,7 @@ export function actorsView() {
       heading("Actors", { detail, actions: paging.search("Filter actors") }),
       chaosNotice(cluster),
       loaded(trees, ({ actors, undo }) => [
-        h("div.activity", throughput(cluster), timeline(), faultsCard(undo, cluster)),
+        h("div.activity", throughput(cluster), timeline(cluster), faultsCard(undo, cluster)),
         matches ? matchList(matches, view, open) : nodeCards(actors, { view, cluster, open }),
       ]),
     ];
@@ -56,12 +56,13 @@ function describe({ label, subject }) {
   return `${label} ${subject}`;
 }
 
-function timeline() {
+function timeline(cluster) {
+  const hint = cluster.chaos === "allowed" && "Kill an actor, and watch it come back.";
   const item = (event) => h("li", { key: event.key, title: describe(event) },
     h("div.inline", status(event.label, event.tone), h("time.note", clock(event.time))),
     h("span.mono.muted", name(event.subject)));
   return card("Timeline", {}, past.events.length === 0
-    ? empty("No restarts", "Kill an actor, and watch it come back.")
+    ? empty("No restarts", hint)
     : h("ol.feed.timeline", { tabindex: 0, "aria-label": "Events" }, past.events.map(item)));
 }
 

@@ -59,9 +59,9 @@ async function execute(failover) {
   failover.pending = "Failing over. Closing this dialog does not stop it.";
   const result = await send(failover.mirror, "failover", failover.dryRun.topics);
   Object.assign(failover, { result, pending: null });
-  // The user may have closed the dialog, but must still learn what was lost.
-  if (!document.querySelector("dialog .failover")) openDialog(() => failoverDialog(failover));
-  redraw();
+  // A new dialog: the user may have closed the first, but must still learn what was lost.
+  closeDialog();
+  openDialog(() => failoverDialog(failover));
 }
 
 function failoverDialog(failover) {
@@ -72,7 +72,7 @@ function failoverDialog(failover) {
       ? notice("good", "Failed over.", "Clients can now write to these topics here.")
       : notice("bad", "The failover is not complete.", "Check the states of the partitions.");
     const focus = (element) => element.focus();
-    const done = button("Done", closeDialog, { kind: "primary", key: "done", mounted: focus });
+    const done = button("Done", closeDialog, { kind: "primary", mounted: focus });
     return { title, wide: true, body: [outcome, report(result)], actions: done };
   }
   const shown = failover.dryRun?.topics === topics ? failover.dryRun : null;
