@@ -77,7 +77,7 @@ project() {
 # resolve ARTIFACTS…: downloads these lists of artifacts with their dependencies, in one run of
 # Maven, and leaves the class path of each in $staging/ARTIFACTS/classpath.
 resolve() {
-  local name scope modules= attempt
+  local name scope modules='' attempt
   "$root/scripts/setup.sh" java
   staging="$root/.kafka/staging.$$"
   trap 'rm -rf "$staging"' EXIT

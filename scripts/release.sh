@@ -30,6 +30,7 @@ case $(uname -s) in
   *) fail "only Linux and macOS are supported, not $(uname -s)" ;;
 esac
 
+processor=$(uname -m)
 all='archive wheel npm'
 [ ! -e /etc/debian_version ] || all="$all image"
 
@@ -50,7 +51,7 @@ parts=${parts:-$all}
 # Each of these leaves its package in $built, and may use the empty directory $work.
 
 build_archive() {
-  local name="heliograph-$version-$system-$(uname -m)" tool
+  local name="heliograph-$version-$system-$processor" tool
   local top="$work/$name" owner='--owner=0 --group=0'
   mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
   cp "$binary" "$top/bin"
@@ -117,7 +118,7 @@ build_npm() {
   cp "$binary" "$work/bin"
   cd "$work"
   npm pkg set "version=$version" "os[0]=$platform" "cpu[0]=$cpu"
-  mv "$(npm pack --loglevel=error)" "$built/heliograph-$version-$system-$(uname -m).npm.tgz"
+  mv "$(npm pack --loglevel=error)" "$built/heliograph-$version-$system-$processor.npm.tgz"
 }
 
 build_image() {

@@ -129,7 +129,7 @@ choose() {
 find_manager() {
   local sudo='sudo '
   [ "$EUID" -ne 0 ] || sudo=
-  manager= manager_column= install_command=
+  manager='' manager_column='' install_command=''
   if on_path apt-get; then
     manager=apt-get manager_column=2 install_command="${sudo}apt-get install"
   elif on_path dnf; then
