@@ -37,6 +37,7 @@ strip|strip|binutils|binutils||run xcode-select --install on macOS
 buildah|buildah|buildah|||
 busybox|busybox|busybox|||
 nc.openbsd|netcat from OpenBSD|netcat-openbsd|||
+newuidmap|newuidmap|uidmap|||
 certificates|CA certificates|ca-certificates|||
 promtool|promtool|||prometheus|it comes with Prometheus, https://prometheus.io/download
 '
@@ -98,7 +99,10 @@ choose() {
     archive) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
     npm) add needs strip npm ;;
-    image) add needs strip buildah busybox nc.openbsd certificates ;;
+    image)
+      add needs strip buildah busybox nc.openbsd certificates
+      [ "$EUID" -eq 0 ] || add needs newuidmap
+      ;;
     gate)
       choose rust
       choose java

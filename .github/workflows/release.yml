@@ -39,7 +39,7 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           sudo apt-get update
-          sudo apt-get install -y buildah busybox netcat-openbsd
+          sudo apt-get install -y buildah busybox netcat-openbsd uidmap
 
       - name: Build
         run: scripts/release.sh
