@@ -394,11 +394,7 @@ async fn begin(
         Err(error) => return Err(Error::Malformed { key, version, error }),
     };
     let metered = throttle.meter(&context, api, frame_bytes);
-    let started = if context.broker.host.peers.injected().rules.are_armed() {
-        Box::pin(injection::begin(context, request)).await
-    } else {
-        apis::begin(context, request).await
-    };
+    let started = injection::begin(context, request).await;
     let started = if let Some(metered) = metered { metered.wrap(started) } else { started };
     // A Produce holds its records only until this node has stored them. Other requests wait for
     // their turn, and thus for their client to read.
@@ -502,7 +498,7 @@ impl PeerService for Broker {
         let version = *request.api_key().versions().end();
         let context = RequestContext::of_peer(self, from, version).with_superseded(superseded);
         Box::pin(async move {
-            match apis::begin(context, request).await.finish().await {
+            match injection::begin(context, request).await.finish().await {
                 Answer::Response(response) => Some(response),
                 Answer::Nothing | Answer::Close => None,
             }

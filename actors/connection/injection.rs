@@ -1,4 +1,4 @@
-//! Applies injected faults to connections, and to the requests of clients.
+//! Applies injected faults to connections, to the requests of clients, and to markers.
 //!
 //! Rules are tried oldest first. An error takes the matching items out of a request and leaves the
 //! rest to later rules, then to the handler. Any other effect hits all that is left. An API with
@@ -59,11 +59,26 @@ pub(super) async fn identify(
 /// Like [`apis::begin`], with the effects of the rules that hit the request. A delay is spent
 /// here, so that the connection's later requests cannot overtake this one.
 pub(super) async fn begin(context: RequestContext, request: Request) -> StartedRequest {
+    let is_of_node = context.peer.or(context.claimed_node).is_some();
+    // Coordinators send nearly all markers, so a rule for those would otherwise never hit.
+    let is_exposed = !is_of_node || request.api_key() == ApiKey::WriteTxnMarkers;
+    if !is_exposed || !context.broker.host.peers.injected().rules.are_armed() {
+        return apis::begin(context, request).await;
+    }
+    let started = Box::pin(apply_rules(context, request));
+    if is_of_node {
+        // A delay must not hold up the other requests of a link.
+        return StartedRequest::later(async move { started.await.finish().await });
+    }
+    started.await
+}
+
+async fn apply_rules(context: RequestContext, request: Request) -> StartedRequest {
     let host = Arc::clone(&context.broker.host);
     let (rules, image) = (&host.peers.injected().rules, host.image());
     let client_id = context.client_id.as_deref().unwrap_or_default();
     let candidates = rules.candidates(request.api_key(), host.node_id(), client_id);
-    if candidates.is_empty() || context.claimed_node.is_some() {
+    if candidates.is_empty() {
         return apis::begin(context, request).await;
     }
     let rest = Some(items::spelled_out(&context, request.clone()));
