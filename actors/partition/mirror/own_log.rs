@@ -8,6 +8,7 @@ use std::time::Duration;
 use mirror::epochs::EpochEnd;
 use mirror::truncation::LogFacts;
 use protocol::batch::{self, BatchHeader, RecordBatch};
+use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use storage::{ReadMode, ReadUpTo, ReadView};
 use tokio::time::Instant;
@@ -21,13 +22,14 @@ const SEARCH_BYTES: usize = 1024 * 1024;
 pub const COUNT_TIME: Duration = Duration::from_secs(10);
 
 /// The clients' records in a part of a log: all but control records and aborted ones. Those of
-/// an open transaction count, since its commit may be acknowledged before its marker is here.
+/// an open transaction count, since its commit may be acknowledged before its marker is here. A
+/// transaction that began before that part counts as one more: it would end up aborted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LocalRecords {
     /// How many there are.
     pub count: i64,
     /// Whether there may be more, because counting them all would have taken too long, or because
-    /// this part has only the commit marker of a transaction.
+    /// of a transaction that began earlier.
     pub is_minimum: bool,
     /// The timestamps of the oldest and the newest; `None` without records.
     pub times: Option<(TimestampMs, TimestampMs)>,
@@ -46,6 +48,10 @@ impl LocalRecords {
         let (first, last) = (header.base_timestamp, header.max_timestamp);
         let (oldest, newest) = self.times.unwrap_or((first, last));
         self.times = Some((oldest.min(first), newest.max(last)));
+    }
+
+    fn add_earlier_transaction(&mut self) {
+        (self.count, self.is_minimum) = (self.count + 1, true);
     }
 }
 
@@ -116,6 +122,9 @@ fn local_records(
     let from = from.max(view.log_start());
     let (mut records, mut at) = (LocalRecords::default(), from);
     let (aborted, mut producers) = (Aborted::of(view, from), BTreeSet::new());
+    for _ in view.open_transactions().iter().filter(|open| open.first_offset < from) {
+        records.add_earlier_transaction();
+    }
     loop {
         let headers = view.headers(at)?;
         let next = headers.last().map(BatchHeader::next_offset);
@@ -127,9 +136,8 @@ fn local_records(
                 continue;
             }
             records.add(header, from);
-            // The records below `from` that this marker commits would end up aborted.
-            if is_first && header.is_control() {
-                (records.count, records.is_minimum) = (records.count + 1, true);
+            if is_first && header.is_control() && is_commit(view, header)? {
+                records.add_earlier_transaction();
             }
         }
         if records.count > 0 && Instant::now() >= until {
@@ -137,6 +145,14 @@ fn local_records(
             return Ok(records);
         }
     }
+}
+
+/// Whether a marker commits. The index of aborted transactions lacks those without records here.
+fn is_commit(view: &ReadView, marker: &BatchHeader) -> Result<bool, storage::Error> {
+    let read = view.read(marker.base_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
+    let found = batch::split(read.bytes).flatten().next();
+    let record = found.and_then(|found| ControlRecord::of_batch(&found).ok().flatten());
+    Ok(matches!(record, Some(ControlRecord::EndTransaction { end: TransactionEnd::Commit, .. })))
 }
 
 /// Calls `visit` for each batch that ends above `from`. Stops at the log's end, and where it is

@@ -3,12 +3,14 @@
 //!
 //! 1. Start the topics so that nothing may be cut. They take no writes from then on, and a
 //!    partition that would have to cut becomes FAILED with all its records.
-//! 2. Save the records of those partitions, from the offset of the cut to the end of the log.
+//! 2. Save the records that those partitions would lose.
 //! 3. Once the file is on disk, start the same topics so that the records may be cut.
 //!
-//! If the records cannot be saved, the topics are stopped again, and so writable as before.
+//! If the records cannot be saved, the topics are stopped again, and so writable as before. Those
+//! with an open transaction are not: a stop aborts it, even if its commit was acknowledged.
 
 mod file;
+mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,6 +20,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use mirror::MirroringState;
 
 use self::file::ExportFile;
+use self::lost::LostRecords;
 use super::admin::{LocalRecordsPolicy, MirrorAdmin, TopicOutcome, TopicRequest};
 use super::plan::TopicArguments;
 use super::render::PartitionRow;
@@ -30,6 +33,8 @@ use crate::cli::topic::{Isolation, PartitionReader, Topic};
 const COMPARISON_DEADLINE: Duration = Duration::from_secs(60);
 /// How long the second start may take to reach every partition.
 const CUT_DEADLINE: Duration = Duration::from_secs(30);
+/// How long a topic may take to report its open transactions after a failure.
+const CHECK_DEADLINE: Duration = Duration::from_secs(10);
 /// Polling interval for states.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Interval between lines of progress.
@@ -58,7 +63,6 @@ pub async fn start(
         rows: admin.describe(Some(mirror)).await?,
     };
     let cuts: Cuts = previews.into_iter().map(|one| (one.outcome.topic, one.cuts)).collect();
-    check_no_open_transactions(admin, &cuts).await?;
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     if succeeded(&outcomes).is_empty() {
         return Ok(start::outcome(mirror, request.topics, &outcomes));
@@ -72,7 +76,7 @@ pub async fn start(
         saved = save(admin, mirror, &written, &cuts, file) => saved,
         () = interrupt.received() => Err(anyhow!("interrupted")),
     };
-    let (records, blocked) = match saved {
+    let Saved { records, open, blocked } = match saved {
         Ok(saved) => saved,
         Err(error) => {
             let to_stop = before.started(&outcomes, was_stopped);
@@ -82,25 +86,13 @@ pub async fn start(
     let mut outcome = start::outcome(mirror, request.topics, &outcomes);
     let saved = format!("Saved {records} record(s) to {}\n", path.display());
     outcome.output.insert_str(0, &saved);
+    if open > 0 {
+        outcome.notes.push(format!(
+            "{open} of them belong to open transactions, which may never have been committed."
+        ));
+    }
     outcome.failures.extend(cut(admin, mirror, &blocked).await?);
     Ok(outcome)
-}
-
-/// No marker reaches a started partition, so records behind an open transaction could not be read.
-async fn check_no_open_transactions(admin: &MirrorAdmin, cuts: &Cuts) -> Result<()> {
-    for (name, cuts) in cuts.iter().filter(|(_, cuts)| !cuts.is_empty()) {
-        let topic = Topic::open(admin.client(), name).await?;
-        for &partition in cuts.keys() {
-            let end = topic.end(partition, Isolation::Uncommitted).await?;
-            if topic.end(partition, Isolation::Committed).await? < end {
-                bail!(
-                    "nothing was started: a transaction is open in {name}-{partition}. Try again \
-                     once it has ended or timed out; if the topic is FAILED, --stop aborts it"
-                );
-            }
-        }
-    }
-    Ok(())
 }
 
 /// The cluster before the first start.
@@ -128,41 +120,60 @@ impl Before {
     }
 }
 
-/// Saves what partitions have to cut, and returns the number of records and those partitions.
+/// What is in the file.
+struct Saved {
+    records: u64,
+    /// How many of them belong to open transactions.
+    open: u64,
+    /// The partitions that have to cut them.
+    blocked: Vec<PartitionRow>,
+}
+
+/// Saves what partitions have to cut.
 async fn save(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[String],
     cuts: &Cuts,
     mut file: ExportFile,
-) -> Result<(u64, Vec<PartitionRow>)> {
+) -> Result<Saved> {
     let blocked = blocked(admin, mirror, topics).await?;
+    let (total, mut open) = (i64::try_from(blocked.len())?, 0);
     let mut progress = Progress::new("saved", LINE_PERIOD, |line| eprint!("{line}"));
     for (row, done) in blocked.iter().zip(0..) {
         let (name, partition) = (&row.topic, row.partition);
         let topic = Topic::open(admin.client(), name).await?;
         let cut = cuts.get(name).and_then(|cuts| cuts.get(&partition)).copied();
         // Without a cut so far, only writes since then can be in the way.
-        let from = cut.unwrap_or(row.last_mirrored_offset + 1).max(topic.start(partition).await?);
+        let from = cut.unwrap_or(row.last_mirrored_offset + 1);
         let end = topic.end(partition, Isolation::Uncommitted).await?.max(row.destination_offset);
-        let mut reader = PartitionReader::new(&topic, partition, from..end, Isolation::Committed);
+        let show = |next| {
+            let text = format!("looking for transactions in {name}-{partition}: {next} of {end}");
+            progress.show(done, total, &text);
+        };
+        let lost = LostRecords::find(&topic, partition, from..end, show).await?;
+        let mut reader =
+            PartitionReader::new(&topic, partition, lost.range.clone(), Isolation::Uncommitted);
         while let Some(batch) = reader.next().await? {
+            let Some(first) = lost.first_in(&batch.header) else { continue };
             batch.verify_crc()?;
+            let is_open = lost.is_open(&batch.header);
             for record in batch.records()? {
                 let record = record?;
-                if record.offset.0 >= from {
+                if record.offset.0 >= first {
                     file.write(name, partition, &record)?;
+                    open += u64::from(is_open);
                 }
             }
             let next = batch.header.next_offset().0;
             let text = format!("{} records; {name}-{partition}: {next} of {end}", file.records());
-            progress.show(done, i64::try_from(blocked.len())?, &text);
+            progress.show(done, total, &text);
         }
     }
     progress.finish();
     let records = file.records();
     file.finish()?;
-    Ok((records, blocked))
+    Ok(Saved { records, open, blocked })
 }
 
 /// Waits until every partition has compared its log, and returns those that would have to cut.
@@ -197,13 +208,37 @@ fn is_blocked(row: &PartitionRow) -> bool {
     row.is(MirroringState::Failed) && row.attempt < 0
 }
 
-/// Makes the topics writable again after a failure.
+/// Whether a transaction is open in a partition that has a leader.
+async fn has_open_transaction(admin: &MirrorAdmin, name: &str) -> Result<bool> {
+    let topic = Topic::open(admin.client(), name).await?;
+    for partition in topic.partitions() {
+        let end = topic.end(partition, Isolation::Uncommitted).await?;
+        if topic.end(partition, Isolation::Committed).await? < end {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Makes the topics writable again after a failure, unless that would abort a transaction.
 async fn go_back(
     admin: &MirrorAdmin,
     mirror: &str,
-    topics: Vec<String>,
-    error: anyhow::Error,
+    started: Vec<String>,
+    mut error: anyhow::Error,
 ) -> anyhow::Error {
+    let mut topics = Vec::new();
+    for name in started {
+        let is_open = tokio::time::timeout(CHECK_DEADLINE, has_open_transaction(admin, &name));
+        if matches!(is_open.await, Ok(Ok(false))) {
+            topics.push(name);
+        } else {
+            error = error.context(format!(
+                "{name} stays read-only, because a transaction may be open in it (export again, \
+                 or run --stop, which aborts it)"
+            ));
+        }
+    }
     let names = topics.join(", ");
     let topics = TopicArguments { literals: topics, patterns: Vec::new() };
     if topics.literals.is_empty() {

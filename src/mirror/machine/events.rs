@@ -61,6 +61,11 @@ impl ControllerRecord {
     pub(crate) fn has_stop(&self) -> bool {
         self.nothing_mirrored || self.last_mirror_epoch != LeaderEpoch::NONE
     }
+
+    /// Whether clients could ever write to the log.
+    pub(crate) fn was_writable(&self) -> bool {
+        !self.mirrored_before || self.has_stop()
+    }
 }
 
 /// Changes of leadership, of the desired state and of the controller's record.

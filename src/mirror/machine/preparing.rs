@@ -40,6 +40,8 @@ pub enum PreparingStep {
         to: Offset,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
+        /// Whether a transaction that may have begun here is open.
+        has_open_transaction: bool,
     },
     /// The truncation of the log.
     Truncating {
@@ -117,9 +119,15 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             go(context, PreparingStep::AskingSource { log })
         }
         (
-            PreparingStep::CountingLocalRecords { to, source_epoch },
+            PreparingStep::CountingLocalRecords { to, source_epoch, has_open_transaction },
             LogEvent::LocalRecords { records, is_minimum },
-        ) => on_local_records(context, to, source_epoch, records, is_minimum),
+        ) => {
+            // The operator may have accepted the loss meanwhile.
+            if records == 0 || !context.lead.record.keeps_local_records {
+                return go(context, PreparingStep::Truncating { to, source_epoch });
+            }
+            failed::for_good(context, refusal(records, is_minimum, has_open_transaction))
+        }
         (
             PreparingStep::Truncating { source_epoch, .. },
             LogEvent::Truncated { log_end, records_cut, starts_over },
@@ -145,23 +153,17 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
     }
 }
 
-fn on_local_records(
-    context: Box<Context>,
-    to: Offset,
-    source_epoch: LeaderEpoch,
-    records: i64,
-    is_minimum: bool,
-) -> Outcome {
-    // The operator may have accepted the loss meanwhile.
-    if records == 0 || !context.lead.record.keeps_local_records {
-        return go(context, PreparingStep::Truncating { to, source_epoch });
-    }
+/// Why local records keep the partition from starting, and the ways out.
+fn refusal(records: i64, is_minimum: bool, has_open_transaction: bool) -> String {
     let at_least = if is_minimum { "at least " } else { "" };
-    let reason = format!(
+    let warning = match has_open_transaction {
+        true => "; both abort an open transaction whose commit may have been acknowledged",
+        false => "",
+    };
+    format!(
         "{at_least}{records} record(s) that the source does not have would be cut: --stop makes \
-         the topic writable again, --start with --discard-local-records cuts them"
-    );
-    failed::for_good(context, reason)
+         the topic writable again, --start with --discard-local-records cuts them{warning}"
+    )
 }
 
 pub(super) fn on_source(
@@ -230,10 +232,14 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
 }
 
 fn cut(context: Box<Context>, log: &LogFacts, source_epoch: LeaderEpoch, to: Offset) -> Outcome {
-    let step = if to >= log.end {
+    let record = &context.lead.record;
+    // Its commit may be acknowledged, and no marker gets here any more. The source has aborted it.
+    let has_open_transaction = record.was_writable() && !log.open_transactions.is_empty();
+    let may_lose_records = has_open_transaction || (to < log.end && !log.is_empty());
+    let step = if record.keeps_local_records && may_lose_records {
+        PreparingStep::CountingLocalRecords { to, source_epoch, has_open_transaction }
+    } else if to >= log.end {
         PreparingStep::AwaitingFollowers { end: log.end, cut: 0, starts_over: false, source_epoch }
-    } else if context.lead.record.keeps_local_records && !log.is_empty() {
-        PreparingStep::CountingLocalRecords { to, source_epoch }
     } else {
         PreparingStep::Truncating { to, source_epoch }
     };
