@@ -81,6 +81,7 @@ pub struct Host {
     settings: ArcSwap<Settings>,
     image: ArcSwap<MetadataImage>,
     image_version: AtomicU64,
+    names_version: AtomicU64,
     /// Not a watch channel: that wakes its waiters in random order, so no simulation would repeat.
     image_changed: Notify,
     subscribers: RwLock<BTreeMap<Part, Subscriber>>,
@@ -143,6 +144,7 @@ impl Host {
             settings: ArcSwap::from_pointee(settings),
             image: ArcSwap::from_pointee(MetadataImage::default()),
             image_version: AtomicU64::new(0),
+            names_version: AtomicU64::new(0),
             image_changed: Notify::new(),
             subscribers: RwLock::default(),
             consensus: ArcSwapOption::empty(),
@@ -187,9 +189,15 @@ impl Host {
             }
         }
         delta.brokers.iter().for_each(|broker| self.update_address(&image, *broker));
+        let has_other_names = !delta.topics.is_empty()
+            || !delta.removed_topics.is_empty()
+            || !Arc::ptr_eq(&image.acls, &self.image.load().acls);
         // Store settings and addresses first: tasks woken by the new image must see them.
         self.image.store(image);
         self.image_version.store(version, Ordering::Release);
+        if has_other_names {
+            self.names_version.store(version, Ordering::Release);
+        }
         self.image_changed.notify_waiters();
         self.notify_subscribers(delta);
     }
@@ -231,6 +239,11 @@ impl Host {
     /// The Raft index of the last entry in the image.
     pub fn image_version(&self) -> u64 {
         self.image_version.load(Ordering::Acquire)
+    }
+
+    /// The version of the last image in which topics came or went, or ACLs changed.
+    pub fn names_version(&self) -> u64 {
+        self.names_version.load(Ordering::Acquire)
     }
 
     /// Waits until the image satisfies `wanted`. Returns false after `deadline`.

@@ -84,6 +84,10 @@ async fn begin(
     marker: EndTransactionMarker,
     guard: TransactionGuard,
 ) -> Result<BoxFuture<'static, ErrorCode>, ErrorCode> {
+    // No transaction writes to the other internal topics, and their logs have a single writer.
+    if raft::is_internal(topic) && topic != raft::CONSUMER_OFFSETS {
+        return Err(ErrorCode::InvalidTopicException);
+    }
     let image = broker.host.image();
     let topic_id = image.topics.id_of(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let id = TopicIdPartition { topic_id, partition };

@@ -50,17 +50,21 @@ impl TransactionMetadata for CurrentImage {
         role.is_some_and(|role| role.is_read_only())
     }
 
-    fn stopped_at(&self, at: &TopicPartition) -> TimestampMs {
+    fn truncations(&self, at: &TopicPartition) -> i32 {
         let image = self.0.image();
         let topic = image.topics.by_name(&at.topic);
         let partition = topic.and_then(|topic| topic.partitions.get(&at.partition));
-        partition.map_or(TimestampMs::NONE, |found| found.history.stopped_at)
+        partition.map_or(0, |found| found.history.last_truncation())
     }
 }
 
 impl ClusterMetadata for CurrentImage {
     fn version(&self) -> i64 {
         self.0.image_version().cast_signed()
+    }
+
+    fn names_version(&self) -> i64 {
+        self.0.names_version().cast_signed()
     }
 
     fn topic(&self, name: &str) -> Option<(Uuid, i32)> {

@@ -7,6 +7,7 @@
 //!
 //! Below `min.insync.replicas` the high watermark stands still, perhaps below acknowledged
 //! records. The whole log is then loaded without waiting, so that offsets can still be fetched.
+//! Not so for transactions: markers must never follow from an outcome that may yet be lost.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,7 +123,7 @@ async fn try_load<M: ShardMachine>(
     let (shared, view) = wait_until_leader(source).await;
     let (incarnation, serving) = (view.incarnation(), view.serving());
     let end = view.log_end();
-    wait_until_committed(&source.host, &shared, &view, end, serving).await;
+    wait_until_committed::<M>(&source.host, &shared, &view, end, serving).await;
     let started = Instant::now();
     let mut machine = Box::new(M::start(&source.host));
     let mut offset = view.log_start();
@@ -172,9 +173,9 @@ async fn wait_until_leader(source: &LoadSource) -> (Arc<PartitionShared>, Arc<Re
     }
 }
 
-/// Waits until the high watermark has reached `end` or cannot advance, or the partition's role or
-/// epoch changes.
-async fn wait_until_committed(
+/// Waits until the high watermark has reached `end`, or the partition's role or epoch changes.
+/// Some machines load as soon as it cannot advance.
+async fn wait_until_committed<M: ShardMachine>(
     host: &Host,
     shared: &Arc<PartitionShared>,
     view: &ReadView,
@@ -188,7 +189,7 @@ async fn wait_until_committed(
         subscription.wait_from(last);
         if view.high_watermark() >= end
             || view.serving() != serving
-            || is_under_min_isr(host, &host.image(), shared.id())
+            || (M::LOADS_UNDER_MIN_ISR && is_under_min_isr(host, &host.image(), shared.id()))
         {
             return;
         }

@@ -41,7 +41,8 @@ pub struct MarkerSender {
 enum Destination {
     Leader(NodeId),
     NoLeader,
-    /// The partition was deleted, or a mirror writes it now.
+    /// The partition was deleted, or a mirror writes it now. A start counts the transaction that
+    /// this leaves open among the local records.
     Nowhere,
 }
 
@@ -63,7 +64,7 @@ impl MarkerSender {
         MarkerSender { host, batcher: Batcher::default() }
     }
 
-    /// Returns once no partition needs its marker any more.
+    /// Returns once no partition needs its marker any more; never if one knows a later coordinator.
     pub async fn write(&self, markers: Markers, coordinator_epoch: LeaderEpoch) {
         let marker = WritableTxnMarker {
             producer_id: markers.producer_id.0,
@@ -95,6 +96,14 @@ impl MarkerSender {
             // A later epoch there means that the marker was written before.
             if matches!(code, ErrorCode::None | ErrorCode::InvalidProducerEpoch) {
                 return;
+            }
+            if code == ErrorCode::TransactionCoordinatorFenced {
+                tracing::warn!(
+                    %producer_id, partition = %at, coordinator_epoch = marker.coordinator_epoch,
+                    "a transaction marker was refused, because the partition knows a later \
+                     coordinator: leaving the transaction to the next leader of its state"
+                );
+                return std::future::pending().await;
             }
             if !backoff.wait().await {
                 backoff = Backoff::until(Instant::now() + WARN_EVERY);

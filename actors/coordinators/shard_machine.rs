@@ -25,6 +25,9 @@ pub trait ShardMachine:
     /// Which kind of shard runs it.
     const KIND: ShardKind;
 
+    /// Whether it loads records above a high watermark that cannot advance.
+    const LOADS_UNDER_MIN_ISR: bool = true;
+
     /// An empty state machine with this node's settings.
     fn start(host: &Arc<Host>) -> Self;
 
@@ -97,6 +100,7 @@ impl ShardMachine for MirrorStateMachine {
 
 impl ShardMachine for TransactionMachine {
     const KIND: ShardKind = ShardKind::Transaction;
+    const LOADS_UNDER_MIN_ISR: bool = false;
 
     fn start(host: &Arc<Host>) -> TransactionMachine {
         let config = &host.config.transactions;

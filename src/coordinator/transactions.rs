@@ -47,8 +47,8 @@ pub trait TransactionMetadata: Debug + Send {
     /// Whether a mirror writes the partition, so that local transactions cannot.
     fn is_read_only(&self, partition: &TopicPartition) -> bool;
 
-    /// The wall time at which a mirror last stopped writing the partition; `NONE` if none has.
-    fn stopped_at(&self, partition: &TopicPartition) -> TimestampMs;
+    /// How often mirrors have truncated the partition. A stop counts as a truncation.
+    fn truncations(&self, partition: &TopicPartition) -> i32;
 }
 
 /// The broker's settings for transactions.
@@ -161,9 +161,7 @@ impl TransactionMachine {
         match step {
             Step::Reply(response) => self.reply(to, response),
             Step::Write(mut next) => {
-                // An earlier stop must not look like a later one because its clock was ahead.
-                let stops = next.partitions.iter().map(|at| self.metadata.stopped_at(at));
-                next.updated = stops.fold(next.updated, TimestampMs::max);
+                next.mirror_truncations = self.truncations(&next);
                 self.write(id, next, Some(to));
             }
             Step::Wait => return false,
@@ -199,10 +197,13 @@ impl TransactionMachine {
     /// Whether the transaction is open, and a mirror has taken over one of its partitions. That
     /// mirror may have stopped again before any coordinator saw it.
     fn is_overtaken_by_mirror(&self, transaction: &Transaction) -> bool {
-        let is_taken = |at| {
-            self.metadata.is_read_only(at) || self.metadata.stopped_at(at) > transaction.updated
-        };
-        transaction.phase == Phase::Ongoing && transaction.partitions.iter().any(is_taken)
+        transaction.phase == Phase::Ongoing
+            && (transaction.partitions.iter().any(|at| self.metadata.is_read_only(at))
+                || self.truncations(transaction) > transaction.mirror_truncations)
+    }
+
+    fn truncations(&self, transaction: &Transaction) -> i64 {
+        transaction.partitions.iter().map(|at| i64::from(self.metadata.truncations(at))).sum()
     }
 
     /// Aborts an open transaction without its producer's consent, in a new epoch.

@@ -4,7 +4,7 @@
 
 use coordinator::groups::{ConsumerHeartbeat, RegexMatches};
 use coordinator::{GroupCommand, GroupResponse};
-use mirror::patterns::PatternSet;
+use mirror::patterns::{Error, PatternSet};
 use protocol::error_code::ErrorCode;
 use protocol::messages::consumer_group_describe_response::DescribedGroup;
 use protocol::messages::{
@@ -84,11 +84,19 @@ async fn send(
 
 fn resolve(context: &RequestContext, regex: String) -> Result<RegexMatches, Failure> {
     // Only the patterns of tools take `*` for everything.
-    let pattern = PatternSet::new(&[&regex]).ok().filter(|_| regex.trim() != "*");
-    let Some(pattern) = pattern else {
-        let message = format!("SubscribedTopicRegex `{regex}` is not a valid regular expression.");
-        return Err(Failure(ErrorCode::InvalidRegularExpression, Some(message)));
+    let pattern = match PatternSet::new(&[&regex]) {
+        Ok(_) if regex.trim() == "*" => Err("`*` repeats nothing; `.*` matches all topics".into()),
+        Ok(pattern) => Ok(pattern),
+        Err(Error::Invalid { reason, .. } | Error::TooComplex { reason }) => Err(reason),
+        Err(Error::Unsupported { .. }) => {
+            Err("look-around and back-references are not supported".to_owned())
+        }
     };
+    let pattern = pattern.map_err(|reason: String| {
+        let message =
+            format!("SubscribedTopicRegex `{regex}` is not a valid regular expression: {reason}.");
+        Failure(ErrorCode::InvalidRegularExpression, Some(message))
+    })?;
     let host = &context.broker.host;
     let version = host.image_version().cast_signed();
     let (image, access) = (host.image(), context.access());

@@ -16,6 +16,7 @@ use protocol::messages::add_partitions_to_txn_response::{
 };
 use protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use raft::acl::{Operation, ResourceType};
+use raft::{MirrorDesired, MirrorRole};
 
 use super::{FENCED_FROM, call_coordinator, change, versioned};
 use crate::connection::context::RequestContext;
@@ -117,7 +118,7 @@ fn joining(
             let code = match id.and_then(|id| image.mirror_of(id, PartitionIndex(index))) {
                 _ if !may_write => ErrorCode::TopicAuthorizationFailed,
                 None => ErrorCode::UnknownTopicOrPartition,
-                Some(role) if role.is_read_only() => ErrorCode::PolicyViolation,
+                Some(MirrorRole::Mirroring { desired, .. }) => read_only(context, desired),
                 Some(_) => not_attempted,
             };
             code.code()
@@ -132,6 +133,15 @@ fn joining(
         indexes.iter().map(move |index| TopicPartition::new(name.clone(), *index))
     });
     Ok(partitions.collect())
+}
+
+/// The code for a partition that a mirror writes. Its leader may already know that it is STOPPED,
+/// as does a leader that asks on behalf of a write. Then the producer must retry, not fail.
+fn read_only(context: &RequestContext, desired: MirrorDesired) -> ErrorCode {
+    match desired == MirrorDesired::Stopped || context.version >= BROKERS_FROM {
+        true => ErrorCode::ConcurrentTransactions,
+        false => ErrorCode::PolicyViolation,
+    }
 }
 
 /// Returns the partitions that are not in the transaction afterwards.

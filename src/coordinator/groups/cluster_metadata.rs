@@ -20,6 +20,9 @@ pub trait ClusterMetadata: Debug + Send {
     /// Changes after anything else here has changed.
     fn version(&self) -> i64;
 
+    /// The last version in which topics came or went, or the rights to them changed.
+    fn names_version(&self) -> i64;
+
     /// The id of a topic and its number of partitions.
     fn topic(&self, name: &str) -> Option<(Uuid, i32)>;
 
@@ -35,6 +38,7 @@ pub trait ClusterMetadata: Debug + Send {
 #[derive(Clone, Debug, Default)]
 pub(super) struct FakeCluster {
     pub version: i64,
+    pub names_version: i64,
     pub topics: std::collections::BTreeMap<String, (Uuid, i32)>,
     pub assignment_interval_ms: i32,
 }
@@ -44,6 +48,9 @@ impl FakeCluster {
     /// Creates or changes a topic, or deletes it if it is to have no partitions.
     pub(super) fn set_topic(&mut self, name: &str, id: Uuid, partitions: i32) {
         self.version += 1;
+        if partitions == 0 || !self.topics.contains_key(name) {
+            self.names_version = self.version;
+        }
         self.topics.insert(name.to_owned(), (id, partitions));
         self.topics.retain(|_, (_, partitions)| *partitions > 0);
     }
@@ -53,6 +60,10 @@ impl FakeCluster {
 impl ClusterMetadata for FakeCluster {
     fn version(&self) -> i64 {
         self.version
+    }
+
+    fn names_version(&self) -> i64 {
+        self.names_version
     }
 
     fn topic(&self, name: &str) -> Option<(Uuid, i32)> {

@@ -65,7 +65,8 @@ pub(super) fn heartbeat(words: &Words<'_>, version: i64) -> GroupCommand {
         server_assignor: words.text("assignor"),
         topic_partitions: owned.map(|list| partitions(&list).map(topic).collect()),
     };
-    let topics = words.list("matches").into_iter().collect();
+    let more = (0..words.number("more-matches", 0)).map(|number| format!("topic-{number}"));
+    let topics = words.list("matches").into_iter().chain(more).collect();
     GroupCommand::ConsumerHeartbeat(Box::new(ConsumerHeartbeat {
         request,
         client: ClientIdentity { id: "client".into(), host: "/127.0.0.1".into() },

@@ -59,10 +59,12 @@ pub(super) fn record(
         transaction_last_update_timestamp_ms: state.updated.0,
         transaction_start_timestamp_ms: state.started.0,
         client_transaction_version: state.protocol.level().into(),
+        mirror_truncations: state.mirror_truncations,
         ..TransactionLogValue::default()
     };
     let has_tagged_fields = state.previous_id.or(state.next_id).is_some()
-        || state.protocol != TransactionProtocol::Classic;
+        || state.protocol != TransactionProtocol::Classic
+        || state.mirror_truncations != 0;
     let version = i16::from(level >= 1 || has_tagged_fields);
     let value = Some(record_form::value(version, &value));
     CoordinatorRecord { value, ..tombstone(transactional_id) }
@@ -100,6 +102,7 @@ fn state_of(value: TransactionLogValue) -> Result<Transaction, UnreadableRecord>
         timeout_ms: value.transaction_timeout_ms,
         phase,
         partitions: partitions.collect(),
+        mirror_truncations: value.mirror_truncations,
         protocol: TransactionProtocol::of_level(value.client_transaction_version),
         started: TimestampMs(value.transaction_start_timestamp_ms),
         updated: TimestampMs(value.transaction_last_update_timestamp_ms),

@@ -4,7 +4,7 @@ mod faults;
 mod protocols;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
 use protocol::control::TransactionEnd::{self, Abort, Commit};
 use protocol::ids::ProducerId;
@@ -27,7 +27,7 @@ const RETURNING: &str = "returning";
 struct Cluster {
     level: i16,
     has_failed_back: Arc<AtomicBool>,
-    stopped_at: Arc<AtomicI64>,
+    stops: Arc<AtomicI32>,
 }
 
 impl TransactionMetadata for Cluster {
@@ -39,10 +39,10 @@ impl TransactionMetadata for Cluster {
         at.topic == RETURNING && self.has_failed_back.load(Ordering::Relaxed)
     }
 
-    fn stopped_at(&self, at: &TopicPartition) -> TimestampMs {
+    fn truncations(&self, at: &TopicPartition) -> i32 {
         match at.topic == RETURNING {
-            true => TimestampMs(self.stopped_at.load(Ordering::Relaxed)),
-            false => TimestampMs::NONE,
+            true => self.stops.load(Ordering::Relaxed),
+            false => 0,
         }
     }
 }

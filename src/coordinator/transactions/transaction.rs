@@ -59,6 +59,8 @@ pub(super) struct Transaction {
     pub(super) timeout_ms: i32,
     pub(super) phase: Phase,
     pub(super) partitions: BTreeSet<TopicPartition>,
+    /// The sum of the partitions' last truncations when they joined.
+    pub(super) mirror_truncations: i64,
     pub(super) protocol: TransactionProtocol,
     /// When the transaction began; `NONE` while Empty.
     pub(super) started: TimestampMs,
@@ -103,6 +105,7 @@ impl Transaction {
             timeout_ms,
             phase: Phase::Empty,
             partitions: BTreeSet::new(),
+            mirror_truncations: 0,
             protocol: Classic,
             started: TimestampMs::NONE,
             updated: now,
@@ -332,6 +335,7 @@ impl Transaction {
             next_id: None,
             phase: Phase::Complete(end),
             partitions: BTreeSet::new(),
+            mirror_truncations: 0,
             updated: now,
             ..*self
         })

@@ -2,6 +2,9 @@
 //! consumer group, stay in it and leave it.
 //!
 //! From version 1 on a member chooses its id (KIP-1082), and may subscribe by regular expression.
+//!
+//! As in Kafka, a heartbeat with all fields can be repeated and gets the same response. Clients
+//! send one after every error. One that leaves fields out looks like the next regular heartbeat.
 
 use std::collections::BTreeSet;
 
@@ -196,7 +199,7 @@ impl Groups {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         let request = &heartbeat.request;
         if request.member_epoch == JOIN_EPOCH && !self.consumer.contains_key(&request.group_id) {
-            self.create_consumer_group(cx, &request.group_id)?;
+            self.create_consumer_group(cx, &heartbeat)?;
         }
         let Some(group) = self.consumer.get_mut(&request.group_id) else {
             return Err(self.not_a_consumer_group(cx, &request.group_id));
@@ -266,6 +269,23 @@ impl ConsumerGroup {
         Ok(())
     }
 
+    /// The sender's profile, if the group has room for it and its records are small enough.
+    pub(super) fn admit(
+        &self,
+        cx: &Context<'_>,
+        heartbeat: &ConsumerHeartbeat,
+    ) -> Result<Profile, Refusal> {
+        let request = &heartbeat.request;
+        let known = self.predecessor(&request.member_id, request.instance_id.as_deref());
+        let profile = heartbeat.profile(known);
+        if known.is_none_or(|known| known.profile != profile) {
+            records::check_size(&profile)?;
+        }
+        heartbeat.matches.iter().try_for_each(records::check_matches)?;
+        self.check_room(cx, request.member_epoch == JOIN_EPOCH && known.is_none())?;
+        Ok(profile)
+    }
+
     fn on_heartbeat(
         &mut self,
         cx: &mut Context<'_>,
@@ -273,13 +293,8 @@ impl ConsumerGroup {
     ) -> Result<ConsumerGroupHeartbeatResponse, Refusal> {
         let (request, owned) = (&heartbeat.request, heartbeat.owned());
         let (id, instance_id) = (request.member_id.as_str(), request.instance_id.as_deref());
-        let known = self.predecessor(id, instance_id);
-        let profile = heartbeat.profile(known);
-        if known.is_none_or(|known| known.profile != profile) {
-            records::check_size(&profile)?;
-        }
+        let profile = self.admit(cx, &heartbeat)?;
         if request.member_epoch == JOIN_EPOCH {
-            self.check_room(cx, known.is_none())?;
             self.take_over(cx, id, instance_id)?;
         } else {
             let member = self.member(id, instance_id)?;

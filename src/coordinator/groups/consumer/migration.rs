@@ -11,7 +11,7 @@ use super::classic_members::{self, owned, parse, parse_subscription, partitions_
 use super::group::ConsumerGroup;
 use super::member::{Member, MemberState, Partitions, Progress};
 use super::records::{self, Key};
-use super::{PROTOCOL_TYPE, Refusal};
+use super::{ConsumerHeartbeat, PROTOCOL_TYPE, Refusal};
 use crate::groups::group::{Group, GroupState, Member as ClassicMember, Waiting};
 use crate::groups::{Context, Groups};
 use crate::record_form::KEY_STRING_BYTES_MAX;
@@ -20,11 +20,13 @@ const MALFORMED: &str = "the embedded consumer protocol is malformed.";
 
 impl Groups {
     /// Creates a consumer group, in place of the classic group with its id if there is one.
+    /// Nothing changes unless the new group admits the member that joins.
     pub(super) fn create_consumer_group(
         &mut self,
         cx: &mut Context<'_>,
-        group_id: &str,
+        join: &ConsumerHeartbeat,
     ) -> Result<(), Refusal> {
+        let group_id = join.request.group_id.as_str();
         let mut group = match self.classic.get(group_id) {
             Some(classic) if !classic.members.is_empty() => {
                 upgraded(cx, classic).map_err(|reason| {
@@ -35,6 +37,7 @@ impl Groups {
             }
             Some(_) | None => ConsumerGroup::new(group_id),
         };
+        group.admit(cx, join)?;
         if let Some(mut classic) = self.classic.remove(group_id) {
             for member in classic.members.values_mut() {
                 member.answer_waiting(cx, ErrorCode::RebalanceInProgress);

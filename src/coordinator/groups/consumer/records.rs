@@ -20,11 +20,11 @@ use protocol::messages::{
     ConsumerGroupTargetAssignmentMetadataValue as AssignmentEpochValue, Message,
 };
 
-use super::Refusal;
 use super::group::{ConsumerGroup, Resolution};
 use super::member::{
     Held, MemberState, Partitions, Profile, Progress, by_topic, of_topic, sorted,
 };
+use super::{Refusal, RegexMatches};
 use crate::groups::group::{Group, GroupState};
 use crate::groups::{Groups, records as classic};
 use crate::machine::{CoordinatorRecord, UnreadableRecord};
@@ -101,6 +101,20 @@ pub(super) fn check_size(profile: &Profile) -> Result<(), Refusal> {
     if size > PROFILE_BYTES_MAX {
         let message =
             format!("The subscription has {size} bytes; the limit is {PROFILE_BYTES_MAX}.");
+        return Err(Refusal(ErrorCode::InvalidRequest, message));
+    }
+    Ok(())
+}
+
+/// The topics of a regular expression have the same limit as those of a subscription by name.
+pub(super) fn check_matches(matches: &RegexMatches) -> Result<(), Refusal> {
+    let count = matches.topics.len();
+    let size: usize = matches.topics.iter().map(|name| name.len() + 2).sum();
+    if size > PROFILE_BYTES_MAX {
+        let message = format!(
+            "SubscribedTopicRegex matches {count} topics, whose names need {size} bytes; the \
+             limit is {PROFILE_BYTES_MAX}. Use one that matches fewer."
+        );
         return Err(Refusal(ErrorCode::InvalidRequest, message));
     }
     Ok(())

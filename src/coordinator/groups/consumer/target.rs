@@ -49,8 +49,9 @@ impl ConsumerGroup {
     /// Whether the topics or the rights to them may have changed since `regex` was resolved.
     pub(super) fn must_resolve(&self, cx: &Context<'_>, regex: &str) -> bool {
         let interval = 0..i64::from(cx.config.consumer.regex_refresh_interval_ms);
+        let current = cx.metadata.names_version()..=cx.metadata.version();
         self.regexes.get(regex).is_none_or(|resolution| {
-            resolution.version != cx.metadata.version()
+            !current.contains(&resolution.version)
                 || !interval.contains(&cx.now.0.saturating_sub(resolution.timestamp.0))
         })
     }

@@ -204,14 +204,14 @@ fn failback_aborts_the_open_transaction_and_fences_its_producer() {
 fn mirror_that_started_and_stopped_unseen_aborts_the_transaction_but_an_earlier_one_does_not() {
     let mut world = World::new(EpochPerTransaction);
     world.begin(at_epoch(0), "local");
-    // A failover, by a clock that is ahead.
-    world.cluster.stopped_at.store(world.now.0 + 50, Ordering::Relaxed);
+    // No time passes in this test: the clocks of different nodes cannot order these events.
+    world.cluster.stops.store(1, Ordering::Relaxed);
     world.begin(at_epoch(0), RETURNING);
+    world.reload();
     assert_eq!(world.call(world.end(at_epoch(0), Commit)), Done(at_epoch(1)));
 
     world.begin(at_epoch(1), RETURNING);
-    world.advance(100);
-    world.cluster.stopped_at.store(world.now.0, Ordering::Relaxed);
+    world.cluster.stops.store(2, Ordering::Relaxed);
     world.reload();
     assert_eq!(world.call(world.end(at_epoch(1), Commit)), FENCED);
     assert_eq!(world.outcomes(), [(Commit, 1), (Abort, 2)]);

@@ -76,7 +76,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 7] = [
+const OUR_FIELDS: [(&str, &str); 8] = [
     ("CreateTopicsRequest", "MirrorInfo"),
     ("FetchRequest", "CompareFrom"),
     ("FetchRequest", "MirrorLeaderEpoch"),
@@ -84,6 +84,7 @@ const OUR_FIELDS: [(&str, &str); 7] = [
     ("FetchResponse", "CompactionReaches"),
     ("FetchResponse", "NewerEpochs"),
     ("OffsetCommitValue", "truncation"),
+    ("TransactionLogValue", "MirrorTruncations"),
 ];
 
 /// The key that cluster mirroring shares with Kafka's UnregisterController.
