@@ -1,5 +1,6 @@
 """Kills every kind of actor again and again through the HTTP API, under a producer, a consumer
-group and a mirror. Each returns, clients see only retriable errors, and nothing leaks."""
+group, a mirror and an open transaction. Each returns, clients see only retriable errors, and
+nothing leaks."""
 
 import os
 
@@ -9,16 +10,18 @@ import segments
 import servers
 import workload
 from test_metrics import Scrape
+from test_transaction_coordinator import begin, committed, producer
 
 pytestmark = pytest.mark.mirroring
 
 KINDS = ["log-manager", "controller", "controller-leader", "metadata-publisher", "replicas",
          "partition", "replica-fetcher", "coordinators", "group-coordinator",
-         "mirror-coordinator", "mirrors", "mirror", "mirror-fetcher", "edge", "listener",
-         "lifecycle"]
+         "transaction-coordinator", "mirror-coordinator", "mirrors", "mirror", "mirror-fetcher",
+         "edge", "listener", "lifecycle"]
 # With one coordinator of each kind, every kill hits the one that is in use.
 SETTINGS = {"offsets.topic.num.partitions": 1, "mirror.topic.num.partitions": 1,
-            "min.insync.replicas": 2, "broker.session.timeout.ms": 6000}
+            "transaction.state.log.num.partitions": 1, "min.insync.replicas": 2,
+            "broker.session.timeout.ms": 6000}
 # Connections and requests come and go. One task or file leaked per kill exceeds this.
 SLACK = {"tasks": 15, "files": 15, "memory": 16 << 20}
 
@@ -84,6 +87,8 @@ def wait_level(cluster, kind, before):
 def test_every_kind_of_actor_returns_and_leaks_nothing(kills):
     with harness.Heliograph(nodes=1) as source, Cluster(overrides=SETTINGS) as cluster, \
             Workload(cluster, source, "kills") as load:
+        topic = harness.create_topic(cluster, "in-transaction", 1)
+        application = begin(producer(cluster, "kills", timeout_ms=900_000), "kept", topic)
         harness.eventually(lambda: set(map(kind_of, cluster.actors())) == set(KINDS),
                            what="a tree with exactly the known kinds")
         for kind in KINDS:
@@ -91,4 +96,9 @@ def test_every_kind_of_actor_returns_and_leaks_nothing(kills):
             for turn in range(kills):
                 kill_one(cluster, kind, turn)
             load.wait_progress()
+            application.commit_transaction(60)
+            begin(application, "kept", topic)
             wait_level(cluster, kind, before)
+        application.commit_transaction(60)
+        harness.eventually(lambda: committed(cluster, topic) == ["kept"] * (len(KINDS) + 1),
+                           what="every transaction")

@@ -1,11 +1,16 @@
 """The transaction coordinator under librdkafka, which uses the older protocol: new producers,
 lost responses, coordinators that die, deleted topics, failovers and failbacks."""
 
+import base64
+import json
+import time
+
 import batches
 import harness
 import load
 import pytest
 import segments
+import servers
 import wire
 from confluent_kafka import KafkaError, KafkaException, Producer
 
@@ -111,6 +116,45 @@ def test_open_transaction_outlives_its_killed_coordinator(cluster, unique):
     wait_markers(cluster, topic, COMMIT)
 
 
+def test_marker_that_is_fenced_is_left_to_the_next_coordinator(cluster, unique):
+    topic = harness.create_topic(cluster, unique("fenced"), 1)
+    client = begin(producer(cluster, topic), "first", topic)
+    [rule] = cluster.chaos("inject", api="WriteTxnMarkers", topic=topic,
+                           effect={"error": "TRANSACTION_COORDINATOR_FENCED"})
+    client.commit_transaction(20)
+    cluster.chaos("await-rule", rule=rule)
+    client.begin_transaction()
+    client.produce(topic, "second", partition=0)
+    assert client.flush(1) == 1, "a second attempt would have ended the first transaction"
+    wait_markers(cluster, topic)
+    cluster.chaos("kill", actors="node/*/transaction-coordinator/0")
+    client.commit_transaction(20)
+    wait_markers(cluster, topic, COMMIT, COMMIT)
+
+
+@pytest.mark.long
+def test_outcome_that_too_few_replicas_have_gets_no_markers():
+    with harness.Heliograph(nodes=3, overrides={**ONE_COORDINATOR,
+                                                "transaction.state.log.min.isr": 3}) as cluster:
+        client = producer(cluster, "few")
+        coordinator = harness.leader(cluster, STATE_TOPIC)
+        other = coordinator % 3 + 1
+        topic = harness.create_topic(cluster, "few", 1, replicas=[[coordinator]])
+        begin(client, "kept", topic)
+        cluster.chaos("pause", actors=f"node/{other}/partition/{STATE_TOPIC}-0")
+        with pytest.raises(KafkaException):
+            client.commit_transaction(1)
+        cluster.chaos("crash", node=other)
+        harness.eventually(
+            lambda: len(servers.metadata(cluster.bootstrap.split(",")[coordinator - 1])
+                        .partitions[STATE_TOPIC, 0].isr) == 2, what="a smaller ISR")
+        cluster.chaos("kill", actors=f"node/{coordinator}/transaction-coordinator/0")
+        time.sleep(2)
+        assert not any(batch.is_control for batch in segments.replicas(cluster.data(), topic, 0)[0])
+        cluster.chaos("undo-all")
+        wait_markers(cluster, topic, COMMIT)
+
+
 def test_next_coordinator_completes_the_markers(cluster, unique):
     name = unique("next")
     client = producer(cluster, name)
@@ -135,10 +179,11 @@ def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_fail
         left_behind = producer(old, "app")
         begin(left_behind, "before", moved, local).commit_transaction(20)
         begin(left_behind, "open", moved, local)
+        late = begin(producer(old, "late"), "late", moved)
         new.mirrors().create("standby", old.bootstrap)
         new.mirrors().start("standby", moved)
-        harness.eventually(lambda: len(segments.replicas(new.data(), moved, 0)[0]) == 3,
-                           what="the copy of the open transaction")
+        harness.eventually(lambda: len(segments.replicas(new.data(), moved, 0)[0]) == 4,
+                           what="the copy of the open transactions")
         with pytest.raises(KafkaException, match="POLICY_VIOLATION"):
             begin(producer(new, "app"), "early", moved).commit_transaction(20)
 
@@ -148,12 +193,18 @@ def test_application_follows_a_failover_and_its_old_transaction_ends_at_the_fail
         begin(restarted, "after", moved).commit_transaction(20)
 
         old.mirrors().create("home", new.bootstrap)
+        start = ("--start", "--mirror", "home", "--topics", moved)
+        done = old.mirrors().run(*start)
+        assert done.returncode == 1 and "at least 2 record(s)" in done.stderr, done
+        late.commit_transaction(20)
+        wait_markers(old, moved, COMMIT, COMMIT)
         left_behind.produce(moved, "not copied")
         assert left_behind.flush(20) == 0
-        done = old.mirrors().run("--start", "--mirror", "home", "--topics", moved,
-                                 "--discard-local-records", "--export", tmp_path / "late")
-        assert done.returncode == 1 and "a transaction is open" in done.stderr, done
-        old.mirrors().start("home", moved, discard=True)
+        done = old.mirrors().run(*start, "--discard-local-records", "--export", tmp_path / "lost")
+        assert done.returncode == 0 and "2 of them belong to open" in done.stderr, done
+        saved = map(json.loads, (tmp_path / "lost").read_text().splitlines())
+        assert [base64.b64decode(one["value"]) for one in saved] \
+            == [b"open", b"late", b"not copied"]
         wait_markers(old, local, COMMIT, ABORT)
         assert_fenced(left_behind)
         begin(producer(old, "app"), "again", local).commit_transaction(20)

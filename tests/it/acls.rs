@@ -158,6 +158,11 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
     grant(&fixture, "alice", &[(Topic, Describe)]).await;
     let allowed = [fixture.id(TOPIC, 0).topic_id.0];
     eventually("only the allowed topic", async || is_assigned(&allowed).await).await;
+    let subscribed_topic_regex = Some("(o".into());
+    let invalid = ConsumerGroupHeartbeatRequest { subscribed_topic_regex, ..join.clone() };
+    let response = call(&alice, 1, invalid.into()).await.unwrap();
+    let message = ConsumerGroupHeartbeatResponse::try_from(response).unwrap().error_message;
+    assert!(message.as_ref().is_some_and(|it| it.contains("unclosed group")), "{message:?}");
 
     let describe =
         ConsumerGroupDescribeRequest { group_ids: vec![GROUP.into()], ..Default::default() };

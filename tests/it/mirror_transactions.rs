@@ -1,7 +1,10 @@
 //! Transactions and mirrors: only its source ends a mirrored transaction, an application goes on
 //! after a failover, and a failback aborts what was open here.
 
+use std::time::Duration;
+
 use actors::peers::LinkMode;
+use control::{Command, Effect, Rule};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, TopicIdPartition};
 
@@ -34,14 +37,78 @@ async fn a_failback_does_not_undo_a_commit_without_consent() {
     wait_until_equal(&old, &new).await;
     new.stop_mirroring("t").await;
     new.wait_for_mirror_state("t", 0, "STOPPED").await;
+    old.create_mirror(&new.cluster.bootstrap()).await;
     producer.end(true).await.unwrap();
     old.wait_for_committed(id, &["copied without its marker"]).await;
+    assert_eq!(preview(&old).await, (1, true));
+    tokio::join!(old.cluster.stop(), new.cluster.stop());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failback_does_not_undo_a_commit_whose_marker_is_on_its_way() {
+    let (mut old, mut new) = tokio::join!(cluster("late-old"), cluster("late-new"));
+    old.create("t", 1, 1).await;
+    let id = old.id("t", 0);
+    let mut producer = Producer::start(&old, APPLICATION, NEWEST).await;
+    producer.send(id, "copied without its marker").await.unwrap();
+    new.create_mirror(&old.cluster.bootstrap()).await;
+    new.start_mirroring("t").await;
+    wait_until_equal(&old, &new).await;
+    new.stop_mirroring("t").await;
+    new.wait_for_mirror_state("t", 0, "STOPPED").await;
+    let held = Rule { share: Some(1.0), ..Rule::new("WriteTxnMarkers", Effect::Close) };
+    old.cluster.chaos().execute(Command::Inject(held)).await.unwrap();
+    producer.end(true).await.unwrap();
 
     old.create_mirror(&new.cluster.bootstrap()).await;
-    let how = Start { keep_local_records: true, validate_only: true };
-    let preview = old.start_as(MIRROR, "t", how).await;
-    assert_eq!((preview.records_to_cut, preview.is_minimum), (1, true));
+    assert_eq!(preview(&old).await, (1, true));
+    let keep = Start { keep_local_records: true, validate_only: false };
+    assert_eq!(old.start_as(MIRROR, "t", keep).await.error_code, 0);
+    let reason = old.wait_for_mirror_state("t", 0, "FAILED").await.reason.unwrap();
+    assert!(reason.contains("abort an open transaction"), "{reason}");
+    // Its coordinator is not blocked.
+    Producer::start(&old, APPLICATION, NEWEST).await;
+    let discard = Start { keep_local_records: false, validate_only: false };
+    assert_eq!(old.start_as(MIRROR, "t", discard).await.error_code, 0);
+    wait_until_equal(&old, &new).await;
     tokio::join!(old.cluster.stop(), new.cluster.stop());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_early_transaction_waits_for_the_failover_and_an_empty_one_is_no_record() {
+    let (mut old, mut new) = tokio::join!(cluster("early-old"), cluster("early-new"));
+    old.create("t", 1, 1).await;
+    let id = old.id("t", 0);
+    old.produce(id, "copied").await;
+    new.create_mirror(&old.cluster.bootstrap()).await;
+    new.start_mirroring("t").await;
+    wait_until_equal(&old, &new).await;
+
+    // To the coordinator, a slow stop looks like one that its metadata does not have yet.
+    let restarted = Producer::start(&new, APPLICATION, OLDER).await;
+    let (chaos, actors) = (new.cluster.chaos(), "node/1/partition/t-0".to_owned());
+    chaos.execute(Command::Pause { actors: actors.clone() }).await.unwrap();
+    new.stop_mirroring("t").await;
+    let early = tokio::time::timeout(Duration::from_millis(200), restarted.add(id)).await;
+    assert!(early.is_err(), "{early:?}");
+    chaos.execute(Command::Resume { actors }).await.unwrap();
+    restarted.add(id).await.unwrap();
+
+    let mut empty = Producer::start(&old, APPLICATION, OLDER).await;
+    let before = old.log(NodeId(1), "t");
+    empty.add(id).await.unwrap();
+    empty.end(false).await.unwrap();
+    eventually("the marker is written", async || old.log(NodeId(1), "t") != before).await;
+    old.create_mirror(&new.cluster.bootstrap()).await;
+    assert_eq!(preview(&old).await, (0, false));
+    tokio::join!(old.cluster.stop(), new.cluster.stop());
+}
+
+/// How many local records a start would cut, and whether that is a minimum.
+async fn preview(cluster: &Fixture) -> (i64, bool) {
+    let how = Start { keep_local_records: true, validate_only: true };
+    let preview = cluster.start_as(MIRROR, "t", how).await;
+    (preview.records_to_cut, preview.is_minimum)
 }
 
 async fn cluster(name: &str) -> Fixture {
@@ -104,8 +171,7 @@ async fn fail_over_and_back(versions: Versions) {
 
     // The failback. The partition cannot know that the open transaction will not be committed.
     old.create_mirror(&new.cluster.bootstrap()).await;
-    let how = Start { keep_local_records: true, validate_only: true };
-    assert_eq!(old.start_as(MIRROR, "t", how).await.records_to_cut, 1);
+    assert_eq!(preview(&old).await, (2, true));
     let discard = Start { keep_local_records: false, validate_only: false };
     assert_eq!(old.start_as(MIRROR, "t", discard).await.error_code, 0);
     wait_until_equal(&old, &new).await;

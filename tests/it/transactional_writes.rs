@@ -2,6 +2,7 @@
 //! will end, keep late ones out of the next transaction, and commit offsets with the output.
 
 use actors::peers::LinkMode;
+use control::{Command, Effect, Rule};
 use protocol::api::{ApiKey, Response};
 use protocol::error_code::ErrorCode::{
     self, InvalidProducerEpoch, InvalidTxnState, TransactionAbortable,
@@ -21,13 +22,14 @@ async fn transactions_write_only_where_and_while_they_are_open(links: LinkMode) 
     let settings =
         [("offsets.topic.num.partitions", "3"), ("transaction.state.log.num.partitions", "3")];
     let mut cluster = Fixture::start("writes", 3, links, &settings).await;
-    cluster.create("t", 7, 3).await;
+    cluster.create("t", 8, 3).await;
     let at = |partition| cluster.id("t", partition);
     the_older_protocol_is_verified_in_every_version(&cluster, at(0)).await;
     nothing_late_lands_in_the_next_transaction(&cluster, at(1), at(2)).await;
     writes_keep_their_order_while_the_first_is_verified(&cluster, at(3)).await;
     offsets_commit_with_the_output_in_every_version(&cluster, at(4)).await;
     a_new_group_coordinator_knows_the_open_transaction(&cluster, at(5)).await;
+    rules_hit_the_markers_of_coordinators(&cluster, at(7)).await;
     an_operator_aborts_a_hanging_transaction(&cluster, at(6)).await;
     cluster.cluster.stop().await;
 }
@@ -161,6 +163,20 @@ async fn a_new_group_coordinator_knows_the_open_transaction(
     wait_for_stable_offset(cluster, "h", id, 3).await;
 }
 
+async fn rules_hit_the_markers_of_coordinators(cluster: &Fixture, id: TopicIdPartition) {
+    let mut producer = Producer::start(cluster, "injected", NEWEST).await;
+    let (chaos, mut committed) = (cluster.cluster.chaos(), Vec::new());
+    for effect in [Effect::Close, Effect::LoseResponse, Effect::DelayMs(1)] {
+        let rule = Command::Inject(Rule::new("WriteTxnMarkers", effect));
+        let rule = chaos.execute(rule).await.unwrap().hit.remove(0);
+        producer.send(id, "kept").await.unwrap();
+        producer.end(true).await.unwrap();
+        chaos.execute(Command::AwaitRule { rule, hits: None, timeout_ms: None }).await.unwrap();
+        committed.push("kept");
+        cluster.wait_for_committed(id, &committed).await;
+    }
+}
+
 /// Only without verification can a partition have a transaction that its coordinator never ends.
 async fn an_operator_aborts_a_hanging_transaction(cluster: &Fixture, id: TopicIdPartition) {
     let mut producer = Producer::start(cluster, "hanging", OLDER).await;
@@ -176,6 +192,9 @@ async fn an_operator_aborts_a_hanging_transaction(cluster: &Fixture, id: TopicId
         cluster.write_marker(id, marker.clone()).await.unwrap();
         cluster.wait_for_committed(id, &[]).await;
     }
+    let state = cluster.id("__transaction_state", 0);
+    let refused = cluster.write_marker(state, marker.clone()).await;
+    assert_eq!(refused, Err(ErrorCode::InvalidTopicException));
     let replaced = WritableTxnMarker { coordinator_epoch: 4, ..marker };
     assert_eq!(cluster.write_marker(id, replaced).await, Err(TransactionCoordinatorFenced));
 }
