@@ -78,6 +78,7 @@ use protocol::ids::NodeId;
 use protocol::messages::CreateMirrorResponse;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::{
@@ -184,6 +185,8 @@ struct InFlight<T = StartedRequest> {
     key: ApiKey,
     version: i16,
     correlation_id: i32,
+    /// When the connection took it up.
+    since: Instant,
     started: T,
     /// Memory granted for its parts until the response is written, and its entry among the
     /// connection's requests that hold memory.
@@ -192,8 +195,8 @@ struct InFlight<T = StartedRequest> {
 
 impl InFlight {
     async fn finish(self) -> InFlight<Answer> {
-        let InFlight { key, version, correlation_id, started, _held } = self;
-        InFlight { key, version, correlation_id, started: started.finish().await, _held }
+        let InFlight { key, version, correlation_id, since, started, _held } = self;
+        InFlight { key, version, correlation_id, since, started: started.finish().await, _held }
     }
 }
 
@@ -344,7 +347,7 @@ async fn begin(
     holding: &Holding,
     throttle: &Throttle,
 ) -> Result<InFlight, Error> {
-    let Frame { bytes, grant } = frame;
+    let (Frame { bytes, grant }, since) = (frame, Instant::now());
     // A request that overdraws the budget would wait for itself.
     let overdraws = grant.overdraws();
     let (frame_bytes, frame_users) = (bytes.len(), (!grant.is_none()).then(|| Arc::new(())));
@@ -365,7 +368,7 @@ async fn begin(
         // A future version: respond in version 0, so that the client can downgrade.
         let started = StartedRequest::Done(api_versions::unsupported_version().into());
         let held = (Grant::default(), None);
-        return Ok(InFlight { key: api, version: 0, correlation_id, started, _held: held });
+        return Ok(InFlight { key: api, version: 0, correlation_id, since, started, _held: held });
     }
     if !api.versions().contains(&version) {
         return Err(not_served());
@@ -389,7 +392,14 @@ async fn begin(
         Err(protocol::Error::UnregisterController) => {
             let started = StartedRequest::Done(unregister_controller());
             let held = (grant, None);
-            return Ok(InFlight { key: api, version, correlation_id, started, _held: held });
+            return Ok(InFlight {
+                key: api,
+                version,
+                correlation_id,
+                since,
+                started,
+                _held: held,
+            });
         }
         Err(error) => return Err(Error::Malformed { key, version, error }),
     };
@@ -401,7 +411,7 @@ async fn begin(
     let is_frame_in_use =
         api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
     let held = holding.hold(grant.bytes() + if is_frame_in_use { frame_bytes } else { 0 });
-    Ok(InFlight { key: api, version, correlation_id, started, _held: (grant, held) })
+    Ok(InFlight { key: api, version, correlation_id, since, started, _held: (grant, held) })
 }
 
 /// Warns once for each API and client id, because the client sees only a closed connection.

@@ -2,18 +2,21 @@
 //! names, which `actors/METRICS.md` explains; counts nothing itself.
 
 mod families;
+mod groups;
 mod mirrors;
 mod node;
 
 use std::sync::Arc;
 
 use crate::connection::broker::Broker;
+use crate::runtimes::run_blocking;
 use families::Families;
 
 /// The format's media type.
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 
-/// All metrics of a node. The work grows with the number of its partitions.
+/// All metrics of a node. The work grows with the number of its partitions, and of the offsets
+/// of its groups.
 ///
 /// # Errors
 /// The metrics cannot be encoded.
@@ -21,5 +24,7 @@ pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
     let mut families = Families::default();
     node::collect(broker, &mut families);
     mirrors::collect(broker, &mut families).await;
-    families.text()
+    groups::collect(broker, &mut families).await;
+    let text = run_blocking(move || families.text()).await;
+    text.map_err(|error| prometheus::Error::Msg(error.to_string()))?
 }

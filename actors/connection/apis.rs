@@ -273,7 +273,7 @@ apis! {
 /// arrival, and for a denial that the response cannot express.
 pub async fn answer(mut context: RequestContext, request: Request) -> Option<Response> {
     let rule = rule(request.api_key());
-    authorization::recognize_mirror(&mut context, request.api_key());
+    authorization::recognize_broker(&mut context, request.api_key());
     let is_checked_here = !matches!(rule, Rule::Anyone | Rule::InHandler(..));
     let (rest, refusals) = if is_checked_here && !context.access().is_unrestricted() {
         Box::pin(authorize(&context, rule, request)).await

@@ -25,10 +25,10 @@ use super::session::Session;
 use super::transactions::add_partitions::BROKERS_FROM;
 use crate::log_limit::Shortened;
 
-/// The client APIs that brokers call on each other for their mirrors. For those calls,
-/// CLUSTER_ACTION is enough.
-const USED_BY_MIRRORS: [ApiKey; 3] =
-    [ApiKey::OffsetCommit, ApiKey::OffsetFetch, ApiKey::DescribeMirrors];
+/// The client APIs that brokers call on each other for their mirrors and metrics. For those
+/// calls, CLUSTER_ACTION is enough.
+const USED_BY_BROKERS: [ApiKey; 4] =
+    [ApiKey::OffsetCommit, ApiKey::OffsetFetch, ApiKey::DescribeMirrors, ApiKey::ListOffsets];
 
 /// The rights that an API needs, as in Kafka 4.4 and KIP-1279.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,9 +96,9 @@ impl Refusals {
     }
 }
 
-/// Treats another broker's call for a mirror as internal, like the same call within one process.
-pub(super) fn recognize_mirror(context: &mut RequestContext, key: ApiKey) {
-    if USED_BY_MIRRORS.contains(&key) && context.is_from_node() {
+/// Treats another broker's call of a client API as internal, like the same call within one process.
+pub(super) fn recognize_broker(context: &mut RequestContext, key: ApiKey) {
+    if USED_BY_BROKERS.contains(&key) && context.is_from_node() {
         context.session = Arc::new(Session::internal());
     }
 }

@@ -18,7 +18,7 @@ use super::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
 use crate::admission::LongWork;
 
 /// The end of what the client may read.
-const LATEST: i64 = -1;
+pub const LATEST: i64 = -1;
 /// The log's first offset.
 const EARLIEST: i64 = -2;
 /// The record with the largest timestamp (KIP-734).
@@ -36,7 +36,7 @@ const EPOCHS_FROM: i16 = 4;
 const NOT_AVAILABLE_FROM: i16 = 5;
 
 /// A consumer's replica id.
-const CONSUMER: i32 = -1;
+pub const CONSUMER: i32 = -1;
 /// The replica id of tools that inspect a single replica: followers answer them too.
 const DEBUGGING: i32 = -2;
 

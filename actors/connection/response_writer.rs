@@ -45,7 +45,7 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
         &mut self,
         finished: InFlight<Answer>,
     ) -> Result<ControlFlow<()>, Error> {
-        let InFlight { key, version, correlation_id, started: answer, _held } = finished;
+        let InFlight { key, version, correlation_id, since, started: answer, _held } = finished;
         let response = match answer {
             Answer::Response(response) => response,
             Answer::Nothing => return Ok(ControlFlow::Continue(())),
@@ -61,7 +61,7 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
             });
         }
         let bytes = chunks.iter().map(Bytes::len).sum();
-        broker.request_totals.on_response(key, bytes);
+        broker.request_totals.on_response(key, bytes, since.elapsed());
         self.write(chunks).await.map(ControlFlow::Continue)
     }
 

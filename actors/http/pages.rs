@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -16,6 +17,9 @@ use crate::connection::broker::Broker;
 use crate::metrics;
 
 const NOT_FOUND: &str = "no such page: try /metrics, /healthz, /readyz or /api/openapi.json\n";
+
+/// Below the 10 s that Prometheus waits by default, and above the deadlines of a scrape's steps.
+const SCRAPE_DEADLINE: Duration = Duration::from_secs(8);
 
 type Node = State<(ClusterHandle, NodeId)>;
 type Unavailable = (StatusCode, String);
@@ -35,7 +39,9 @@ async fn metrics_page(node: Node) -> Result<impl IntoResponse, Unavailable> {
     // Collecting may open links, which have to end with the node.
     let runtime = broker.host.runtimes.data.clone();
     let text = AbortOnDropHandle::new(runtime.spawn(async move { metrics::text(&broker).await }));
-    let text = text.await.map_err(|_| unavailable("the node has ended"))?.map_err(unavailable)?;
+    let text = tokio::time::timeout(SCRAPE_DEADLINE, text).await;
+    let text = text.map_err(|_| unavailable("the node did not collect its metrics in time"))?;
+    let text = text.map_err(|_| unavailable("the node has ended"))?.map_err(unavailable)?;
     Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text))
 }
 

@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use prometheus::TextEncoder;
-use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
+use prometheus::proto::{
+    Bucket, Counter, Gauge, Histogram, LabelPair, Metric, MetricFamily, MetricType,
+};
+
+use crate::connection::request_totals::Latencies;
 
 /// What a metric is called and means.
 #[derive(Debug)]
@@ -25,24 +29,42 @@ pub struct Families {
 impl Families {
     /// Adds a value with the values of its labels, in the order of the definition.
     pub fn add(&mut self, definition: &Definition, labels: &[&str], value: f64) {
-        debug_assert_eq!(definition.labels.len(), labels.len(), "{}", definition.name);
-        let pairs = definition.labels.iter().zip(labels).map(|(name, value)| {
-            let mut pair = LabelPair::default();
-            pair.set_name((*name).to_owned());
-            pair.set_value((*value).to_owned());
-            pair
-        });
-        let mut metric = Metric::from_label(pairs.collect());
-        let kind = kind_of(definition.name);
-        if kind == MetricType::COUNTER {
+        let mut metric = labelled(definition, labels);
+        if definition.name.ends_with("_total") {
             let mut counter = Counter::default();
             counter.set_value(value);
             metric.set_counter(counter);
+            self.push(definition, MetricType::COUNTER, metric);
         } else {
             let mut gauge = Gauge::default();
             gauge.set_value(value);
             metric.set_gauge(gauge);
+            self.push(definition, MetricType::GAUGE, metric);
         }
+    }
+
+    /// Adds a histogram of times, in seconds.
+    pub fn add_times(&mut self, definition: &Definition, labels: &[&str], times: &Latencies) {
+        let (mut buckets, mut count) = (Vec::new(), 0);
+        for (bound, in_bucket) in times.buckets() {
+            count += in_bucket;
+            // The encoder adds the bucket without a bound.
+            let Some(bound) = bound else { continue };
+            let mut bucket = Bucket::default();
+            bucket.set_upper_bound(bound.as_secs_f64());
+            bucket.set_cumulative_count(count);
+            buckets.push(bucket);
+        }
+        let mut histogram = Histogram::default();
+        histogram.set_bucket(buckets);
+        histogram.set_sample_count(count);
+        histogram.set_sample_sum(times.sum().as_secs_f64());
+        let mut metric = labelled(definition, labels);
+        metric.set_histogram(histogram);
+        self.push(definition, MetricType::HISTOGRAM, metric);
+    }
+
+    fn push(&mut self, definition: &Definition, kind: MetricType, metric: Metric) {
         let family = self.by_name.entry(definition.name).or_insert_with(|| {
             let mut family = MetricFamily::default();
             family.set_name(definition.name.to_owned());
@@ -63,8 +85,15 @@ impl Families {
     }
 }
 
-fn kind_of(name: &str) -> MetricType {
-    if name.ends_with("_total") { MetricType::COUNTER } else { MetricType::GAUGE }
+fn labelled(definition: &Definition, labels: &[&str]) -> Metric {
+    debug_assert_eq!(definition.labels.len(), labels.len(), "{}", definition.name);
+    let pairs = definition.labels.iter().zip(labels).map(|(name, value)| {
+        let mut pair = LabelPair::default();
+        pair.set_name((*name).to_owned());
+        pair.set_value((*value).to_owned());
+        pair
+    });
+    Metric::from_label(pairs.collect())
 }
 
 #[cfg(test)]

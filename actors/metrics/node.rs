@@ -61,6 +61,18 @@ const RESPONSE_BYTES: Definition = Definition {
     labels: &["request"],
 };
 
+const REQUEST_SECONDS: Definition = Definition {
+    name: "heliograph_request_duration_seconds",
+    help: "Time from taking up a request until its response is ready to be sent.",
+    labels: &["request"],
+};
+
+const LOG_SIZE: Definition = Definition {
+    name: "heliograph_log_size_bytes",
+    help: "Bytes in the segments of a replica on this node.",
+    labels: &["topic", "partition"],
+};
+
 const TASKS: Definition = Definition {
     name: "heliograph_tasks",
     help: "Live asynchronous tasks: actors, connections, timers and requests in progress.",
@@ -87,6 +99,9 @@ pub fn collect(broker: &Broker, families: &mut Families) {
         families.add(&REQUEST_BYTES, &labels, totals.request_bytes.get() as f64);
         families.add(&RESPONSE_BYTES, &labels, totals.response_bytes.get() as f64);
         families.add(&THROTTLE_SECONDS, &labels, totals.throttle_micros.get() as f64 / 1e6);
+        if let Some(latencies) = totals.latencies.get() {
+            families.add_times(&REQUEST_SECONDS, &labels, latencies);
+        }
     }
 }
 
@@ -98,6 +113,10 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     for partition in &running {
         let shared = partition.shared();
         let Some(agreed) = image.topics.partition(shared.id()) else { continue };
+        if let Some(log) = shared.view() {
+            let labels: [&str; 2] = [&shared.topic, &shared.partition.to_string()];
+            families.add(&LOG_SIZE, &labels, log.size_in_bytes() as f64);
+        }
         if agreed.leader != Some(host.node_id()) {
             continue;
         }

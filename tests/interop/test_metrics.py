@@ -2,16 +2,22 @@
 
 import http.client
 import re
+import shutil
+import subprocess
 import time
 
 import harness
 import pytest
+import servers
+import wire
+from confluent_kafka import Consumer, Producer, TopicPartition
 from prometheus_client.parser import text_string_to_metric_families
 from test_mirror import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
 
 TABLE = harness.ROOT / "actors" / "METRICS.md"
+RULES = harness.ROOT / "config" / "alerts.yml"
 PREFIX = "heliograph_"
 
 
@@ -26,21 +32,41 @@ def request(url, path, method="GET", timeout=15):
         connection.close()
 
 
+def http_urls(cluster):
+    if isinstance(cluster, servers.Cluster):
+        return {node.id: node.http for node in cluster.nodes.values()}
+    return {node["id"]: node["http"] for node in cluster.ready["nodes"]}
+
+
+def commit(cluster, group, topic, offsets):
+    """Commits an offset for each partition, from 0 on."""
+    consumer = Consumer({"bootstrap.servers": cluster.bootstrap, "group.id": group,
+                         "log_level": 0})
+    wanted = [TopicPartition(topic, index, offset) for index, offset in enumerate(offsets)]
+    try:
+        harness.eventually(lambda: not any(partition.error for partition in consumer.commit(
+            offsets=wanted, asynchronous=False)), what="a commit")
+    finally:
+        consumer.close()
+
+
 class Scrape:
     """The metrics of all nodes at one time."""
 
     def __init__(self, cluster):
-        self.samples = []
-        for node in cluster.ready["nodes"]:
-            status, headers, text = request(node["http"], "/metrics")
+        self.samples, self.types = [], {}
+        for node, url in http_urls(cluster).items():
+            status, headers, text = request(url, "/metrics")
             assert status == 200 and headers["Content-Type"].startswith("text/plain")
             for family in text_string_to_metric_families(text):
-                assert family.documentation and family.type in ("counter", "gauge"), family
-                assert family.samples, family
-                self.samples += family.samples
+                assert family.documentation and family.type != "unknown" and family.samples, family
+                name = family.name + ("_total" if family.type == "counter" else "")
+                self.types[name.removeprefix(PREFIX)] = family.type
+                self.samples += [sample._replace(labels={**sample.labels, "instance": node})
+                                 for sample in family.samples]
 
     def names(self):
-        return {sample.name.removeprefix(PREFIX) for sample in self.samples}
+        return set(self.types)
 
     def of(self, name, **labels):
         """The samples with these labels."""
@@ -49,6 +75,11 @@ class Scrape:
 
     def values(self, name, **labels):
         return [sample.value for sample in self.of(name, **labels)]
+
+    def lags(self, group, topic):
+        """(partition, lag), once for each node that reports it."""
+        found = self.of("consumer_lag_records", group=group, topic=topic)
+        return sorted((int(sample.labels["partition"]), sample.value) for sample in found)
 
     def states(self, topic):
         """The state of each partition, which only its leader reports."""
@@ -107,7 +138,94 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         now = scrape()
         assert sum(now.values("mirror_truncated_records_total", topic=topic)) == 20
         assert now.values("mirror_lag_records", topic=topic) == [0, 0]
+        commit(cluster, "readers", topic, [0])
+        harness.eventually(lambda: scrape().lags("readers", topic), what="a consumer lag")
         assert seen == documented(), seen ^ documented()
+        alerted = set(re.findall(PREFIX + r"(\w+)", RULES.read_text()))
+        assert alerted and alerted <= seen, alerted - seen
+
+
+def test_consumer_lag_follows_its_coordinator_and_ends_with_its_topic_or_group():
+    group = 'a "hostile"\\\n} group'
+    with servers.Cluster(overrides=servers.CHAOS) as cluster:
+        def wait(what, check):
+            def holds():
+                now = Scrape(cluster)
+                return now if check(now) else None
+            return harness.eventually(holds, what=what)
+
+        harness.create_topic(cluster, "spread", 3, replicas=[[1, 2, 3], [2, 3, 1], [3, 1, 2]])
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+        for partition in [0] * 10 + [1] * 20 + [2] * 30:
+            producer.produce("spread", b"record", partition=partition)
+        assert producer.flush(30) == 0
+        # An offset beyond the end is no negative lag.
+        commit(cluster, group, "spread", [3, 25, 10])
+        lags = [(0, 7), (1, 0), (2, 20)]
+        now = wait("the lags", lambda now: now.lags(group, "spread") == lags)
+        assert now.values("consumer_committed_offset", group=group) == [3, 25, 10]
+        (old,) = {sample.labels["instance"] for sample in now.of("consumer_lag_records")}
+        harness.create_topic(cluster, "single", 1, replicas=[[old]])
+        commit(cluster, group, "single", [0])
+        wait("a lag of 0", lambda now: now.lags(group, "single") == [(0, 0)])
+
+        # The old coordinator cannot learn that it was replaced.
+        for other in set(cluster.nodes) - {old}:
+            cluster.chaos("cut", from_=old, to=other)
+        now = wait("only the new coordinator", lambda now: now.lags(group, "spread") == lags
+                   and not now.of("consumer_committed_offset", instance=old))
+        assert now.values("consumer_committed_offset", topic="single") == [0]
+        assert now.lags(group, "single") == [], "the partition has no leader"
+
+        cluster.chaos("undo-all")
+        cluster.wait_in_sync()
+        admin = harness.admin(cluster.bootstrap)
+        admin.delete_topics(["single"])["single"].result(20)
+        wait("no series of the topic", lambda now: now.lags(group, "spread") == lags
+             and not any(sample.labels.get("topic") == "single" for sample in now.samples))
+        harness.eventually(lambda: admin.delete_consumer_groups([group])[group].result(20) is None)
+        assert not any("group" in sample.labels for sample in Scrape(cluster).samples)
+
+
+def test_log_sizes_match_the_files_and_every_response_is_timed(single, unique):
+    topic = create_topic(single, unique("sized"), 1)
+    produce(single, topic, 100, size=1000)
+    now = Scrape(single)
+    on_disk = sum(file.stat().st_size for file in single.data().rglob(f"{topic}-0/*.log"))
+    assert now.values("log_size_bytes", topic=topic, partition="0") == [on_disk]
+    assert on_disk > 100_000
+    assert now.types["request_duration_seconds"] == "histogram"
+
+    def times(scrape, part, **labels):
+        return sum(scrape.values(f"request_duration_seconds_{part}", request="Fetch", **labels))
+
+    # A Fetch at the end of the log waits as long as it may.
+    with wire.Connection(single.bootstrap) as connection:
+        wire.FetchSession(connection).fetch({topic: [(0, 100)]}, wait_ms=300)
+    later = Scrape(single)
+
+    def added(part, **labels):
+        return times(later, part, **labels) - times(now, part, **labels)
+
+    assert (added("count"), added("bucket", le="+Inf"), added("bucket", le="0.25")) == (1, 1, 0)
+    assert added("sum") > 0.25
+
+
+@pytest.mark.long
+def test_promtool_accepts_the_rules_and_the_metrics(single):
+    program = shutil.which("promtool") or harness.ROOT / "target" / "tools" / "bin" / "promtool"
+
+    def promtool(*arguments, text=None):
+        done = subprocess.run([program, *arguments], input=text, cwd=RULES.parent, text=True,
+                              capture_output=True, timeout=60)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    promtool("check", "rules", "--lint-fatal", RULES.name)
+    promtool("test", "rules", "alerts_test.yml")
+    tested = re.findall(r"alertname: (\w+)", RULES.with_name("alerts_test.yml").read_text())
+    assert set(tested) == set(re.findall(r"- alert: (\w+)", RULES.read_text()))
+    commit(single, "linted", create_topic(single, "linted", 1), [0])
+    promtool("check", "metrics", text=request(http_urls(single)[1], "/metrics")[2])
 
 
 def test_only_the_three_pages_can_be_read(single):

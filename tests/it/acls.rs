@@ -291,16 +291,20 @@ async fn a_mirror_needs_no_acls_of_its_own() {
     eventually("the offset is copied", async || fixture.committed(GROUP, TOPIC).await.0 == 1)
         .await;
 
-    // From another process, the same commit needs CLUSTER_ACTION, which opens nothing else.
+    // From another process, the same commit needs CLUSTER_ACTION, which opens little else.
     for (user, api, is_denied) in [
         ("node", ApiKey::OffsetCommit, false),
         ("alice", ApiKey::OffsetCommit, true),
         ("node", ApiKey::DeleteGroups, true),
+        // For the lag of consumers in the metrics.
+        ("node", ApiKey::ListOffsets, false),
+        ("alice", ApiKey::ListOffsets, true),
     ] {
         let mut link = caller(fixture.any(), user, false);
         link.claimed_node = Some(NodeId(2));
         let response = format!("{:?}", call(&link, 2, sample(&fixture, api, 2)).await);
-        assert_eq!(response.contains("error_code: 30"), is_denied, "{user}: {response}");
+        let denial = if api == ApiKey::ListOffsets { "error_code: 29" } else { "error_code: 30" };
+        assert_eq!(response.contains(denial), is_denied, "{user}: {response}");
     }
 }
 

@@ -1,0 +1,74 @@
+# Prometheus alert rules for the mirrors of a Heliograph cluster. Name this file under `rule_files`,
+# and scrape every broker of a cluster in one job. actors/METRICS.md explains the metrics.
+#
+# Fit the thresholds to how much you can afford to lose in a failover. Alert on `up == 0` as well:
+# a broker that is down reports nothing. `promtool test rules alerts_test.yml` tests the rules.
+groups:
+  - name: heliograph-mirrors
+    rules:
+      - alert: MirrorSourceDown
+        expr: min by (job, mirror) (heliograph_mirror_source_up) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot reach its source"
+          description: "Check the source and the network. If the source is lost, fail over."
+
+      - alert: MirrorPartitionsUnreachable
+        expr: sum by (job, mirror) (heliograph_mirror_unreachable_partitions) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} cannot reach the leaders of {{ $value }} partitions"
+          description: "The source responds. Check the addresses that its brokers advertise."
+
+      - alert: MirrorPartitionsFailed
+        expr: count by (job, mirror, topic) (heliograph_mirror_partition_state{state="FAILED"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has failed partitions in {{ $labels.topic }}"
+          description: "'heliograph kafka-mirrors --describe' says why, and what to do."
+
+      - alert: MirrorPartitionsStuck
+        expr: >-
+          count by (job, mirror, topic, partition)
+          (heliograph_mirror_partition_state{state=~"PREPARING|EPOCH_FENCING|PAUSING|STOPPING"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }}-{{ $labels.partition }} is stuck between two states"
+          description: "'heliograph kafka-mirrors --describe' says what it waits for."
+
+      - alert: MirrorLagging
+        expr: max by (job, mirror, topic) (heliograph_mirror_lag_seconds) > 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is behind in {{ $labels.topic }}"
+          description: "A failover now would lose records. Check throttles and the network."
+
+      # The lag is missing while the source is silent, so MirrorLagging would not fire.
+      - alert: MirrorLagUnknown
+        expr: max by (job, mirror, topic) (heliograph_mirror_source_offset_age_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} does not know its lag in {{ $labels.topic }}"
+          description: "The source has stopped reporting where the partitions end."
+
+      - alert: MirrorSyncFailing
+        expr: sum by (job, mirror, sync) (increase(heliograph_mirror_sync_errors_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} keeps failing to sync {{ $labels.sync }}"
+          description: "'heliograph kafka-mirrors --describe' shows the last error."
+
+      - alert: MirrorTruncated
+        expr: >-
+          sum by (job, mirror, topic) (increase(heliograph_mirror_truncated_records_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has removed records from {{ $labels.topic }}"
+          description: "The source does not have them. Outside a failback, it has lost records."

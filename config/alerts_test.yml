@@ -1,0 +1,144 @@
+# Tests of alerts.yml: promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: one broker that loses the source is enough
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_source_up{job="dr", mirror="m", instance="1"}'
+        values: 1x20
+      - series: 'heliograph_mirror_source_up{job="dr", mirror="m", instance="2"}'
+        values: 1 0 1 1 0x5 1x10
+    alert_rule_test:
+      - {alertname: MirrorSourceDown, eval_time: 1m, exp_alerts: []}
+      - {alertname: MirrorSourceDown, eval_time: 5m, exp_alerts: []}
+      - {alertname: MirrorSourceDown, eval_time: 11m, exp_alerts: []}
+      - alertname: MirrorSourceDown
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, mirror: m}
+            exp_annotations:
+              summary: "Mirror m cannot reach its source"
+              description: "Check the source and the network. If the source is lost, fail over."
+
+  - name: unreachable partitions are added up over brokers
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_unreachable_partitions{job="dr", mirror="m", instance="1"}'
+        values: 0x9 2x10
+      - series: 'heliograph_mirror_unreachable_partitions{job="dr", mirror="m", instance="2"}'
+        values: 0x9 1x10
+    alert_rule_test:
+      - {alertname: MirrorPartitionsUnreachable, eval_time: 9m, exp_alerts: []}
+      - {alertname: MirrorPartitionsUnreachable, eval_time: 14m, exp_alerts: []}
+      - alertname: MirrorPartitionsUnreachable
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, mirror: m}
+            exp_annotations:
+              summary: "Mirror m cannot reach the leaders of 3 partitions"
+              description: "The source responds. Check the addresses that its brokers advertise."
+
+  - name: a failure alerts until it ends
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="0", state="FAILED"}'
+        values: 1x9 stale
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="u", partition="0", state="MIRRORING"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: MirrorPartitionsFailed, eval_time: 4m, exp_alerts: []}
+      - {alertname: MirrorPartitionsFailed, eval_time: 11m, exp_alerts: []}
+      - alertname: MirrorPartitionsFailed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, mirror: m, topic: t}
+            exp_annotations:
+              summary: "Mirror m has failed partitions in t"
+              description: "'heliograph kafka-mirrors --describe' says why, and what to do."
+
+  - name: a partition that alternates between steps is stuck, a paused one is not
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="0", state="PREPARING"}'
+        values: 1x5 stale
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="0", state="EPOCH_FENCING"}'
+        values: _x6 1x10
+      - series: 'heliograph_mirror_partition_state{job="dr", mirror="m", topic="t", partition="1", state="PAUSED"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: MirrorPartitionsStuck, eval_time: 9m, exp_alerts: []}
+      - alertname: MirrorPartitionsStuck
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t, partition: "0"}
+            exp_annotations:
+              summary: "t-0 is stuck between two states"
+              description: "'heliograph kafka-mirrors --describe' says what it waits for."
+
+  - name: a growing lag alerts, a steady small one does not
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_lag_seconds{job="dr", mirror="m", topic="t", partition="0"}'
+        values: 0+60x20
+      - series: 'heliograph_mirror_lag_seconds{job="dr", mirror="m", topic="u", partition="0"}'
+        values: 30x20
+    alert_rule_test:
+      - {alertname: MirrorLagging, eval_time: 10m, exp_alerts: []}
+      - alertname: MirrorLagging
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
+            exp_annotations:
+              summary: "Mirror m is behind in t"
+              description: "A failover now would lose records. Check throttles and the network."
+
+  - name: a silent source alerts without any lag
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="t", partition="0"}'
+        values: 0+60x20
+      - series: 'heliograph_mirror_source_offset_age_seconds{job="dr", mirror="m", topic="u", partition="0"}'
+        values: 1x20
+    alert_rule_test:
+      - {alertname: MirrorLagUnknown, eval_time: 6m, exp_alerts: []}
+      - alertname: MirrorLagUnknown
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
+            exp_annotations:
+              summary: "Mirror m does not know its lag in t"
+              description: "The source has stopped reporting where the partitions end."
+
+  - name: repeated errors alert, a single one does not
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_sync_errors_total{job="dr", mirror="m", sync="groups"}'
+        values: 0+1x30
+      - series: 'heliograph_mirror_sync_errors_total{job="dr", mirror="m", sync="topics"}'
+        values: 0 1x30
+    alert_rule_test:
+      - {alertname: MirrorSyncFailing, eval_time: 14m, exp_alerts: []}
+      - alertname: MirrorSyncFailing
+        eval_time: 17m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m, sync: groups}
+            exp_annotations:
+              summary: "Mirror m keeps failing to sync groups"
+              description: "'heliograph kafka-mirrors --describe' shows the last error."
+
+  - name: a truncation alerts for a while
+    interval: 1m
+    input_series:
+      - series: 'heliograph_mirror_truncated_records_total{job="dr", mirror="m", topic="t", partition="0"}'
+        values: 0x4 20x30
+    alert_rule_test:
+      - {alertname: MirrorTruncated, eval_time: 4m, exp_alerts: []}
+      - {alertname: MirrorTruncated, eval_time: 25m, exp_alerts: []}
+      - alertname: MirrorTruncated
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, mirror: m, topic: t}
+            exp_annotations:
+              summary: "Mirror m has removed records from t"
+              description: "The source does not have them. Outside a failback, it has lost records."
