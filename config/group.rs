@@ -42,7 +42,7 @@ const SESSION_TIMEOUT: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.consumer.session.timeout.ms"]);
 
-const KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+pub(crate) const KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
 
 /// How the names of Kafka's other group settings begin.
 const NOT_BUILT: [&str; 4] =

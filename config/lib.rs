@@ -26,6 +26,7 @@ mod mirror;
 mod mirror_keys;
 mod principal_rules;
 mod properties;
+mod reference;
 mod scram;
 mod secret;
 mod security_keys;
@@ -67,6 +68,7 @@ pub use mirror::{
 };
 pub use principal_rules::PrincipalRules;
 pub use properties::{Properties, parse_properties};
+pub use reference::settings_reference;
 pub use scram::{
     SCRAM_ITERATIONS_MAX, SCRAM_ITERATIONS_MIN, SCRAM_SALT_BYTES, SaltedPassword, ScramCredential,
     ScramMechanism,

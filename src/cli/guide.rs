@@ -1,4 +1,5 @@
-//! `heliograph guide`: prints the guides of `src/guides/`, which are built into the binary.
+//! `heliograph guide`: prints the guides of `src/guides/`, which are built into the binary, and
+//! the reference of settings.
 
 use std::process::ExitCode;
 
@@ -36,10 +37,13 @@ enum Guide {
     Chaos,
     /// Watch and operate a cluster in a browser.
     Console,
+    /// Look up any broker, topic, group or mirror setting.
+    Settings,
 }
 
 /// Prints the guide as Markdown.
 pub fn run(arguments: &Arguments) -> ExitCode {
+    let reference;
     super::say(match arguments.name {
         Guide::Install => include_str!("../guides/install.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
@@ -49,6 +53,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
         Guide::Console => include_str!("../guides/console.md"),
+        Guide::Settings => {
+            reference = config::settings_reference();
+            &reference
+        }
     });
     ExitCode::SUCCESS
 }

@@ -1,0 +1,152 @@
+//! Renders the tables of settings as a reference in Markdown. `SETTINGS.md` is a copy of it.
+
+use crate::broker_not_built::BROKER_NOT_BUILT;
+use crate::schema::{Function, Key, Kind, Scope, Valid};
+use crate::timing::Profile;
+use crate::{broker_keys, group, mirror_keys, topic_keys};
+
+const INTRODUCTION: &str = "\
+# All settings
+
+`heliograph guide settings` prints this page, which is generated from the tables that the brokers
+use. Names and types are those of Apache Kafka and KIP-1279, except for our own, such as `chaos.*`.
+
+- [Brokers](#brokers)
+- [Topics](#topics)
+- [Groups](#groups)
+- [Mirrors](#mirrors)
+
+Client quotas are explained in `heliograph guide security`.
+";
+
+const BROKERS: &str = "\
+## Brokers
+
+Set them in the file of `heliograph server`, or with `--override KEY=VALUE`. Those marked as dynamic
+can be changed while the cluster runs, with `heliograph kafka-configs --entity-type brokers`.
+`heliograph dev` also chooses ids, listeners, directories and replication factors to fit its nodes.
+";
+
+const BROKERS_NOT_BUILT: &str = "\
+These settings of Apache Kafka are not built. At a start they are ignored with a warning, or refused
+if that could lose data or open access:
+";
+
+const TOPICS: &str = "\
+## Topics
+
+Set them when you create a topic, or with `heliograph kafka-configs --entity-type topics`.
+";
+
+const GROUPS: &str = "\
+## Groups
+
+Set them with `heliograph kafka-configs --entity-type groups`.
+";
+
+const MIRRORS: &str = "\
+## Mirrors
+
+Set them in the file that `heliograph kafka-mirrors --mirror-config` names.
+";
+
+const NOT_BUILT: &str = "These are not built, and accept only their defaults:\n";
+
+/// Every broker, topic, group and mirror setting with its type, default and meaning.
+pub fn settings_reference() -> String {
+    let brokers: Vec<Key> = broker_keys::built().chain(BROKER_NOT_BUILT).copied().collect();
+    let sections = [
+        INTRODUCTION.to_owned(),
+        section(BROKERS, &brokers, broker_notes, BROKERS_NOT_BUILT),
+        section(TOPICS, topic_keys::TOPIC, notes, NOT_BUILT),
+        section(GROUPS, group::KEYS, notes, NOT_BUILT),
+        section(MIRRORS, mirror_keys::MIRROR, notes, NOT_BUILT),
+    ];
+    sections.join("\n")
+}
+
+fn section(head: &str, keys: &[Key], notes: fn(&Key) -> Vec<String>, not_built: &str) -> String {
+    let mut keys: Vec<&Key> = keys.iter().collect();
+    keys.sort_by_key(|key| key.name);
+    let (missing, built): (Vec<&Key>, Vec<&Key>) =
+        keys.into_iter().partition(|key| key.function == Function::NotBuilt);
+    let mut text = format!("{head}\n| Setting | Type | Default | Meaning |\n|---|---|---|---|\n");
+    text.extend(built.into_iter().map(|key| row(key, &notes(key))));
+    if !missing.is_empty() {
+        text.push_str(&format!("\n{not_built}\n"));
+        let names: Vec<&str> = missing.iter().map(|key| key.name).collect();
+        let lines: Vec<String> = names.chunks(2).map(quoted).collect();
+        text.push_str(&format!("{}.\n", lines.join(",\n")));
+    }
+    text
+}
+
+fn row(key: &Key, notes: &[String]) -> String {
+    let default = match key.default {
+        None => "none".to_owned(),
+        Some("") => "empty".to_owned(),
+        // Spaces let a long list wrap.
+        Some(list) if key.kind == Kind::List => quoted(&list.split(',').collect::<Vec<_>>()),
+        Some(value) => format!("`{value}`"),
+    };
+    let kind = format!("{:?}", key.kind).to_lowercase();
+    let mut meaning = escaped(key.doc);
+    meaning.extend(notes.iter().map(|note| format!(" {note}")));
+    format!("| `{}` | {kind} | {default} | {meaning} |\n", key.name)
+}
+
+fn notes(key: &Key) -> Vec<String> {
+    let inherited = (!key.synonyms.is_empty())
+        .then(|| format!("The brokers' default: {}.", quoted(key.synonyms)));
+    let stored = (key.function == Function::Stored)
+        .then(|| "It has no effect yet: mirrors copy it, clients cannot change it.".to_owned());
+    [valid_values(key.valid), inherited, stored].into_iter().flatten().collect()
+}
+
+fn broker_notes(key: &Key) -> Vec<String> {
+    let mut notes = notes(key);
+    notes.extend(Profile::Dev.default_of(key.name).map(|value| format!("In `dev`: `{value}`.")));
+    match key.scope {
+        Scope::ReadOnly => {}
+        Scope::ClusterWide => notes.push("Dynamic.".to_owned()),
+        Scope::ClusterDefault => notes.push("Only dynamic, and only for all brokers.".to_owned()),
+    }
+    notes
+}
+
+fn valid_values(valid: Valid) -> Option<String> {
+    let values = match valid {
+        Valid::Any | Valid::Regex | Valid::NotEmpty | Valid::Replicas => return None,
+        Valid::Between(low, i64::MAX) => format!("at least {low}"),
+        Valid::Between(low, high) => format!("{low} to {high}"),
+        Valid::EitherOr(one, low, high) => format!("{one}, or {low} to {high}"),
+        Valid::Fraction => "0 to 1".to_owned(),
+        Valid::OneOf(allowed) => quoted(allowed),
+        Valid::HostCounts => "`host:count` pairs".to_owned(),
+    };
+    Some(format!("Values: {values}."))
+}
+
+fn quoted(words: &[&str]) -> String {
+    let quote =
+        |word: &&str| if word.is_empty() { "empty".to_owned() } else { format!("`{word}`") };
+    words.iter().map(quote).collect::<Vec<_>>().join(", ")
+}
+
+/// Plain text as the cell of a table.
+fn escaped(text: &str) -> String {
+    ["\\", "*", "<", "|"]
+        .iter()
+        .fold(text.to_owned(), |text, special| text.replace(special, &format!("\\{special}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn committed_copy_is_current() {
+        let copy = concat!(env!("CARGO_MANIFEST_DIR"), "/SETTINGS.md");
+        golden::Golden::of(env!("CARGO_MANIFEST_DIR")).check(copy, &settings_reference());
+    }
+}
