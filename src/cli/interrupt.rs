@@ -2,6 +2,7 @@
 //! second one exits immediately. Owns these signals for commands that run until they are stopped.
 
 use std::io;
+use std::process::Command;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
@@ -78,11 +79,30 @@ impl Signals {
     }
 }
 
-/// Whether SIGHUP was ignored at startup, as under nohup. True where the system does not say.
+/// Whether SIGHUP was ignored at startup, as under nohup. True if there is no way to tell.
 fn hangups_are_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     // SIGHUP is signal 1, the lowest bit.
-    mask.is_none_or(|mask| mask & 1 == 1)
+    mask.map_or_else(|| survives_hangup(&mut Command::new("/bin/sh")), |mask| mask & 1 == 1)
+}
+
+/// For systems without `/proc`, such as macOS: a child inherits which signals are ignored.
+fn survives_hangup(shell: &mut Command) -> bool {
+    let ended = shell.args(["-c", "kill -HUP $$"]).output();
+    ended.ok().is_none_or(|ended| ended.status.code().is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn child_survives_a_hangup_only_under_nohup() {
+        // Children of a process with a handler get the default, however the tests were started.
+        let _handler = signal(SignalKind::hangup()).unwrap();
+        assert!(!survives_hangup(&mut Command::new("/bin/sh")));
+        assert!(survives_hangup(Command::new("nohup").arg("/bin/sh")));
+    }
 }

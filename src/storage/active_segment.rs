@@ -200,7 +200,7 @@ impl ActiveSegment {
     /// Makes the batches durable.
     pub(crate) fn sync(&self, files: &Files) -> Result<(), Error> {
         let file = self.segment.file(files)?;
-        file.sync_data().map_err(|error| Error::io("sync", self.segment.path(), &error))
+        file.sync_records().map_err(|error| Error::io("sync", self.segment.path(), &error))
     }
 
     /// Completes the indexes: adds the largest timestamp to the time index and writes both to

@@ -19,6 +19,11 @@ pub use self::os::{OsDisk, OsFile};
 mod faults;
 mod memory;
 mod os;
+mod recent_writes;
+
+/// Whether a sync empties the whole cache of the device, as on macOS. That takes tens of
+/// milliseconds, and the syncs of all nodes on the machine wait for each other.
+pub const SYNCS_ARE_SLOW: bool = cfg!(target_os = "macos");
 
 /// Whether a read may wait for the disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -62,6 +67,13 @@ impl Disk {
     #[must_use]
     pub fn os() -> Disk {
         Disk::Os(OsDisk::new())
+    }
+
+    /// The machine's file system, for data that is deleted when the process ends and so need not
+    /// survive a power failure. Only [`DiskFile::sync_records`] syncs.
+    #[must_use]
+    pub fn temporary() -> Disk {
+        Disk::Os(OsDisk::new().without_syncs())
     }
 
     /// An empty in-memory file system.
@@ -283,6 +295,15 @@ impl DiskFile {
     pub fn sync_data(&self) -> io::Result<()> {
         match self {
             DiskFile::Os(file) => file.sync_data(),
+            DiskFile::Memory(file) => file.sync_data(),
+        }
+    }
+
+    /// Like [`DiskFile::sync_data`], but also on a [temporary](Disk::temporary) disk, so that
+    /// `flush.messages` has its real cost there.
+    pub fn sync_records(&self) -> io::Result<()> {
+        match self {
+            DiskFile::Os(file) => file.sync_records(),
             DiskFile::Memory(file) => file.sync_data(),
         }
     }

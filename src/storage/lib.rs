@@ -16,6 +16,7 @@ mod background;
 mod command;
 mod compaction;
 mod last_use;
+mod log_names;
 mod partition_log;
 mod sealed_segments;
 mod strays;

@@ -4,6 +4,7 @@
 //! | name in the directory | content |
 //! |---|---|
 //! | `<topic>-<partition>/` | a log, see `partition_log.rs` |
+//! | `<topic>~<n>-<partition>/` | the same, if the file system ignores case: see `log_names.rs` |
 //! | `<topic>-<partition>.<n>-delete/` | a deleted log, to be removed soon or at the next start |
 //! | `<topic>-<partition>.<time>-stray/` | a log unknown to the cluster, kept for a month |
 //! | `recovery-point-offset-checkpoint` | per log: everything below is durable |

@@ -18,6 +18,10 @@ use crate::reserve::Reserve;
 /// Upper limit for open files, whatever the system allows.
 const FILES_MAX: usize = 1 << 20;
 
+/// What a process can count on if its maximum is reported as unlimited. Only macOS does that, and
+/// it has a limit all the same.
+const OPEN_MAX: u64 = 10_240;
+
 /// The open files of one or more log directories, up to a limit.
 ///
 /// Files are closed by second chance: one that was used since the last check stays open.
@@ -75,16 +79,20 @@ impl OpenFiles {
 
 /// Raises the process's limit of open files as far as possible, and returns it.
 fn raised_limit() -> usize {
-    let now = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: now.maximum, maximum: now.maximum };
-    let limit = match setrlimit(Resource::Nofile, raised) {
-        Ok(()) => now.maximum,
-        Err(error) => {
-            tracing::warn!(limit = now.current, %error, "cannot raise the limit of open files");
-            now.current
-        }
-    };
-    limit.and_then(|limit| usize::try_from(limit).ok()).map_or(FILES_MAX, |it| it.min(FILES_MAX))
+    let limit = raise(getrlimit(Resource::Nofile), |raised| setrlimit(Resource::Nofile, raised));
+    usize::try_from(limit).map_or(FILES_MAX, |limit| limit.min(FILES_MAX))
+}
+
+/// A system may refuse a limit below the maximum that it reports, so this tries lower ones too.
+fn raise(now: Rlimit, set: impl Fn(Rlimit) -> rustix::io::Result<()>) -> u64 {
+    let (highest, current) = (now.maximum.unwrap_or(OPEN_MAX), now.current.unwrap_or(u64::MAX));
+    let halved = std::iter::successors(Some(highest), |limit| Some(limit / 2));
+    let mut higher = halved.take_while(|limit| *limit > current);
+    let raised = higher.find(|limit| set(Rlimit { current: Some(*limit), ..now }).is_ok());
+    if raised.is_none() && current < highest {
+        tracing::warn!(limit = current, "cannot raise the limit of open files");
+    }
+    raised.unwrap_or(current.min(highest))
 }
 
 /// A file that may be open.
@@ -204,5 +212,26 @@ pub(crate) struct Files {
 impl Files {
     pub(crate) fn new(disk: Disk, open: Arc<OpenFiles>) -> Self {
         Self { disk, open, reserve: Arc::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limit_is_raised_to_what_the_system_accepts() {
+        let raised = |current, maximum, accepted: u64| {
+            raise(Rlimit { current, maximum }, |wanted| {
+                assert_eq!(wanted.maximum, maximum);
+                let is_accepted = wanted.current.is_some_and(|limit| limit <= accepted);
+                if is_accepted { Ok(()) } else { Err(rustix::io::Errno::INVAL) }
+            })
+        };
+        assert_eq!(raised(Some(1_024), Some(524_288), u64::MAX), 524_288);
+        assert_eq!(raised(Some(256), None, 24_576), OPEN_MAX);
+        assert_eq!(raised(Some(256), Some(80_000), 24_576), 20_000);
+        assert_eq!(raised(Some(256), None, 0), 256);
+        assert_eq!(raised(None, None, 0), OPEN_MAX);
     }
 }

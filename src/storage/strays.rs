@@ -18,16 +18,19 @@ const KEPT_MS: i64 = 30 * 24 * 60 * 60 * 1_000;
 
 const SUFFIX: &str = "-stray";
 
-/// Renames the folder of a log in `dir`, durably.
+/// Renames `from`, the folder of a log in `dir`, durably.
 pub(crate) fn set_aside(
     disk: &Disk,
     dir: &Path,
+    from: &Path,
     log: &LogId,
     now: TimestampMs,
 ) -> Result<(), Error> {
-    let from = dir.join(log.directory_name());
-    let to = dir.join(log.marked_directory_name(&format!(".{}{SUFFIX}", now.0)));
-    disk.rename(&from, &to).map_err(|error| Error::io("rename", &from, &error))?;
+    let name = |time: i64| dir.join(log.marked_directory_name(&format!(".{time}{SUFFIX}")));
+    // Logs may get the same name: a long one is shortened, and a file system may ignore case.
+    let is_free = |time: &i64| !disk.exists(&name(*time)).unwrap_or(false);
+    let to = name((now.0..i64::MAX).find(is_free).unwrap_or(now.0));
+    disk.rename(from, &to).map_err(|error| Error::io("rename", from, &error))?;
     disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
     tracing::warn!(
         %log, folder = %to.display(),
@@ -73,7 +76,7 @@ mod tests {
             incarnation: None,
         };
         disk.create_dir(&dir.join("t-0")).unwrap();
-        set_aside(&disk, dir, &log, now).unwrap();
+        set_aside(&disk, dir, &dir.join("t-0"), &log, now).unwrap();
         assert_eq!(names(), ["t-0.1700000000000-stray"]);
         let old = |after| find_old(&disk, dir, TimestampMs(now.0 + after)).unwrap();
         assert!(old(KEPT_MS).is_empty());

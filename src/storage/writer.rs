@@ -497,7 +497,7 @@ impl Writer {
         }
         let sealed = log.sealed_lock();
         let _sealed = sealed.lock();
-        strays::set_aside(&self.files.disk, &self.path, id, now)?;
+        strays::set_aside(&self.files.disk, &self.path, &log.directory(), id, now)?;
         self.removed.insert(id.key());
         self.checkpoints_due = true;
         log.view.set_deleted();

@@ -4,24 +4,36 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::Arc;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::UNIX_EPOCH;
+use std::sync::{Arc, LazyLock};
+use std::time::{Instant, UNIX_EPOCH};
 
+use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 
 use super::faults::{FaultSwitch, Injector};
+use super::recent_writes::RecentWrites;
 use super::{DirectoryEntry, ReadMode};
 
-/// Maximum number of buffers per system call on Linux.
+/// Maximum number of buffers per system call on Linux and macOS.
 const IO_VECTORS_MAX: usize = 1_024;
 
 /// The machine's file system.
 #[derive(Clone, Debug)]
 pub struct OsDisk {
-    /// Whether to try reads that fail instead of waiting for the disk. Shared by all files.
-    try_cached: Arc<AtomicBool>,
+    cache: Arc<PageCache>,
     faults: Arc<Injector>,
+    syncs: bool,
+}
+
+/// What the files of a disk have found out about reads that must not wait for it.
+#[derive(Debug)]
+struct PageCache {
+    /// The file system is in memory, so no read waits.
+    holds_everything: AtomicBool,
+    /// The system cannot say whether a read would wait, so files remember their recent writes.
+    is_opaque: AtomicBool,
 }
 
 impl Default for OsDisk {
@@ -34,7 +46,13 @@ impl OsDisk {
     /// The machine's file system.
     #[must_use]
     pub fn new() -> OsDisk {
-        OsDisk { try_cached: Arc::new(AtomicBool::new(true)), faults: Arc::default() }
+        let is_opaque = AtomicBool::new(!cfg!(target_os = "linux"));
+        let cache = Arc::new(PageCache { holds_everything: AtomicBool::new(false), is_opaque });
+        OsDisk { cache, faults: Arc::default(), syncs: true }
+    }
+
+    pub(super) fn without_syncs(self) -> OsDisk {
+        OsDisk { syncs: false, ..self }
     }
 
     pub(super) fn with_faults(self, switch: Arc<FaultSwitch>) -> OsDisk {
@@ -45,8 +63,13 @@ impl OsDisk {
         self.faults.skip_delays();
     }
 
-    /// Linux creates a new id at each boot; other systems have no such file.
+    /// Linux and macOS create a new id at each boot.
     pub(super) fn boot_id(&self) -> Option<Vec<u8>> {
+        static OF_MACOS: LazyLock<Option<Vec<u8>>> =
+            LazyLock::new(|| printed_id("/usr/sbin/sysctl", &["-n", "kern.bootsessionuuid"]));
+        if cfg!(target_os = "macos") {
+            return OF_MACOS.clone();
+        }
         fs::read("/proc/sys/kernel/random/boot_id").ok().filter(|id| !id.is_empty())
     }
 
@@ -62,8 +85,8 @@ impl OsDisk {
 
     fn handle(&self, options: &OpenOptions, path: &Path) -> io::Result<OsFile> {
         let file = Arc::new(options.open(path)?);
-        let OsDisk { try_cached, faults } = self.clone();
-        Ok(OsFile { file, try_cached, faults })
+        let OsDisk { cache, faults, syncs } = self.clone();
+        Ok(OsFile { file, recent_writes: Arc::default(), cache, faults, syncs })
     }
 
     pub(super) fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
@@ -125,7 +148,7 @@ impl OsDisk {
 
     pub(super) fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.faults.before_update()?;
-        File::open(dir)?.sync_all()
+        if self.syncs { File::open(dir)?.sync_all() } else { Ok(()) }
     }
 
     pub(super) fn try_lock(&self, path: &Path) -> io::Result<Option<OsLock>> {
@@ -138,6 +161,12 @@ impl OsDisk {
     }
 }
 
+/// What a program prints, unless it fails or prints nothing: an empty id would match every boot.
+fn printed_id(program: &str, arguments: &[&str]) -> Option<Vec<u8>> {
+    let output = Command::new(program).args(arguments).output().ok()?;
+    (output.status.success() && !output.stdout.trim_ascii().is_empty()).then_some(output.stdout)
+}
+
 /// A locked file. The system unlocks it when it is closed or the process ends.
 #[derive(Debug)]
 pub(super) struct OsLock {
@@ -148,10 +177,10 @@ pub(super) struct OsLock {
 #[derive(Clone, Debug)]
 pub struct OsFile {
     file: Arc<File>,
-    /// Cleared when an in-memory file system does not support such reads: its files are always
-    /// cached.
-    try_cached: Arc<AtomicBool>,
+    recent_writes: Arc<Mutex<RecentWrites>>,
+    cache: Arc<PageCache>,
     faults: Arc<Injector>,
+    syncs: bool,
 }
 
 impl OsFile {
@@ -162,21 +191,32 @@ impl OsFile {
         mode: ReadMode,
     ) -> io::Result<usize> {
         self.faults.before_read()?;
-        let cached_only = mode == ReadMode::CachedOnly && self.try_cached.load(Ordering::Relaxed);
-        if !cached_only {
+        if mode == ReadMode::MayBlock || self.cache.holds_everything.load(Ordering::Relaxed) {
             return self.file.read_at(buffer, position);
+        }
+        if self.cache.is_opaque.load(Ordering::Relaxed) {
+            return self.read_recent(position, buffer);
         }
         match self.read_cached(position, buffer) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                 if !self.is_in_memory() {
-                    // The read might wait for a disk, and there is no way to tell.
+                    self.cache.is_opaque.store(true, Ordering::Relaxed);
                     return Err(io::ErrorKind::WouldBlock.into());
                 }
-                self.try_cached.store(false, Ordering::Relaxed);
+                self.cache.holds_everything.store(true, Ordering::Relaxed);
                 self.file.read_at(buffer, position)
             }
             answer => answer,
         }
+    }
+
+    fn read_recent(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let recent = self.recent_writes.lock().bytes_from(position, Instant::now());
+        if recent == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let bytes = buffer.len().min(usize::try_from(recent).unwrap_or(usize::MAX));
+        self.file.read_at(&mut buffer[..bytes], position)
     }
 
     #[cfg(target_os = "linux")]
@@ -212,7 +252,7 @@ impl OsFile {
     ) -> io::Result<()> {
         self.faults.before_write()?;
         let mut parts = parts;
-        let mut position = position;
+        let (start, mut position) = (position, position);
         // Skip empty parts at the front, because a write of 0 bytes would count as a full disk.
         IoSlice::advance_slices(&mut parts, 0);
         while !parts.is_empty() {
@@ -226,10 +266,17 @@ impl OsFile {
             position += u64::try_from(written).expect("a buffer is shorter than 2^64");
             IoSlice::advance_slices(&mut parts, written);
         }
+        if self.cache.is_opaque.load(Ordering::Relaxed) {
+            self.recent_writes.lock().record(start..position, Instant::now());
+        }
         Ok(())
     }
 
     pub(super) fn sync_data(&self) -> io::Result<()> {
+        if self.syncs { self.sync_records() } else { self.faults.before_update() }
+    }
+
+    pub(super) fn sync_records(&self) -> io::Result<()> {
         self.faults.before_update()?;
         self.file.sync_data()
     }
@@ -241,5 +288,32 @@ impl OsFile {
 
     pub(super) fn size(&self) -> io::Result<u64> {
         self.file.metadata().map(|metadata| metadata.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recent_writes_are_read_at_once_where_the_cache_is_opaque() {
+        let (disk, folder) = (OsDisk::new(), tempfile::tempdir().unwrap());
+        disk.cache.is_opaque.store(true, Ordering::Relaxed);
+        let path = folder.path().join("file");
+        fs::write(&path, "old").unwrap();
+        let (file, mut buffer) = (disk.open(&path).unwrap(), [0; 8]);
+        file.write_vectored_at(3, &mut [IoSlice::new(b"new")]).unwrap();
+        assert_eq!(file.read_at(3, &mut buffer, ReadMode::CachedOnly).unwrap(), 3);
+        assert_eq!(&buffer[..3], b"new");
+        let old = file.read_at(0, &mut buffer, ReadMode::CachedOnly);
+        assert_eq!(old.unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn boot_id_is_taken_only_from_a_program_that_prints_one() {
+        let printed = |script| printed_id("/bin/sh", &["-c", script]);
+        assert_eq!(printed("echo 5A-17"), Some(b"5A-17\n".to_vec()));
+        assert_eq!([printed("echo"), printed("echo unknown; exit 1")], [None, None]);
+        assert_eq!(printed_id("/no/such/program", &[]), None);
     }
 }

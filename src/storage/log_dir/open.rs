@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use parking_lot::Mutex;
-use protocol::ids::{BrokerEpoch, Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
+use protocol::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
 
 use super::{Driver, LogDirOptions, OnFailed, Shared, WriterHandle, catch_panic, finish, report};
 use crate::background::Background;
@@ -20,6 +20,7 @@ use crate::disk::Disk;
 use crate::error::Error;
 use crate::last_use::{self, LastUse};
 use crate::lease::LogId;
+use crate::log_names;
 use crate::open_files::Files;
 use crate::partition_log::{Opening, PartitionLog, Stop};
 use crate::writer::{DELETE_SUFFIX, Writer, WriterParts};
@@ -228,7 +229,7 @@ fn open_logs(
     let mut logs = Vec::new();
     for entry in entries.into_iter().filter(|entry| entry.is_dir) {
         let dir = path.join(&entry.name);
-        let Some((topic, partition)) = parse_name(&entry.name) else { continue };
+        let Some((topic, partition)) = log_names::parse(&entry.name) else { continue };
         let PartitionMetadata { topic_id, incarnation } = metadata_of(files, &dir)?;
         let id = LogId { topic, topic_id, partition, incarnation };
         let checkpoint = checkpoints.of(&id.key(), stop);
@@ -255,7 +256,7 @@ pub fn holds_logs(disk: &Disk, folder: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     let entries = disk.list(folder)?;
-    Ok(entries.iter().any(|entry| entry.is_dir && parse_name(&entry.name).is_some()))
+    Ok(entries.iter().any(|entry| entry.is_dir && log_names::parse(&entry.name).is_some()))
 }
 
 /// The topic that a log belongs to; the zero id if the file with it is missing or damaged.
@@ -268,28 +269,5 @@ fn metadata_of(files: &Files, dir: &Path) -> Result<PartitionMetadata, Error> {
             Ok(unknown)
         }
         Err(error) => Err(error),
-    }
-}
-
-/// Parses `<topic>-<partition>`; `None` if a directory is not a log.
-fn parse_name(name: &str) -> Option<(TopicName, PartitionIndex)> {
-    let (topic, digits) = name.rsplit_once('-')?;
-    let canonical = digits == "0" || !digits.starts_with('0');
-    if topic.is_empty() || !canonical || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    Some((TopicName::from(topic), PartitionIndex(digits.parse().ok()?)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_log_directories_are_taken_for_logs() {
-        assert_eq!(parse_name("a-b-12"), Some((TopicName::from("a-b"), PartitionIndex(12))));
-        for name in ["a", "a-", "-1", "a-01", "a-x", "a-0.3-delete", "lost+found"] {
-            assert_eq!(parse_name(name), None, "{name}");
-        }
     }
 }

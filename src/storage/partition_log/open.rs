@@ -19,6 +19,7 @@ use crate::disk::DirectoryEntry;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
 use crate::error::Error;
 use crate::lease::LogId;
+use crate::log_names;
 use crate::open_files::Files;
 use crate::read_view::{LogState, Loss, ReadView};
 use crate::sealed_segments::SealedSegment;
@@ -147,7 +148,9 @@ impl PartitionLog {
         config: LogConfig,
         log_end_min: Option<Offset>,
     ) -> Result<Self, Error> {
-        let dir: Arc<Path> = Arc::from(parent.join(id.directory_name()));
+        let name = log_names::for_new_log(&files.disk, parent, &id);
+        let name = name.map_err(|error| Error::io("list", parent, &error))?;
+        let dir: Arc<Path> = Arc::from(parent.join(name));
         files.disk.create_dir(&dir).map_err(|error| Error::io("create", &dir, &error))?;
         write_metadata(files, &dir, &id)?;
         let checkpoint = LogCheckpoint {

@@ -52,3 +52,38 @@ fn few_files_stay_open_for_many_logs() {
     }
     assert_eq!(open_files.count(), 0);
 }
+
+#[test]
+fn topics_that_differ_only_by_case_keep_their_own_logs() {
+    let folder = tempfile::tempdir().unwrap();
+    let id = |topic: &str, topic_id: &str| LogId {
+        topic: TopicName::from(topic),
+        topic_id: topic_id.parse().unwrap(),
+        partition: PartitionIndex(0),
+        incarnation: None,
+    };
+    let (upper, lower) =
+        (id("Foo", "AAAAAAAAAAAAAAAAAAAABw"), id("foo", "_-7dzLuqmYh3ZlVEMyIRAA"));
+    let lease = |dir: &LogDir, id: &LogId| {
+        ask(|reply| dir.lease(id.clone(), LogConfig::default(), reply)).unwrap()
+    };
+    let dir = open(folder.path());
+    append(&dir, &lease(&dir, &upper), 0, Origin::Client, batch(0, -1, -1).build());
+    // Where the file system does not ignore case, a link has the same effect.
+    if !folder.path().join("foo-0").exists() {
+        std::os::unix::fs::symlink("Foo-0", folder.path().join("foo-0")).unwrap();
+    }
+    let second = lease(&dir, &lower);
+    for round in 0..2 {
+        append(&dir, &second, 0, Origin::Client, batch(round, -1, -1).build());
+    }
+    dir.crash();
+
+    let dir = open(folder.path());
+    assert_eq!(dir.found(), [upper.clone(), lower.clone()]);
+    let end = |id| lease(&dir, id).view.bound(ReadUpTo::LogEnd);
+    assert_eq!([end(&upper), end(&lower)], [Offset(7), Offset(14)]);
+    ask(|reply| dir.set_aside(lower, TimestampMs(0), reply)).unwrap();
+    dir.crash();
+    assert_eq!(open(folder.path()).found(), [upper]);
+}
