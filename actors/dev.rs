@@ -10,7 +10,7 @@ use config::{BrokerConfig, Fault, HostPort, Profile, Properties, Secret, Securit
 use protocol::ids::NodeId;
 use raft::consensus::{MemoryStore, Store};
 use storage::Driver;
-use storage::disk::Disk;
+use storage::disk::{Disk, SYNCS_ARE_SLOW};
 
 use crate::chaos::Chaos;
 use crate::clock::Clock;
@@ -24,6 +24,9 @@ use crate::process::ProcessHandle;
 
 /// Maximum number of nodes that vote on metadata; the others only fetch it.
 const VOTERS_MAX: usize = 3;
+
+/// A voter syncs several times before it responds, and an election must not time out meanwhile.
+const ELECTION_MS_WITH_SLOW_SYNCS: u32 = 600;
 
 /// The optional second listener for clients.
 const CONTAINER_LISTENER: &str = "CONTAINERS";
@@ -133,6 +136,9 @@ pub enum World {
     Machine {
         /// Data threads per node.
         data_threads: usize,
+        /// Whether the data is deleted when the process ends. It then need not survive a power
+        /// failure, which spares most syncs.
+        temporary: bool,
     },
     /// Memory, paused time, one thread; the same seed gives the same run.
     Simulation {
@@ -320,10 +326,10 @@ fn node_args(spec: &DevSpec, id: NodeId, cluster: &ClusterHandle) -> Result<Node
     let config = Arc::new(node_config(spec, id, &log_path)?);
     let index = u64::from(id.0.unsigned_abs());
     let (disk, driver, store, clock, entropy, data_threads) = match &spec.world {
-        World::Machine { data_threads } => (
-            Disk::os(),
+        World::Machine { data_threads, temporary } => (
+            if *temporary { Disk::temporary() } else { Disk::os() },
             Driver::Thread,
-            Store::Sled { dir: dir.join("metadata"), sync: true },
+            Store::Sled { dir: dir.join("metadata"), sync: !temporary },
             Clock::System,
             Entropy::System,
             Some(*data_threads),
@@ -400,6 +406,9 @@ fn node_config(
         let scheme = if protocol.has_tls() && host != LOOPBACK { "https://" } else { "" };
         let address = HostPort::new(host, port_of(spec, spec.http_port, id));
         set("http.listener", format!("{scheme}{address}"));
+        if SYNCS_ARE_SLOW {
+            set("controller.quorum.election.timeout.ms", ELECTION_MS_WITH_SLOW_SYNCS.to_string());
+        }
     }
     settings.extend(secured.clone());
     settings.extend(spec.overrides.clone());
@@ -488,7 +497,7 @@ mod tests {
             dir: PathBuf::from("/nowhere"),
             overrides: settings.collect(),
             links: LinkMode::Local,
-            world: World::Machine { data_threads: 1 },
+            world: World::Machine { data_threads: 1, temporary: false },
         }
     }
 

@@ -339,7 +339,10 @@ async fn heartbeat(
 ) -> Result<BrokerHeartbeatResponse, Error> {
     // Once its own image has the registration, this node has caught up with it.
     let me = host.node_id();
-    let registered = host.image().cluster.broker(me).is_some_and(|broker| broker.epoch == epoch);
+    let has_registration =
+        |image: &MetadataImage| image.cluster.broker(me).is_some_and(|it| it.epoch == epoch);
+    // It usually arrives a moment after the response, and a heartbeat without it is in vain.
+    let registered = host.wait_for_image(FENCED_RETRY, has_registration).await;
     if registered
         && !want_shut_down
         && let Some(sockets) = sockets

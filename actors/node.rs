@@ -25,7 +25,7 @@ use crate::host::{Host, HostParts, Identity};
 use crate::mailbox::{self, respond};
 use crate::part::{CONTROLLER_PARTS, Part, PartRuntime, STOP_ORDER};
 use crate::peers::{LinkMode, Neighbours, PeerService, Peers};
-use crate::runtimes::NodeRuntimes;
+use crate::runtimes::{NodeRuntimes, run_blocking};
 use crate::supervision::RestartPolicy;
 pub use wiring::Wiring;
 
@@ -166,8 +166,9 @@ impl Actor for Node {
         myself: ActorRef<Self::Msg>,
         (args, ready): Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
-        let cluster_id = args.cluster_id.as_deref();
-        let folder = Folder::open(&args.disk, &args.config, cluster_id, &args.entropy)?;
+        let NodeArgs { disk, config, cluster_id, entropy, .. } = args.clone();
+        let open = move || Folder::open(&disk, &config, cluster_id.as_deref(), &entropy);
+        let folder = run_blocking(open).await??;
         let meta = folder.meta();
         let initial_users = crate::folder::initial_users::read(&args.disk, &args.config)?;
         let node_id = NodeId(args.config.node_id);

@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -94,6 +95,7 @@ struct Shared {
     feed: Arc<feed::Feed>,
     election_max: Duration,
     proposals: mpsc::UnboundedSender<Proposal>,
+    has_proposed: AtomicBool,
     leadership: watch::Receiver<Leadership>,
     followers: watch::Receiver<followers::Followers>,
     abort: Abort,
@@ -184,6 +186,7 @@ impl Consensus {
             feed,
             election_max,
             proposals,
+            has_proposed: AtomicBool::new(false),
             leadership,
             abort,
             guard,
@@ -304,7 +307,14 @@ impl Consensus {
         term: u64,
         records: Vec<MetadataRecord>,
     ) -> impl Future<Output = Result<LogIndex, ProposeError>> + Send + use<> {
+        self.shared.has_proposed.store(true, Ordering::SeqCst);
         proposer::propose(&self.shared.proposals, MetadataBatch::new(records), Some(term))
+    }
+
+    /// Whether [`Consensus::propose_in_term`] was called since this member started.
+    #[must_use]
+    pub fn has_proposed(&self) -> bool {
+        self.shared.has_proposed.load(Ordering::SeqCst)
     }
 
     /// The current leadership, to watch.

@@ -146,7 +146,10 @@ impl Actor for ControllerLeader {
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let ControllerLeaderArgs { host, consensus, term } = args;
-        consensus.propose_in_term(term, Vec::new()).await.map_err(not_elected)?;
+        // Waits for the proposals of a predecessor. The first leader of a new cluster has none.
+        if consensus.has_proposed() || consensus.image().cluster.id().is_some() {
+            consensus.propose_in_term(term, Vec::new()).await.map_err(not_elected)?;
+        }
         if consensus.image().cluster.id().is_none() {
             let chosen = host.identity.cluster_id.clone();
             let cluster_id = chosen.unwrap_or_else(|| random_cluster_id(&host.entropy));

@@ -76,7 +76,7 @@ async fn start_with(
             .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
             .collect(),
         links,
-        world: World::Machine { data_threads: 1 },
+        world: World::Machine { data_threads: 1, temporary: false },
     };
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     // An earlier test of this process may have set it already.

@@ -52,7 +52,7 @@ async fn start(name: &str, nodes: usize, links: LinkMode, dir: &std::path::Path)
         dir: dir.to_owned(),
         overrides: overrides.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         links,
-        world: World::Machine { data_threads: 1 },
+        world: World::Machine { data_threads: 1, temporary: false },
     };
     let filter = tracing_subscriber::EnvFilter::from_default_env();
     // An earlier test of this process may have set it already.

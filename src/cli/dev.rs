@@ -91,7 +91,8 @@ pub struct Arguments {
     /// Id of the first node; the others count up from it
     #[arg(long, value_name = "ID", default_value_t = 1)]
     first_node_id: u16,
-    /// Keep the data in this folder. By default it goes to a temporary one, deleted at exit
+    /// Keep the data in this folder. By default it goes to a temporary one, deleted at exit,
+    /// whose metadata is not synced to disk
     #[arg(long, value_name = "FOLDER")]
     dir: Option<PathBuf>,
     /// Kafka broker setting for every node; can be repeated
@@ -337,7 +338,10 @@ fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<(DevSpec
             Links::Local => LinkMode::Local,
             Links::Tcp => LinkMode::Tcp,
         },
-        world: World::Machine { data_threads: super::data_threads(nodes) },
+        world: World::Machine {
+            data_threads: super::data_threads(nodes),
+            temporary: folder.temporary().is_some(),
+        },
     };
     let users = arguments.users.iter().map(|text| parse_user(text)).collect::<Result<_>>()?;
     let security =

@@ -148,7 +148,7 @@ impl ClusterBuilder {
             overrides: self.settings.clone(),
             links: self.links,
             // A test suite runs a cluster on each processor already.
-            world: World::Machine { data_threads: 1 },
+            world: World::Machine { data_threads: 1, temporary: folder.temporary().is_some() },
         };
         let security = self.security.apply(&mut spec)?;
         // Few tests show warnings, so a setting without effect is an error.

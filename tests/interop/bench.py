@@ -43,19 +43,32 @@ def produce(cluster):
     return megabytes / seconds, megabytes / used
 
 
-def starts():
-    """(median ready_ms, median wall ms from spawn to the ready file, idle bytes)"""
-    ready, wall, idle = [], [], []
+class TemporaryCluster(harness.Heliograph):
+    """Without --dir: its data is deleted at exit, so it does not sync its metadata."""
+
+    def command(self, ready_file):
+        command = super().command(ready_file)
+        at = command.index("--dir")
+        return command[:at] + command[at + 2:]
+
+    def start(self):
+        return super().start(environment={"TMPDIR": str(self.folder)})
+
+
+def starts(kind):
+    """Medians: ready_ms, wall ms from spawn to the ready file, idle bytes, the anonymous ones."""
+    ready, wall, idle, anonymous = [], [], [], []
     for _ in range(STARTS):
-        cluster = harness.Heliograph(nodes=3)
+        cluster = kind(nodes=3)
         began = time.monotonic()
         cluster.start()
         wall.append((time.monotonic() - began) * 1000)
         ready.append(cluster.ready["ready_ms"])
         time.sleep(1)
         idle.append(cluster.memory())
+        anonymous.append(cluster.process.memory("RssAnon"))
         cluster.close()
-    return statistics.median(ready), statistics.median(wall), statistics.median(idle)
+    return map(statistics.median, (ready, wall, idle, anonymous))
 
 
 def kafka_start():
@@ -139,11 +152,14 @@ def produce_while_compacting(cluster):
 
 
 def measure_start(report):
-    ready, wall, idle = starts()
+    ready, wall, idle, anonymous = starts(harness.Heliograph)
+    temporary, *_ = starts(TemporaryCluster)
     kafka_wall, kafka_idle = kafka_start()
-    report.line("three nodes: start to topics creatable", ready, "ms", kafka_wall, 200, True)
+    report.line("three nodes: start to topics creatable", ready, "ms", kafka_wall, 40, True)
     report.line("the same, seen from outside", wall, "ms", kafka_wall)
-    report.line("three nodes: idle memory", idle / 1e6, "MB", kafka_idle / 1e6, 80, True)
+    report.line("the same, with temporary data", temporary, "ms", None, 40, True)
+    report.line("three nodes: idle memory", idle / 1e6, "MB", kafka_idle / 1e6, 25, True)
+    report.line("the same, without the program's files", anonymous / 1e6, "MB")
 
 
 def measure_produce(report):

@@ -108,7 +108,7 @@ pub fn spec(name: &str, nodes: usize, links: LinkMode, dir: &Path) -> DevSpec {
         dir: dir.to_path_buf(),
         overrides: [(ELECTION_TIMEOUT.0.to_owned(), ELECTION_TIMEOUT.1.to_owned())].into(),
         links,
-        world: World::Machine { data_threads: 1 },
+        world: World::Machine { data_threads: 1, temporary: false },
     }
 }
 

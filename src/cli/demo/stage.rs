@@ -196,7 +196,10 @@ async fn start(
         dir: folder.join(name),
         overrides: Properties::new(),
         links: LinkMode::Local,
-        world: World::Machine { data_threads: crate::cli::data_threads(2 * NODES) },
+        world: World::Machine {
+            data_threads: crate::cli::data_threads(2 * NODES),
+            temporary: true,
+        },
     };
     let siblings = Siblings { own_name: name.to_owned(), links: Arc::clone(consoles) };
     DevCluster::start_with(process, &spec, Some(console::new(Some(siblings))))
