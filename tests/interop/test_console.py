@@ -7,6 +7,7 @@ from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
 from playwright.sync_api import expect
 
 import browser
@@ -322,8 +323,11 @@ def test_pages_and_responses_stay_small_with_ten_thousand_partitions(page):
         assert page.locator("*").count() < 3000
 
     with harness.Heliograph(nodes=3) as large, closing(page):
+        # The harness's client gives up too soon for this many logs.
+        admin = AdminClient({"bootstrap.servers": large.bootstrap, "socket.timeout.ms": 120_000})
         for index in range(10):
-            harness.create_topic(large, f"wide-{index}", 1000, [[1 + index % 3]] * 1000)
+            topic = NewTopic(f"wide-{index}", 1000, replica_assignment=[[1 + index % 3]] * 1000)
+            admin.create_topics([topic], operation_timeout=100)[topic.topic].result()
         page.goto(large.http)
         expect(figure(page, "Partitions")).to_have_text("10,000")
         link(page, "Topics").click()
