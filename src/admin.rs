@@ -132,6 +132,30 @@ impl Admin {
         Ok(T::try_from(response.await?)?)
     }
 
+    /// Sends a request that changes the cluster to the controller, or to a broker that forwards
+    /// it. It is repeated only while it is known not to have arrived.
+    pub async fn call_controller<T>(&self, request: impl Into<Request>) -> Result<T>
+    where
+        T: TryFrom<Response, Error = protocol::Error>,
+    {
+        let request = request.into();
+        let attempt = || async {
+            let view = self.client.view();
+            let mut brokers: Vec<i32> = view.brokers.keys().copied().collect();
+            brokers.sort_by_key(|broker| Some(*broker) != view.controller_id);
+            let peer = "The cluster".to_owned();
+            let mut last = net::Error::Unreachable { peer, reason: "it lists no brokers".into() };
+            for broker in brokers {
+                match self.client.call(broker, request.clone(), self.timeout).await {
+                    Err(error) if error.had_no_effect() => last = error,
+                    outcome => return Ok(outcome),
+                }
+            }
+            Err(Error::Net(last))
+        };
+        Ok(T::try_from(self.retry(attempt).await??)?)
+    }
+
     /// The version in which a broker gets this API, for requests whose shape depends on it.
     pub async fn version(&self, broker: i32, lane: u16, key: ApiKey) -> Result<i16> {
         let connection = self.client.reconnecting(broker, lane);

@@ -2,16 +2,23 @@
 //! list of subcommands; each does its work in a file of its own.
 
 mod acls;
+mod api_versions;
 mod chaos;
+mod completions;
 mod configs;
+mod console_consumer;
+mod console_producer;
+mod consumer_groups;
 mod demo;
 mod dev;
 mod dump_log;
 mod features;
 mod guide;
+mod leader_election;
 pub(crate) mod mirrors;
 mod server;
 mod storage_tool;
+mod topics_tool;
 
 pub(crate) mod cluster;
 mod columns;
@@ -20,6 +27,7 @@ mod interrupt;
 mod logging;
 mod node_settings;
 mod progress;
+mod properties;
 mod ready_file;
 mod running;
 mod topic;
@@ -36,13 +44,19 @@ use crate::folder;
 use crate::library::cluster::main_runtime;
 
 /// Called by one of these names, or with `.sh` after it, the binary is that tool alone.
-const TOOLS: [&str; 6] = [
+const TOOLS: [&str; 12] = [
     "kafka-acls",
+    "kafka-broker-api-versions",
     "kafka-configs",
+    "kafka-console-consumer",
+    "kafka-console-producer",
+    "kafka-consumer-groups",
     "kafka-dump-log",
     "kafka-features",
+    "kafka-leader-election",
     "kafka-mirrors",
     "kafka-storage",
+    "kafka-topics",
 ];
 
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
@@ -62,6 +76,18 @@ enum Command {
     Chaos(chaos::Arguments),
     #[command(name = "kafka-mirrors", version)]
     KafkaMirrors(mirrors::Arguments),
+    #[command(name = "kafka-topics", version)]
+    KafkaTopics(topics_tool::Arguments),
+    #[command(name = "kafka-console-producer", version)]
+    KafkaConsoleProducer(console_producer::Arguments),
+    #[command(name = "kafka-console-consumer", version)]
+    KafkaConsoleConsumer(console_consumer::Arguments),
+    #[command(name = "kafka-consumer-groups", version)]
+    KafkaConsumerGroups(consumer_groups::Arguments),
+    #[command(name = "kafka-broker-api-versions", version)]
+    KafkaBrokerApiVersions(api_versions::Arguments),
+    #[command(name = "kafka-leader-election", version)]
+    KafkaLeaderElection(leader_election::Arguments),
     #[command(name = "kafka-configs", version)]
     KafkaConfigs(configs::Arguments),
     #[command(name = "kafka-acls", version)]
@@ -73,6 +99,7 @@ enum Command {
     #[command(name = "kafka-storage", version)]
     KafkaStorage(storage_tool::Arguments),
     Guide(guide::Arguments),
+    Completions(completions::Arguments),
 }
 
 /// Runs the subcommand in the arguments; the first argument is the binary's name.
@@ -82,24 +109,37 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
     let _scenario = fail::FailScenario::setup();
     let started = Instant::now();
     match Arguments::try_parse_from(with_subcommand(arguments)) {
-        Ok(Arguments { command: Command::Dev(arguments) }) => dev::run(&arguments, started),
-        Ok(Arguments { command: Command::Demo(arguments) }) => demo::run(&arguments),
-        Ok(Arguments { command: Command::Chaos(arguments) }) => chaos::run(arguments),
-        Ok(Arguments { command: Command::KafkaMirrors(arguments) }) => mirrors::run(&arguments),
-        Ok(Arguments { command: Command::KafkaConfigs(arguments) }) => configs::run(&arguments),
-        Ok(Arguments { command: Command::KafkaAcls(arguments) }) => acls::run(&arguments),
-        Ok(Arguments { command: Command::KafkaFeatures(arguments) }) => features::run(&arguments),
-        Ok(Arguments { command: Command::KafkaDumpLog(arguments) }) => dump_log::run(&arguments),
-        Ok(Arguments { command: Command::KafkaStorage(arguments) }) => {
-            storage_tool::run(&arguments)
-        }
-        Ok(Arguments { command: Command::Server(arguments) }) => server::run(&arguments, started),
-        Ok(Arguments { command: Command::Guide(arguments) }) => guide::run(&arguments),
+        Ok(Arguments { command }) => dispatch(command, started),
         Err(error) => {
             // Help and version go to standard output, usage errors to standard error.
             let failed = error.use_stderr();
             let printed = error.print();
             if failed || printed.is_err() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+        }
+    }
+}
+
+fn dispatch(command: Command, started: Instant) -> ExitCode {
+    match command {
+        Command::Dev(arguments) => dev::run(&arguments, started),
+        Command::Server(arguments) => server::run(&arguments, started),
+        Command::Demo(arguments) => demo::run(&arguments),
+        Command::Chaos(arguments) => chaos::run(arguments),
+        Command::KafkaMirrors(arguments) => mirrors::run(&arguments),
+        Command::KafkaTopics(arguments) => topics_tool::run(&arguments),
+        Command::KafkaConsoleProducer(arguments) => console_producer::run(&arguments),
+        Command::KafkaConsoleConsumer(arguments) => console_consumer::run(&arguments),
+        Command::KafkaConsumerGroups(arguments) => consumer_groups::run(&arguments),
+        Command::KafkaBrokerApiVersions(arguments) => api_versions::run(&arguments),
+        Command::KafkaLeaderElection(arguments) => leader_election::run(&arguments),
+        Command::KafkaConfigs(arguments) => configs::run(&arguments),
+        Command::KafkaAcls(arguments) => acls::run(&arguments),
+        Command::KafkaFeatures(arguments) => features::run(&arguments),
+        Command::KafkaDumpLog(arguments) => dump_log::run(&arguments),
+        Command::KafkaStorage(arguments) => storage_tool::run(&arguments),
+        Command::Guide(arguments) => guide::run(&arguments),
+        Command::Completions(arguments) => {
+            completions::run(&arguments, <Arguments as clap::CommandFactory>::command())
         }
     }
 }

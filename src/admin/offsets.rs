@@ -8,6 +8,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 
 use super::fetch::Isolation;
+use super::topics::find;
 use super::{Admin, Result, check};
 
 /// An offset for each of some partitions.
@@ -44,10 +45,8 @@ impl Admin {
         let topics = self.topics_once(&topic_names(partitions), false).await?;
         let mut by_leader: BTreeMap<i32, Vec<&TopicPartition>> = BTreeMap::new();
         for partition in partitions {
-            let found = topics.binary_search_by(|it| it.name.as_str().cmp(&partition.topic));
-            if let Some(leader) =
-                found.ok().and_then(|at| topics[at].leader(partition.partition.0))
-            {
+            let topic = find(&topics, &partition.topic);
+            if let Some(leader) = topic.and_then(|topic| topic.leader(partition.partition.0)) {
                 by_leader.entry(leader).or_default().push(partition);
             }
         }

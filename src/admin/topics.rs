@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::error_code::ErrorCode;
-use protocol::ids::TopicId;
+use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::metadata_request::MetadataRequestTopic;
 use protocol::messages::metadata_response::MetadataResponseTopic;
@@ -66,11 +66,17 @@ impl Admin {
         names: &[String],
         auto_create: bool,
     ) -> Result<Vec<TopicDescription>> {
-        let by_name = |name: &String| MetadataRequestTopic {
-            name: Some(name.clone()),
-            ..Default::default()
+        self.metadata(Some(by_name(names)), auto_create).await
+    }
+
+    /// Those of the topics that one broker knows, without retries.
+    pub async fn topics_at(&self, broker: i32, names: &[String]) -> Result<Vec<TopicDescription>> {
+        let request = MetadataRequest {
+            topics: Some(by_name(names)),
+            allow_auto_topic_creation: false,
+            ..MetadataRequest::default()
         };
-        self.metadata(Some(names.iter().map(by_name).collect()), auto_create).await
+        descriptions(self.call(broker, request).await?)
     }
 
     /// Those of the topics with these ids that exist, sorted by name. Needs Kafka 3.1.
@@ -112,13 +118,22 @@ impl Admin {
         allow_auto_topic_creation: bool,
     ) -> Result<Vec<TopicDescription>> {
         let request = MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() };
-        let response: MetadataResponse = self.call_any(request).await?;
-        check("the cluster's metadata", response.error_code, None)?;
-        let existing = response.topics.into_iter().filter(|topic| !is_missing(topic.error_code));
-        let mut topics = existing.map(description).collect::<Result<Vec<_>>>()?;
-        topics.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(topics)
+        descriptions(self.call_any(request).await?)
     }
+}
+
+fn by_name(names: &[String]) -> Vec<MetadataRequestTopic> {
+    let topic =
+        |name: &String| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+    names.iter().map(topic).collect()
+}
+
+fn descriptions(response: MetadataResponse) -> Result<Vec<TopicDescription>> {
+    check("the cluster's metadata", response.error_code, None)?;
+    let existing = response.topics.into_iter().filter(|topic| !is_missing(topic.error_code));
+    let mut topics = existing.map(description).collect::<Result<Vec<_>>>()?;
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(topics)
 }
 
 /// A topic that is being created has no leader yet.
@@ -146,7 +161,17 @@ fn description(topic: MetadataResponseTopic) -> Result<TopicDescription> {
     Ok(TopicDescription { name, id, is_internal: topic.is_internal, partitions })
 }
 
+/// The topic with this name in a list that is sorted by name.
+pub fn find<'a>(topics: &'a [TopicDescription], name: &str) -> Option<&'a TopicDescription> {
+    topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok().map(|at| &topics[at])
+}
+
 impl TopicDescription {
+    /// All its partitions.
+    pub fn topic_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.partitions.iter().map(|partition| TopicPartition::new(&self.name, partition.index))
+    }
+
     /// The leader of a partition, if it exists and has one.
     pub fn leader(&self, partition: i32) -> Option<i32> {
         let found = self.partitions.binary_search_by_key(&partition, |it| it.index);

@@ -1,8 +1,11 @@
 //! What the tools share that manage a running cluster: its addresses, the client's settings, how a
 //! request reaches a broker, and how an error code is shown. Knows no particular request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::io::Write;
 use std::path::Path;
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
@@ -12,9 +15,10 @@ use net::{Client, ClientOptions, EndpointType};
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 
-use super::columns::{paragraph, terminal_width};
+use super::columns::{paragraph, printable, terminal_width};
 use super::progress::with_spinner;
-use crate::admin::failure_text;
+use super::properties::Properties;
+use crate::admin::{Admin, RETRY_PAUSE, failure_text};
 
 /// Time limit for a response, including the election of a controller.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -100,15 +104,22 @@ impl ClientSettings {
     /// is the tool's name unless the file has one.
     pub fn read(command_config: Option<&Path>, tool: &str) -> Result<ClientSettings> {
         let Some(path) = command_config else { return Ok(ClientSettings::plain(tool)) };
-        let mut settings = read_properties(path)?;
+        ClientSettings::from_settings(read_properties(path)?, tool)
+            .with_context(|| path.display().to_string())
+    }
+
+    /// Like [`ClientSettings::read`], for settings from anywhere.
+    pub fn from_settings(
+        mut settings: BTreeMap<String, String>,
+        tool: &str,
+    ) -> Result<ClientSettings> {
         let client_id = settings.remove("client.id").unwrap_or_else(|| tool.to_owned());
         // The option decides, as in Kafka's tools.
         settings.remove("bootstrap.servers");
         if let Some(key) = settings.keys().find(|key| key.starts_with("mirror.")) {
-            bail!("{}: '{key}' is a setting of mirrors, not of clients", path.display());
+            bail!("'{key}' is a setting of mirrors, not of clients");
         }
-        let security =
-            config::client_security(&settings).with_context(|| path.display().to_string())?;
+        let security = config::client_security(&settings)?;
         if let Some(note) = config::ignored_keys_note(settings.keys()) {
             eprint!("{}", paragraph(&note, terminal_width()));
         }
@@ -147,6 +158,71 @@ pub fn check(code: i16, message: Option<&str>) -> Result<()> {
         return Ok(());
     }
     Err(anyhow!(failure_text(&known, code, message, known.message())))
+}
+
+/// Waits until the cluster responds, because scripts often start a tool together with its broker.
+/// `settings` are those of the client that the tool has not taken.
+pub async fn connect(
+    servers: &str,
+    mut settings: Properties,
+    client_id: &str,
+    timeout: Option<Duration>,
+) -> Result<Admin> {
+    let addresses = bootstrap_servers(servers).map_err(anyhow::Error::msg)?;
+    let configured = settings.take_millis("default.api.timeout.ms")?;
+    let timeout = timeout.or(configured).unwrap_or(DEADLINE);
+    let settings = ClientSettings::from_settings(settings.into_map(), client_id)?;
+    let admin = Admin::new(secured_client(&addresses, &settings), timeout);
+    let (started, mut notice) = (Instant::now(), RetryNotice::default());
+    loop {
+        match admin.brokers().await {
+            Ok(brokers) if !brokers.is_empty() => return Ok(admin),
+            Ok(_) if started.elapsed() < timeout => notice.failed(&"No broker is ready."),
+            Ok(_) => bail!("The cluster at {servers} lists no brokers."),
+            Err(error) if error.is_retriable() && started.elapsed() < timeout => {
+                notice.failed(&error);
+            }
+            Err(error) => return Err(error.into()),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Says on standard error why a tool is waiting: after a second, and each reason once.
+#[derive(Debug, Default)]
+pub struct RetryNotice {
+    failing_since: Option<Instant>,
+    printed: BTreeSet<String>,
+}
+
+impl RetryNotice {
+    /// Notes a failure that the tool retries.
+    pub fn failed(&mut self, reason: &dyn Display) {
+        const REASONS_MAX: usize = 5;
+        let since = *self.failing_since.get_or_insert_with(Instant::now);
+        let is_due = since.elapsed() > Duration::from_secs(1) && self.printed.len() < REASONS_MAX;
+        if is_due && self.printed.insert(reason.to_string()) {
+            warn(&format!("Still trying: {reason}"));
+        }
+    }
+
+    /// Notes that the failures are over.
+    pub fn succeeded(&mut self) {
+        *self = RetryNotice::default();
+    }
+}
+
+/// Prints a line on standard error, which may be closed.
+pub fn warn(text: &str) {
+    writeln!(std::io::stderr(), "{}", printable(text)).ok();
+}
+
+/// Runs a tool's work, and prints its error after `prefix`.
+pub fn run_tool(prefix: &str, work: impl Future<Output = Result<ExitCode>>) -> ExitCode {
+    block_on(Box::pin(work)).unwrap_or_else(|error| {
+        warn(&format!("{prefix}{error:#}"));
+        ExitCode::FAILURE
+    })
 }
 
 /// Tries the brokers, or the controllers, in turn until the request may have reached one of them.

@@ -1,0 +1,40 @@
+//! Writes to standard output without a buffer, so that it is known how much has left the process.
+
+use std::io;
+
+use rustix::fs::FileType;
+use rustix::io::Errno;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+/// Writes on another thread, so that heartbeats go on while the receiver is slow. Returns how many
+/// bytes were written, and why not all.
+pub async fn write(text: Vec<u8>) -> (usize, io::Result<()>) {
+    let work = move || {
+        let mut written = 0;
+        while written < text.len() {
+            match rustix::io::write(io::stdout(), &text[written..]) {
+                Ok(count) => written += count,
+                Err(Errno::INTR) => {}
+                // The parent process has made the pipe non-blocking.
+                Err(Errno::AGAIN) => std::thread::sleep(std::time::Duration::from_millis(1)),
+                Err(error) => return (written, Err(error.into())),
+            }
+        }
+        (written, Ok(()))
+    };
+    tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| (0, Err(error.into())))
+}
+
+/// Resolves once standard output is a pipe that nobody reads, if the system reports that. Then
+/// `… | head -n 1` ends even though no further record arrives.
+pub async fn closed() {
+    let status = rustix::fs::fstat(io::stdout());
+    if status.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo)
+        && let Ok(pipe) = AsyncFd::with_interest(io::stdout(), Interest::ERROR)
+        && pipe.ready(Interest::ERROR).await.is_ok()
+    {
+        return;
+    }
+    std::future::pending().await
+}
