@@ -61,11 +61,6 @@ class Shell:
         programs = folder / "bin"
         programs.mkdir()
         (programs / "heliograph").symlink_to(harness.heliograph_binary().resolve())
-        for name, tool in (("kafka-console-producer.sh", "ConsoleProducer"),
-                           ("kafka-console-consumer.sh", "consumer.ConsoleConsumer")):
-            command = shlex.join(harness.java_command(harness.TOOLS + tool))
-            (programs / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-            (programs / name).chmod(0o755)
         environment = {**os.environ, "PATH": f"{programs}:{os.environ['PATH']}"}
         # A session of its own, so that everything it started ends with it.
         command = ["setsid", "bash", "-c", f"cd {shlex.quote(str(folder))} && exec bash"]
