@@ -1,11 +1,12 @@
 //! Writes to standard output without a buffer, so that it is known how much has left the process.
 
 use std::io;
+use std::os::fd::AsFd;
 
 use rustix::fs::FileType;
 use rustix::io::Errno;
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::unix::pipe::Sender;
 
 /// Writes on another thread, so that heartbeats go on while the receiver is slow. Returns how many
 /// bytes were written, and why not all.
@@ -31,7 +32,9 @@ pub async fn write(text: Vec<u8>) -> (usize, io::Result<()>) {
 pub async fn closed() {
     let status = rustix::fs::fstat(io::stdout());
     if status.is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo)
-        && let Ok(pipe) = AsyncFd::with_interest(io::stdout(), Interest::ERROR)
+        && let Ok(copy) = io::stdout().as_fd().try_clone_to_owned()
+        // The checked constructor would make the pipe non-blocking for every process.
+        && let Ok(pipe) = Sender::from_owned_fd_unchecked(copy)
         && pipe.ready(Interest::ERROR).await.is_ok()
     {
         return;
