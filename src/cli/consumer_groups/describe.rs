@@ -39,7 +39,7 @@ pub async fn print(
     failures
 }
 
-/// `None` if the table would have no rows.
+/// `None` if there are no offsets to show.
 async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Option<String>> {
     let group = admin.group(id);
     let described = group.describe().await?;
@@ -54,7 +54,7 @@ async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Opt
             let lags = group.lag(&described).await?;
             (!lags.is_empty()).then(|| offsets(id, &described, &lags, verbose))
         }
-        View::Members => (!described.members.is_empty()).then(|| members(id, &described, verbose)),
+        View::Members => Some(members(id, &described, verbose)),
         View::State => {
             let broker = admin.client().view().brokers.remove(&described.coordinator);
             let address = or_missing(broker.map(|it| format!("{}:{}", it.host, it.port)));
