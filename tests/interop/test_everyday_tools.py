@@ -216,6 +216,7 @@ def share_a_topic(tools, other, unique, tmp_path, protocols, leader):
     """One of our consumers and one of `other` share a topic, then one takes over."""
     topic, group = tools.create(unique("shared"), 4), unique("group")
     paths = [tmp_path / "first", tmp_path / "second"]
+    paths[1].touch()
     first, second = (
         owner.consumer(f"--topic {topic} --group {group} --from-beginning --command-property "
                        f"group.protocol={protocol}" + " --command-property "
