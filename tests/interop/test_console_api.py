@@ -327,8 +327,7 @@ def test_other_processes_are_read_and_may_be_silent(processes):
 
 @pytest.mark.long
 def test_responses_stay_small_with_10_000_partitions():
-    with harness.Heliograph(1, arguments=["--topic", "wide:5000"]) as large:
-        harness.create_topic(large, "wider", 5000)
+    with harness.Heliograph(1, arguments=["--topic=wide:5000", "--topic=too:5000"]) as large:
         console = Console(large.http)
         console.until("actors", lambda it: it["total"] > 10_000)
         console.until("topics", lambda it: [one["size_bytes"] for one in it["topics"]] == [0, 0])
