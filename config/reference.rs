@@ -22,14 +22,14 @@ Client quotas are explained in `heliograph guide security`.
 const BROKERS: &str = "\
 ## Brokers
 
-Set them in the file of `heliograph server`, or with `--override KEY=VALUE`. Those marked as dynamic
-can be changed while the cluster runs, with `heliograph kafka-configs --entity-type brokers`.
+Set them in the file of `heliograph server`, or with `--override KEY=VALUE`. Those marked as
+dynamic can be changed while the cluster runs, with `heliograph kafka-configs`.
 `heliograph dev` also chooses ids, listeners, directories and replication factors to fit its nodes.
 ";
 
 const BROKERS_NOT_BUILT: &str = "\
-These settings of Apache Kafka are not built. At a start they are ignored with a warning, or refused
-if that could lose data or open access:
+These settings of Apache Kafka are not built. At a start they are ignored with a warning, or
+refused if that could lose data or open access:
 ";
 
 const TOPICS: &str = "\

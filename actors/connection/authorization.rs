@@ -96,7 +96,7 @@ impl Refusals {
     }
 }
 
-/// Treats another broker's call of a client API as internal, like the same call within one process.
+/// Treats another broker's call of [`USED_BY_BROKERS`] as internal, like one within a process.
 pub(super) fn recognize_broker(context: &mut RequestContext, key: ApiKey) {
     if USED_BY_BROKERS.contains(&key) && context.is_from_node() {
         context.session = Arc::new(Session::internal());
