@@ -64,7 +64,7 @@ impl MarkerSender {
         MarkerSender { host, batcher: Batcher::default() }
     }
 
-    /// Returns once no partition needs its marker any more; never if one knows a later coordinator.
+    /// Returns once no partition needs its marker; never if one knows a later coordinator.
     pub async fn write(&self, markers: Markers, coordinator_epoch: LeaderEpoch) {
         let marker = WritableTxnMarker {
             producer_id: markers.producer_id.0,

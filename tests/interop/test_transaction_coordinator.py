@@ -150,7 +150,8 @@ def test_outcome_that_too_few_replicas_have_gets_no_markers():
                         .partitions[STATE_TOPIC, 0].isr) == 2, what="a smaller ISR")
         cluster.chaos("kill", actors=f"node/{coordinator}/transaction-coordinator/0")
         time.sleep(2)
-        assert not any(batch.is_control for batch in segments.replicas(cluster.data(), topic, 0)[0])
+        log = segments.replicas(cluster.data(), topic, 0)[0]
+        assert not any(batch.is_control for batch in log)
         cluster.chaos("undo-all")
         wait_markers(cluster, topic, COMMIT)
 
