@@ -39,17 +39,35 @@ wanted() {
   return 1
 }
 
-# step NAME LIMIT COMMAND…: runs one step, unless an earlier one has failed.
-step() {
+# run NAME LIMIT COMMAND…: runs a step's command, and records its exit code and duration.
+run() {
   local name=$1 limit=$2 started=$SECONDS status=0
   shift 2
-  wanted "$name" || return 0
-  [ "$failed" -gt 0 ] && return 0
+  timeout -k 20 "$limit" "$@" >"$logs/$name.log" 2>&1 &
+  # `timeout` leads a process group of its own, which would outlive the gate.
+  trap "kill $! 2>/dev/null" TERM
+  wait $! || status=$?
+  echo "$status $((SECONDS - started)) $limit" >"$logs/$name.result"
+}
+
+# start NAME LIMIT COMMAND…: starts a step in the background, unless an earlier one has failed.
+start() {
+  wanted "$1" && [ "$failed" -eq 0 ] || return 0
+  rm -f "$logs/$1.result"
+  run "$@" &
+  printf -v "job_$1" %s $!
+}
+
+# finish NAME: waits for a step that was started, and prints its line.
+finish() {
+  local name=$1 job="job_$1" status seconds limit
+  [ -n "${!job:-}" ] && [ "$failed" -eq 0 ] || return 0
   printf '%-8s ' "$name"
-  timeout -k 20 "$limit" "$@" >"$logs/$name.log" 2>&1 || status=$?
+  wait "${!job}"
+  read -r status seconds limit <"$logs/$name.result" || exit 1
   if [ "$status" -eq 0 ]; then
     passed=$((passed + 1))
-    printf 'ok    %4d s   %s\n' "$((SECONDS - started))" "$(counts "$logs/$name.log")"
+    printf 'ok    %4d s   %s\n' "$seconds" "$(counts "$logs/$name.log")"
     return 0
   fi
   if [ "$status" -eq "$SKIPPED" ]; then
@@ -58,10 +76,15 @@ step() {
     return 0
   fi
   failed=$((failed + 1))
-  printf 'FAILED after %d s' "$((SECONDS - started))"
+  printf 'FAILED after %d s' "$seconds"
   [ "$status" -ge 124 ] && printf ' (limit: %d s)' "$limit"
   printf ', full log in %s\n' "target/gate/$name.log"
   summary "$logs/$name.log"
+}
+
+step() {
+  start "$@"
+  finish "$1"
 }
 
 # Counts the tests in a log of cargo or pytest, and those that passed only when rerun.
@@ -79,48 +102,37 @@ summary() {
   tail -n 60 "$1"
 }
 
-# All of these steps compile with the fail points, so that they share one build.
-tidy() {
-  cargo test --locked -q --features failpoints --test tidy
+# All tests come from one build. With another choice of packages or features, Cargo would compile
+# most crates again.
+cargo_test() {
+  cargo test --workspace --features failpoints --locked "$@"
 }
 
-unit() {
-  cargo test --workspace --exclude heliograph --features failpoints --locked -q &&
-    cargo test -p heliograph --features failpoints --lib --locked -q &&
-    cargo test -p heliograph --features failpoints --doc --locked -q
-}
-
-ring() {
-  cargo test --locked --test "$1" --features failpoints
-}
-
-# Runs Rust's long tests, found by the reason why they are ignored.
-long_ring() {
+# ignored KIND: runs the Rust tests that are ignored with a reason that begins "KIND:".
+ignored() {
   local names
-  names=$(git ls-files --cached --others --exclude-standard '*.rs' | xargs awk '
-    /#\[ignore = "long:/ { ignored = 1 }
+  names=$(git ls-files --cached --others --exclude-standard '*.rs' | xargs awk -v kind="$1" '
+    index($0, "#[ignore = \"" kind ":") { ignored = 1 }
     ignored && match($0, /fn [a-z0-9_]+/) {
       print substr($0, RSTART + 3, RLENGTH - 3)
       ignored = 0
     }')
   if [ -z "$names" ]; then
-    echo 'skipped: no Rust test is ignored with a reason that begins "long:"'
-    return "$SKIPPED"
+    echo "no Rust test is ignored with a reason that begins \"$1:\""
+    return 1
   fi
   # shellcheck disable=SC2086
-  cargo test --workspace --features failpoints --locked -- --ignored $names
+  cargo_test --tests -- --ignored $names
 }
 
 documentation() {
   RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps --locked -q
 }
 
-# Builds a binary with the fail points, beside the release: in it, tests crash a node inside
-# a single step. `cargo test` shares the build of the steps it and sim; `cargo build` would
-# compile all dependencies again, without the features that only tests need.
+# Provides the tests' binary with the fail points: in it, they crash a node inside a single step.
 build_failpoints() {
   export HELIOGRAPH_FAILPOINTS_BIN="$root/target/gate/heliograph-failpoints"
-  cargo test --locked -q --features failpoints --test it --no-run &&
+  cargo_test -q --no-run &&
     cp "${CARGO_TARGET_DIR:-$root/target}/debug/heliograph" "$HELIOGRAPH_FAILPOINTS_BIN"
 }
 
@@ -169,26 +181,32 @@ deny() {
   cargo deny --offline --all-features check licenses bans sources
 }
 
-export -f tidy unit ring long_ring documentation build_failpoints kafka interop deny
+export -f cargo_test ignored documentation build_failpoints kafka interop deny
 export root quick long SKIPPED
+trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
 before=$(git status --porcelain 2>/dev/null)
-step setup 900 scripts/setup.sh
+step needs 900 bash -c "scripts/setup.sh --check ${long:+long} && scripts/setup.sh rust"
 if [ -n "$long" ]; then
-  step rust 7200 bash -c long_ring
+  step setup 900 scripts/setup.sh long
+  step rust 7200 bash -c 'ignored long'
   step interop 7200 bash -c interop
   step kafka 7200 bash -c kafka
 else
+  # Downloads and tests mostly wait, so each runs beside a compiler.
+  start setup 900 scripts/setup.sh
   step fmt 120 cargo fmt --all --check
   step clippy 1200 cargo clippy --workspace --all-targets --all-features --locked -q -- -D warnings
-  step tidy 600 bash -c tidy
-  step unit 1500 bash -c unit
+  finish setup
   step doc 600 bash -c documentation
-  step it 900 bash -c 'ring it'
-  step sim 600 bash -c 'ring sim'
-  step interop 2400 bash -c interop
-  [ -n "$quick" ] || step kafka 900 bash -c kafka
   step deny 120 bash -c deny
+  step build 1200 bash -c 'cargo_test -q --no-run'
+  [ -n "$quick" ] || start release 2400 nice -n 19 cargo build --locked -q --release
+  step rust 1500 bash -c cargo_test
+  step java 600 bash -c 'ignored java'
+  [ -n "$quick" ] || step kafka 900 bash -c kafka
+  finish release
+  step interop 2400 bash -c interop
 fi
 
 if [ "$(git status --porcelain 2>/dev/null)" != "$before" ]; then
