@@ -204,6 +204,7 @@ def wait_compacted(cluster, topic, expected):
 
 
 @pytest.mark.promise_acknowledged_is_kept
+@pytest.mark.long
 def test_compaction_leaves_what_a_real_kafka_leaves(quick, unique):
     """The same records, twice: only the latest of each key stay, at their offsets."""
     topic = unique("compacted")
@@ -328,6 +329,7 @@ def transact(kafka, keyed, topic):
 
 @pytest.mark.mirroring
 @pytest.mark.promise_stop_never_needs_the_source
+@pytest.mark.long
 def test_a_mirror_keeps_what_its_source_keeps(unique):
     with harness.Kafka(nodes=1, overrides=QUICK) as source, \
             harness.Heliograph(nodes=3, overrides=QUICK) as destination:

@@ -54,6 +54,7 @@ def test_local_records_are_in_the_way_until_they_are_saved(failed_over, tmp_path
     assert again.returncode == 1 and f"{file} exists" in again.stderr
 
 
+@pytest.mark.long
 def test_a_previewed_stop_changes_nothing(failed_over):
     _, _, cli, topic = failed_over
     cli.start("standby", topic, discard=True)

@@ -276,6 +276,7 @@ def test_groups_filtering(source, synced, unique):
 
 @pytest.mark.promise_read_only_is_read_only
 @pytest.mark.promise_acknowledged_is_kept
+@pytest.mark.long
 def test_a_topic_deleted_at_the_source_fails_for_good(source, unique):
     """It keeps its records and stays read-only, also after a restart, until it is stopped."""
     refresh = {"mirror.metadata.refresh.interval.ms": 1000}

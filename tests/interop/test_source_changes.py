@@ -15,7 +15,7 @@ from test_failover import first_write
 from test_mirror import create_topic, produce
 from test_start_again import wait_in_sync
 
-pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(300)]
 
 
 @pytest.fixture(scope="module")
@@ -112,7 +112,6 @@ class Election:
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-@pytest.mark.long
 def test_log_convergence_after_unclean_elections(source, destination, cli, unique):
     """Records that the source loses go here too: while it is mirrored, and when a failed-over
     topic is mirrored again."""
@@ -141,7 +140,6 @@ def test_log_convergence_after_unclean_elections(source, destination, cli, uniqu
     assert len(load.read_all(destination.bootstrap, topic, 1)) == 60
 
 
-@pytest.mark.long
 @pytest.mark.promise_acknowledged_is_kept
 def test_a_source_with_a_new_disk_empties_no_copy(destination, unique):
     cli, mirror = destination.mirrors(), unique("wiped")
@@ -206,7 +204,6 @@ def restarted(source):
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-@pytest.mark.long
 def test_log_convergence(source, restarted):
     destination, acknowledged = restarted
     for mirror, topics in CONVERGING.items():
@@ -219,7 +216,6 @@ def test_log_convergence(source, restarted):
             assert acknowledged[topic].keys() <= {key for _, _, key, _ in found}, topic
 
 
-@pytest.mark.long
 def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     """The source's leader epochs rose above the first ones here, and consumers check them."""
     destination, _ = restarted
@@ -233,7 +229,6 @@ def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     assert not set(read[0]) & set(read[1]), "read twice"
 
 
-@pytest.mark.long
 def test_failover_after_rolling_restarts(source, restarted):
     destination, _ = restarted
     cli = destination.mirrors()

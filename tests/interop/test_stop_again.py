@@ -28,6 +28,7 @@ def stopped(cli, mirror, topic):
 
 
 @pytest.mark.promise_stop_never_needs_the_source
+@pytest.mark.long
 def test_a_second_stop_with_the_source_dead_keeps_the_first_ones_point():
     """Failed over, written to, started again by a client that knew the topic id, and stopped: the
     last mirrored offset is still the first stop's, and records written here stay."""

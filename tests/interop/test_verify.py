@@ -88,6 +88,7 @@ def test_deleted_records_are_no_difference(source, cli, unique):
     assert below == [], "the control record of the stop does not count"
 
 
+@pytest.mark.long
 def test_compaction_on_one_side_is_no_difference(unique):
     """Here, only the latest record of each key is left; the source still has all."""
     with harness.Kafka(nodes=1, overrides={"log.cleaner.enable": "false"}) as source, \
