@@ -23,12 +23,16 @@ pub struct Arguments {
 enum Guide {
     /// Build and install the archive, or the packages for Python and JavaScript tests.
     Install,
+    /// Run a cluster for development and tests.
+    Dev,
     /// Run a cluster over several processes and machines.
     Cluster,
     /// Run the container image in place of apache/kafka.
     Container,
     /// Secure a cluster with TLS, logins, ACLs and quotas.
     Security,
+    /// Mirror topics from Kafka.
+    Mirror,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
     /// Fail over to a standby cluster, and back.
@@ -46,9 +50,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let reference;
     super::say(match arguments.name {
         Guide::Install => include_str!("../guides/install.md"),
+        Guide::Dev => include_str!("../guides/dev.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
         Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
+        Guide::Mirror => include_str!("../guides/mirror.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
