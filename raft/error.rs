@@ -36,7 +36,7 @@ pub enum Error {
     #[error(
         "broker {broker} comes back without its disk, which alone had every acknowledged record \
          of {partitions} partitions with other replicas, such as {example}: bring that disk back, \
-         or start the others and let one lead with what it has (kafka-leader-election.sh \
+         or start the others and let one lead with what it has (kafka-leader-election \
          --election-type unclean), or delete these topics"
     )]
     LostDisk { broker: NodeId, partitions: usize, example: String },
@@ -44,7 +44,7 @@ pub enum Error {
     #[error(
         "broker {broker} alone has every acknowledged record of {partitions} partitions with \
          other replicas, such as {example}: start it until others are in sync, or let one of \
-         them lead with what it has (kafka-leader-election.sh --election-type unclean), or delete \
+         them lead with what it has (kafka-leader-election --election-type unclean), or delete \
          these topics"
     )]
     OnlyInSync { broker: NodeId, partitions: usize, example: String },
