@@ -3,8 +3,8 @@
 #
 #   docker compose -f scripts/container/mirrored-pair.yaml up --detach
 #
-# The standby's console is at http://localhost:9405 and the primary's at 9404. The token is
-# $CONSOLE_TOKEN, or "heliograph". `heliograph guide container` shows a failover.
+# If you export KAFKA_CONSOLE_TOKEN first, the standby's console is at http://localhost:9405 and the
+# primary's at 9404. `heliograph guide container` shows a failover.
 name: heliograph-mirrored-pair
 
 x-image: &image
@@ -23,7 +23,7 @@ x-settings: &settings
   KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
   KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 1
   KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: 1
-  KAFKA_CONSOLE_TOKEN: ${CONSOLE_TOKEN:-heliograph}
+  KAFKA_CONSOLE_TOKEN:  # from your environment, if it is set there
 
 services:
   primary:

@@ -2,7 +2,7 @@
 #
 #   docker compose -f scripts/container/one-node.yaml up --wait
 #
-# The console is at http://localhost:9404, and its token is $CONSOLE_TOKEN, or "heliograph".
+# If you export KAFKA_CONSOLE_TOKEN first, the console is at http://localhost:9404.
 # `heliograph guide container` explains how to build the image.
 name: heliograph-one-node
 
@@ -27,7 +27,7 @@ services:
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: 1
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: 1
-      KAFKA_CONSOLE_TOKEN: ${CONSOLE_TOKEN:-heliograph}
+      KAFKA_CONSOLE_TOKEN:  # from your environment, if it is set there
 
 volumes:
   data:

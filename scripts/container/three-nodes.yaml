@@ -3,8 +3,8 @@
 #
 #   docker compose -f scripts/container/three-nodes.yaml up --wait
 #
-# Their consoles are at http://localhost:9404 to 9406, and the token is $CONSOLE_TOKEN, or
-# "heliograph". `heliograph guide container` explains how to build the image.
+# If you export KAFKA_CONSOLE_TOKEN first, their consoles are at http://localhost:9404 to 9406.
+# `heliograph guide container` explains how to build the image.
 name: heliograph-three-nodes
 
 x-image: &image
@@ -20,7 +20,7 @@ x-settings: &settings
   KAFKA_INTER_BROKER_LISTENER_NAME: INTERNAL
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
-  KAFKA_CONSOLE_TOKEN: ${CONSOLE_TOKEN:-heliograph}
+  KAFKA_CONSOLE_TOKEN:  # from your environment, if it is set there
 
 services:
   kafka-1:

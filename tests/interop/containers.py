@@ -33,6 +33,8 @@ mount -t proc proc "$root/proc"
 while [ "$1" != -- ]; do mount --bind "$1" "$root$2"; shift 2; done
 shift; exec "$@"
 """
+# The environment of `docker compose`, for variables without a value.
+EXPORTED = {"KAFKA_CONSOLE_TOKEN": "heliograph"}
 
 
 class Image:
@@ -164,7 +166,7 @@ class Engine:
 
     def compose_up(self, file):
         """Starts the services of a compose file in order. Refuses keys that it does not act on."""
-        text = re.sub(r"\$\$|\$\{\w+:-(\w*)\}", lambda found: found[1] or "$", file.read_text())
+        text = file.read_text().replace("$$", "$")
         for name, service in yaml.safe_load(text)["services"].items():
             assert service.pop("image") in [tag.split("/")[-1] for tag in self.image.tags]
             assert service.pop("pull_policy") == "never"
@@ -174,7 +176,9 @@ class Engine:
                 self.containers[other].wait_healthy()
             ports = dict(map(int, entry.split(":")[1:]) for entry in service.pop("ports", []))
             mounts = [entry.split(":") for entry in service.pop("volumes", [])]
-            self.run(name, service.pop("environment", {}), service.pop("command", None),
+            variables = {key: EXPORTED[key] if value is None else value
+                         for key, value in service.pop("environment", {}).items()}
+            self.run(name, variables, service.pop("command", None),
                      {path: self.volume(volume, path) for volume, path in mounts}, ports)
             assert not service, service
         return self.containers
