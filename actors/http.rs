@@ -131,7 +131,7 @@ fn routes(chaos: Chaos, console: Option<BuildConsole>, config: Arc<BrokerConfig>
         }
         None => Router::new(),
     };
-    pages::routes(chaos.cluster().clone(), NodeId(config.node_id))
+    pages::routes(chaos.cluster().clone(), Arc::clone(&config))
         .merge(assets)
         .nest("/api", api::routes(chaos, console, &config))
         .layer(map_response(add_security_headers))

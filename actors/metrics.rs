@@ -24,7 +24,11 @@ pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
     let mut families = Families::default();
     node::collect(broker, &mut families);
     mirrors::collect(broker, &mut families).await;
-    groups::collect(broker, &mut families).await;
-    let text = run_blocking(move || families.text()).await;
+    let groups = groups::collect(broker).await;
+    let text = run_blocking(move || {
+        groups.add_to(&mut families);
+        families.text()
+    });
+    let text = text.await;
     text.map_err(|error| prometheus::Error::Msg(error.to_string()))?
 }

@@ -54,6 +54,18 @@ pub(super) fn check_either(config: &BrokerConfig, headers: &HeaderMap) -> Result
     }
 }
 
+/// Checks the headers of a scrape. It needs no token, but a port on loopback is not for web pages.
+/// Nobody can register a name below `.internal`, where containers find their host.
+pub(super) fn check_metrics(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
+    let is_private = config.http_listener.as_ref().is_some_and(|at| is_loopback(&at.to_string()));
+    let host = text(headers, header::HOST);
+    let is_internal = host.parse().is_ok_and(|it: Authority| it.host().ends_with(".internal"));
+    if is_private && !(host.is_empty() || is_internal || is_loopback(host)) {
+        return forbidden("a port on loopback serves metrics only to localhost and 127.0.0.1");
+    }
+    Ok(())
+}
+
 fn check_origin(headers: &HeaderMap) -> Result<(), Error> {
     let own =
         ["http", "https"].map(|scheme| format!("{scheme}://{}", text(headers, header::HOST)));

@@ -6,12 +6,17 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::routing::get;
+use bytes::Bytes;
+use config::BrokerConfig;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
+use parking_lot::Mutex;
 use protocol::ids::NodeId;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::access;
 use crate::cluster::ClusterHandle;
 use crate::connection::broker::Broker;
 use crate::metrics;
@@ -23,9 +28,23 @@ const SCRAPE_DEADLINE: Duration = Duration::from_secs(8);
 
 type Node = State<(ClusterHandle, NodeId)>;
 type Unavailable = (StatusCode, String);
+type Scrape = BoxFuture<'static, Result<Bytes, Unavailable>>;
+
+/// Lets overlapping scrapes share one collection, so that many cost no more than one.
+#[derive(Default)]
+struct Scrapes {
+    latest: Mutex<Option<WeakShared<Scrape>>>,
+}
 
 /// The pages of `node`. While it is down or frozen, they say so with the status 503.
-pub fn routes(cluster: ClusterHandle, node: NodeId) -> Router {
+pub fn routes(cluster: ClusterHandle, config: Arc<BrokerConfig>) -> Router {
+    let (node, scrapes) = (NodeId(config.node_id), Arc::new(Scrapes::default()));
+    let metrics_page = move |node: Node, headers: HeaderMap| async move {
+        let allowed = access::check_metrics(&config, &headers);
+        allowed.map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")))?;
+        let text = scrapes.join_or_start(running(node)?).await?;
+        Ok::<_, Unavailable>(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text))
+    };
     Router::new()
         .route("/metrics", get(metrics_page))
         .route("/healthz", get(async |node: Node| running(node).map(|_| "ok\n")))
@@ -34,15 +53,28 @@ pub fn routes(cluster: ClusterHandle, node: NodeId) -> Router {
         .with_state((cluster, node))
 }
 
-async fn metrics_page(node: Node) -> Result<impl IntoResponse, Unavailable> {
-    let broker = running(node)?;
+impl Scrapes {
+    fn join_or_start(&self, broker: Arc<Broker>) -> Shared<Scrape> {
+        let mut latest = self.latest.lock();
+        let running = latest.as_ref().and_then(WeakShared::upgrade);
+        running.filter(|scrape| scrape.peek().is_none()).unwrap_or_else(|| {
+            let scrape = collect(broker).boxed().shared();
+            *latest = scrape.downgrade();
+            // It goes on without its clients, or they could start any number by disconnecting.
+            tokio::spawn(scrape.clone());
+            scrape
+        })
+    }
+}
+
+async fn collect(broker: Arc<Broker>) -> Result<Bytes, Unavailable> {
     // Collecting may open links, which have to end with the node.
     let runtime = broker.host.runtimes.data.clone();
     let text = AbortOnDropHandle::new(runtime.spawn(async move { metrics::text(&broker).await }));
     let text = tokio::time::timeout(SCRAPE_DEADLINE, text).await;
     let text = text.map_err(|_| unavailable("the node did not collect its metrics in time"))?;
     let text = text.map_err(|_| unavailable("the node has ended"))?.map_err(unavailable)?;
-    Ok(([(header::CONTENT_TYPE, metrics::CONTENT_TYPE)], text))
+    Ok(text.into())
 }
 
 async fn readiness(node: Node) -> Result<&'static str, Unavailable> {

@@ -21,11 +21,11 @@ RULES = harness.ROOT / "config" / "alerts.yml"
 PREFIX = "heliograph_"
 
 
-def request(url, path, method="GET", timeout=15):
+def request(url, path, method="GET", timeout=15, **headers):
     """The status, the headers and the text of a response."""
     connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=timeout)
     try:
-        connection.request(method, path)
+        connection.request(method, path, headers=headers)
         response = connection.getresponse()
         return response.status, response.headers, response.read().decode()
     finally:
@@ -187,6 +187,17 @@ def test_consumer_lag_follows_its_coordinator_and_ends_with_its_topic_or_group()
         assert not any("group" in sample.labels for sample in Scrape(cluster).samples)
 
 
+def test_a_group_with_a_huge_id_is_left_out_and_reported():
+    with harness.Heliograph(nodes=1) as cluster:
+        topic = create_topic(cluster, "read", 1)
+        for group, complete in ("short", 1), ("long" * 100, 0):
+            commit(cluster, group, topic, [0])
+            harness.eventually(
+                lambda: Scrape(cluster).values("consumer_metrics_complete") == [complete])
+        groups = [sample.labels["group"] for sample in Scrape(cluster).of("consumer_lag_records")]
+        assert groups == ["short"]
+
+
 def test_log_sizes_match_the_files_and_every_response_is_timed(single, unique):
     topic = create_topic(single, unique("sized"), 1)
     produce(single, topic, 100, size=1000)
@@ -234,7 +245,9 @@ def test_only_the_three_pages_can_be_read(single):
     assert request(url, "/readyz")[::2] == (200, "ready\n")
     status, headers, text = request(url, "/metrics", "HEAD")
     assert (status, text) == (200, "") and int(headers["Content-Length"]) > 1000
-    assert request(url, "/")[0] == 404
+    assert request(url, "/other")[0] == 404
+    hosts = "rebound.example:80", "host.docker.internal:80"
+    assert [request(url, "/metrics", Host=host)[0] for host in hosts] == [403, 200]
     status, headers, _ = request(url, "/metrics", "POST")
     assert (status, headers["Allow"]) == (405, "GET,HEAD")
 
