@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::anyhow;
 use axum::Json;
 use axum::extract::State;
 use control::{Error, ErrorKind};
@@ -16,14 +16,15 @@ use protocol::ids::TopicPartition;
 use protocol::record::Record;
 use raft::TopicImage;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
 use utoipa::{IntoParams, ToSchema};
 
 use super::query::{Parameters, checked_limit};
 use super::survey::Survey;
 use super::{Console, Reply, topics};
+use crate::admin;
 use crate::admin::fetch::{FetchOptions, Isolation, Position};
 use crate::admin::offsets::OffsetSpec;
-use crate::admin::{self, Admin};
 
 const LIMIT_DEFAULT: usize = 20;
 const LIMIT_MAX: usize = 100;
@@ -39,6 +40,9 @@ const PLAIN_BYTES_MAX: usize = 16 << 20;
 const SHOWN_BYTES_MAX: usize = 4_096;
 const HEADER_BYTES_MAX: usize = 256;
 const HEADERS_MAX: usize = 20;
+
+/// Limits the threads that decode batches. They go on after their request has timed out.
+static DECODERS: Semaphore = Semaphore::const_new(2);
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -115,7 +119,7 @@ pub async fn latest(
             let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
             let offsets = (end - window).max(*start)..*end;
             let position = Position { partition: at.clone(), topic_id: topic.id, offset: 0 };
-            let read = Box::pin(read(&survey.admin, leader, position, offsets, limit));
+            let read = Box::pin(read(&survey, leader, position, offsets, limit));
             reads.push(survey.ask(format!("the records of {at}"), read));
         }
     }
@@ -144,7 +148,7 @@ fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition
 
 /// The last `limit` records among `offsets`, newest first.
 async fn read(
-    admin: &Admin,
+    survey: &Survey<'_>,
     leader: i32,
     mut position: Position,
     offsets: Range<i64>,
@@ -159,7 +163,7 @@ async fn read(
     let mut batches = VecDeque::new();
     position.offset = offsets.start;
     while position.offset < offsets.end {
-        let results = admin.fetch(leader, std::slice::from_ref(&position), options).await?;
+        let results = survey.admin.fetch(leader, std::slice::from_ref(&position), options).await?;
         let fetched = admin::only(&position.partition.topic, results)?.1?;
         if fetched.next_offset == position.offset {
             break;
@@ -174,32 +178,46 @@ async fn read(
         }
     }
     let partition = position.partition.partition.0;
-    tokio::task::spawn_blocking(move || newest(partition, &batches, limit)).await?
+    let permit = DECODERS.acquire().await?;
+    let decode = move || {
+        let (_permit, mut listed) = (permit, Vec::new());
+        (add_newest(&mut listed, partition, &batches, limit), listed)
+    };
+    let (decoded, listed) = tokio::task::spawn_blocking(decode).await?;
+    if let Err(error) = decoded {
+        survey.report(format!("Cannot read all records of {}: {error}", position.partition));
+    }
+    Ok(listed)
 }
 
-fn newest(
+/// Adds records from the newest on, up to the first batch that cannot be decoded.
+fn add_newest(
+    listed: &mut Vec<ListedRecord>,
     partition: i32,
     batches: &VecDeque<RecordBatch>,
     limit: usize,
-) -> anyhow::Result<Vec<ListedRecord>> {
-    let (mut listed, mut plain_bytes) = (Vec::new(), 0);
+) -> anyhow::Result<()> {
+    let mut plain_bytes = 0;
     for batch in batches.iter().rev() {
         let wanted = limit - listed.len();
         if wanted == 0 || plain_bytes > PLAIN_BYTES_MAX {
             break;
         }
         let records = batch.records_within(PLAIN_BYTES_MAX);
-        let records = records.with_context(|| format!("offset {}", batch.header.base_offset))?;
+        let offset = batch.header.base_offset;
+        let records = records.map_err(|error| anyhow!("offset {offset}: {error}"))?;
         let mut last = VecDeque::new();
         for record in records {
-            let record = record?;
+            let mut record = record?;
             plain_bytes += size(&record);
+            record.headers.truncate(HEADERS_MAX);
+            record.headers.shrink_to_fit();
             last.push_front(record);
             last.truncate(wanted);
         }
         listed.extend(last.iter().map(|record| ListedRecord::new(partition, record)));
     }
-    Ok(listed)
+    Ok(())
 }
 
 /// About how much work a record is to decode.
@@ -211,7 +229,7 @@ fn size(record: &Record) -> usize {
 
 impl ListedRecord {
     fn new(partition: i32, record: &Record) -> ListedRecord {
-        let headers = record.headers.iter().take(HEADERS_MAX).map(|header| ListedHeader {
+        let headers = record.headers.iter().map(|header| ListedHeader {
             name: Excerpt::new(&header.key, HEADER_BYTES_MAX).text,
             value: header.value.as_ref().map(|value| Excerpt::new(value, HEADER_BYTES_MAX)),
         });

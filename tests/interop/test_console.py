@@ -177,6 +177,11 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     dialog.get_by_label("Topics").fill("copied")
     expect(button(dialog, "Fail over")).to_be_disabled()
     button(dialog, "Dry run").click()
+    # Nor does it count for long.
+    expect(button(dialog, "Fail over")).to_be_enabled()
+    page.evaluate("() => { const later = Date.now() + 60_000; Date.now = () => later; }")
+    button(dialog, "Fail over").click()
+    expect(dialog).to_contain_text("The dry run was out of date.")
     button(dialog, "Fail over").click()
     expect(dialog).to_contain_text("Failed over.")
     button(dialog, "Done").click()

@@ -152,6 +152,13 @@ def test_the_latest_records_are_bounded_in_count_and_bytes(cluster, console):
     assert 0 < len(large) < 12 and large[0]["offset"] == 12
     assert large[0]["value"] == {"text": "x" + "ä" * 2047, "encoding": "utf-8", "bytes": 600_001,
                                  "truncated": True}
+    # A batch that is too large to open hides no newer records.
+    write(cluster, "latest", [bytes(17 << 20)],
+          settings={"compression.type": "zstd", "message.max.bytes": 20 << 20})
+    write(cluster, "latest", [b"newer"])
+    found = console.get("records", topic="latest", partition=0)
+    assert [record["value"]["text"] for record in found["records"]] == ["newer"]
+    assert "offset 50" in found["problems"][0]
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use protocol::error_code::ErrorCode;
-use protocol::ids::TopicPartition;
+use protocol::ids::{TopicName, TopicPartition};
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
     DescribeGroupsRequest, DescribeGroupsResponse, consumer_group_describe_response,
@@ -14,6 +14,9 @@ use super::commits::Commit;
 use crate::admin::fetch::Isolation;
 use crate::admin::offsets::OffsetSpec;
 use crate::admin::{Error, Result, only, versioned};
+
+/// No broker checks a classic assignment, and tables repeat a topic's name for each partition.
+const TOPIC_NAME_BYTES_MAX: usize = 249;
 
 /// A group and its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -174,14 +177,32 @@ pub fn assigned(assignment: &bytes::Bytes) -> Option<Vec<TopicPartition>> {
         return Some(Vec::new());
     }
     let (decoded, _) = versioned::<ConsumerProtocolAssignment>(assignment)?;
-    Some(sorted(decoded.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions))))
+    let topics = decoded.assigned_partitions;
+    let has_valid_names = topics.iter().all(|it| it.topic.len() <= TOPIC_NAME_BYTES_MAX);
+    has_valid_names.then(|| sorted(topics.into_iter().map(|it| (it.topic, it.partitions))))
 }
 
 fn sorted(topics: impl Iterator<Item = (String, Vec<i32>)>) -> Vec<TopicPartition> {
     let mut all = Vec::new();
     for (topic, partitions) in topics {
-        all.extend(partitions.into_iter().map(|index| TopicPartition::new(&topic, index)));
+        let topic = TopicName::from(topic);
+        all.extend(partitions.into_iter().map(|index| TopicPartition::new(topic.clone(), index)));
     }
     all.sort();
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_assignment_with_an_overlong_topic_name_is_malformed() {
+        let with_name_of = |length: u8| {
+            let (before, after) = ([0, 0, 0, 0, 0, 1, 0, length], [0, 0, 0, 1, 0, 0, 0, 7]);
+            assigned(&[&before[..], &vec![b't'; length.into()], &after, &[0; 4]].concat().into())
+        };
+        assert_eq!(with_name_of(249), Some(vec![TopicPartition::new("t".repeat(249), 7)]));
+        assert_eq!(with_name_of(250), None);
+    }
 }

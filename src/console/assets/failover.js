@@ -7,6 +7,9 @@ import { button, loading, notice } from "./widgets.js";
 
 const ALL_TOPICS = ".*";
 
+// After this, the lag or the topics may be quite different from those shown.
+const DRY_RUN_VALID_MS = 30_000;
+
 // The mirrors for which a command is under way.
 const changing = new Set();
 
@@ -47,15 +50,17 @@ export function openFailover(mirror) {
   dryRun(failover);
 }
 
-async function dryRun(failover) {
+async function dryRun(failover, repeated = false) {
   const { mirror, topics } = failover;
   Object.assign(failover, { dryRun: null, pending: "Working out what would happen…" });
   const result = await send(mirror, "failover-dry-run", topics);
-  Object.assign(failover, { dryRun: { ...result, topics }, pending: null });
+  const dryRun = { ...result, topics, repeated, time: Date.now() };
+  Object.assign(failover, { dryRun, pending: null });
   redraw();
 }
 
 async function execute(failover) {
+  if (Date.now() - failover.dryRun.time > DRY_RUN_VALID_MS) return dryRun(failover, true);
   failover.pending = "Failing over. Closing this dialog does not stop it.";
   const result = await send(failover.mirror, "failover", failover.dryRun.topics);
   Object.assign(failover, { result, pending: null });
@@ -90,6 +95,8 @@ function failoverDialog(failover) {
       h("button.button", { "aria-disabled": Boolean(pending) }, "Dry run")),
     h("p.note", "Names or regular expressions, separated by commas."),
     pending && loading(pending),
+    !pending && shown?.repeated && notice("warn", "Not failed over yet.",
+      "The dry run was out of date. Read this new one, then confirm again."),
     !pending && (shown
       ? [h("h3", "Dry run"), report(shown)]
       : notice("info", "", "See the dry run for these topics before you fail over.")),

@@ -36,10 +36,10 @@ export function recordsCard(topic) {
       : "Newest first, including those of aborted transactions";
     // New records would push away the one that the user is about to open or select.
     const hold = () => (follow = false);
-    return card("Latest records", { actions, note }, loaded(query, ({ records }) =>
+    return card("Latest records", { actions, note }, loaded(query, ({ records, problems }) =>
       records.length
         ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(records))
-        : empty("No records", "New ones appear here.")));
+        : empty(problems.length ? "No readable records" : "No records", "New ones appear here.")));
   };
 }
 
