@@ -5,6 +5,7 @@
 mod banner;
 mod mirror;
 mod overrides;
+mod slow_disk;
 
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
@@ -343,6 +344,9 @@ fn spec(arguments: &Arguments, folder: &Folder, nodes: usize) -> Result<(DevSpec
             temporary: folder.temporary().is_some(),
         },
     };
+    if folder.temporary().is_none() {
+        slow_disk::adapt(folder.path(), &mut spec.overrides);
+    }
     let users = arguments.users.iter().map(|text| parse_user(text)).collect::<Result<_>>()?;
     let security =
         SecurityOptions { tls: arguments.tls, users, acls: arguments.acls }.apply(&mut spec)?;

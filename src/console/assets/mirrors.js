@@ -70,8 +70,10 @@ function isUnknown(mirror) {
 
 function states(mirror) {
   if (isUnknown(mirror)) return badge("State unknown", "warn");
-  return Object.entries(mirror.states).map(([state, partitions]) =>
+  const counts = Object.entries(mirror.states).map(([state, partitions]) =>
     badge(`${count(partitions)} ${words(state).toLowerCase()}`, toneOf(state)));
+  // A partition stays in its state while the source is silent.
+  return [counts, mirror.problems.length > 0 && badge("Needs attention", "warn")];
 }
 
 function actions(mirror) {

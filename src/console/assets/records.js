@@ -33,7 +33,7 @@ export function recordsCard(topic) {
     const read = query.data?.partitions_read;
     const note = partition === null && read < total
       ? `From ${count(read)} of ${count(total)} partitions. Enter a number to see another.`
-      : "Newest first, including those of aborted transactions";
+      : "Newest first, including those of aborted and open transactions";
     // New records would push away the one that the user is about to open or select.
     const hold = () => (follow = false);
     return card("Latest records", { actions, note }, loaded(query, ({ records, problems }) =>
