@@ -57,6 +57,7 @@ build_archive() {
   cp "$binary" "$top/bin"
   for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }'); do
     ln -s heliograph "$top/bin/$tool"
+    ln -s heliograph "$top/bin/$tool.sh"
   done
   completions bash "$top/share/bash-completion/completions/heliograph"
   completions zsh "$top/share/zsh/site-functions/_heliograph"

@@ -32,7 +32,7 @@ mod ready_file;
 mod running;
 mod topic;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -159,14 +159,21 @@ fn say(text: &str) {
     }
 }
 
-/// Adds the subcommand if the binary was called by a tool's name.
+/// The tool of this name, which may end in `.sh`.
+fn tool_named(name: &OsStr) -> Option<&'static str> {
+    let name = name.to_str()?;
+    let name = name.strip_suffix(".sh").unwrap_or(name);
+    TOOLS.into_iter().find(|tool| *tool == name)
+}
+
+/// Adds the subcommand if the binary was called by a tool's name, or drops a subcommand's `.sh`.
 fn with_subcommand(mut arguments: Vec<OsString>) -> Vec<OsString> {
     let name = arguments.first().map(Path::new).and_then(Path::file_name);
-    let name = name.and_then(|name| name.to_str()).unwrap_or_default();
-    let name = name.strip_suffix(".sh").unwrap_or(name);
-    if let Some(tool) = TOOLS.iter().find(|tool| **tool == name) {
+    if let Some(tool) = name.and_then(tool_named) {
         arguments[0] = "heliograph".into();
         arguments.insert(1, tool.into());
+    } else if let Some(tool) = arguments.get(1).map(OsString::as_os_str).and_then(tool_named) {
+        arguments[1] = tool.into();
     }
     arguments
 }
@@ -201,6 +208,7 @@ mod tests {
         assert_eq!(named(&["/a/kafka-mirrors.sh", "--list"])[1..], ["kafka-mirrors", "--list"]);
         assert_eq!(named(&["kafka-mirrors"])[1..], ["kafka-mirrors"]);
         assert_eq!(named(&["kafka-dump-log.sh"])[1..], ["kafka-dump-log"]);
+        assert_eq!(named(&["heliograph", "kafka-topics.sh", "-h"])[1..], ["kafka-topics", "-h"]);
         assert_eq!(named(&["/a/heliograph", "--list"])[1..], ["--list"]);
     }
 }

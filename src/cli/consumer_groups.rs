@@ -56,7 +56,7 @@ const TYPES: [&str; 2] = ["Classic", "Consumer"];
 #[derive(clap::Args, Debug)]
 #[command(after_help = EXAMPLES, arg_required_else_help = true, infer_long_args = true)]
 #[command(group(ArgGroup::new("action").required(true)))]
-#[command(group(ArgGroup::new("groups").conflicts_with("list")))]
+#[command(group(ArgGroup::new("groups")))]
 #[command(group(ArgGroup::new("view")))]
 pub struct Arguments {
     /// Bootstrap servers of the cluster, HOST:PORT[,HOST:PORT…]
@@ -84,7 +84,7 @@ pub struct Arguments {
     #[arg(long, group = "action", requires_all = ["group", "topic"])]
     delete_offsets: bool,
     /// A group; can be repeated
-    #[arg(long, group = "groups")]
+    #[arg(long, group = "groups", conflicts_with = "list")]
     group: Vec<String>,
     /// All consumer groups
     #[arg(long, group = "groups")]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use config::schema::split_list;
 use config::{BrokerConfig, Profile, Properties};
 
@@ -18,8 +18,8 @@ pub const SOURCE: &str = "configuration";
 /// Has both phrases of Kafka's log that Testcontainers waits for.
 pub const READY_LINE: &str = "Kafka Server started (Transitioning from RECOVERY to RUNNING)\n";
 
-/// Bitnami's name for `CLUSTER_ID`.
-pub const CLUSTER_ID_ALIAS: &str = "KAFKA_KRAFT_CLUSTER_ID";
+/// Other names for `CLUSTER_ID`; the first is Bitnami's.
+pub const CLUSTER_ID_ALIASES: [&str; 2] = ["KAFKA_KRAFT_CLUSTER_ID", "KAFKA_CLUSTER_ID"];
 
 const MOUNTED_FILE: &str = "mnt/shared/config/server.properties";
 const SECRETS_DIRECTORY: &str = "etc/kafka/secrets";
@@ -61,17 +61,15 @@ const PASSWORD_FILES: [(&str, &str); 3] = [
 ];
 
 /// With any of these, the node may be one of several, and must not found a cluster of its own.
-const CLUSTER_SETTINGS: [&str; 4] = [
-    "controller.quorum.bootstrap.servers",
-    "controller.quorum.voters",
-    "process.roles",
-    "zookeeper.connect",
-];
+const CLUSTER_SETTINGS: [&str; 3] =
+    ["controller.quorum.bootstrap.servers", "controller.quorum.voters", "process.roles"];
 
-const SINGLE_NODE: [(&str, &str); 7] = [
+/// Where a single node listens, unless its advertised listeners need other ports.
+const CLIENT_PORT: u16 = 9092;
+const CONTROLLER_PORT: u16 = 9093;
+
+const SINGLE_NODE: [(&str, &str); 5] = [
     ("advertised.listeners", "PLAINTEXT://localhost:9092"),
-    ("controller.quorum.bootstrap.servers", "127.0.0.1:9093"),
-    ("listeners", "PLAINTEXT://:9092,CONTROLLER://127.0.0.1:9093"),
     ("offsets.topic.replication.factor", "1"),
     ("process.roles", "broker,controller"),
     ("transaction.state.log.min.isr", "1"),
@@ -120,7 +118,7 @@ fn settings(
     };
     let mut ignored = Vec::new();
     for (name, value) in variables {
-        if name == CLUSTER_ID_ALIAS || describes_a_service(name, variables) {
+        if CLUSTER_ID_ALIASES.contains(&name.as_str()) || describes_a_service(name, variables) {
             continue;
         }
         match setting_name(name, variables) {
@@ -130,6 +128,7 @@ fn settings(
     }
     resolve_secrets(&mut settings, &root.join(SECRETS_DIRECTORY))?;
     settings.extend(overrides.clone());
+    refuse_zookeeper(&settings, variables)?;
     // Without /proc, no volume is found and the log directory is the image's own.
     let mounts = std::fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
     add_defaults(&mut settings, &mounts);
@@ -189,11 +188,35 @@ fn resolve_secrets(settings: &mut Properties, directory: &Path) -> Result<()> {
     Ok(())
 }
 
+/// The value of a setting, unless it is missing or empty.
+fn given<'a>(settings: &'a Properties, name: &str) -> Option<&'a str> {
+    settings.get(name).map(String::as_str).filter(|value| !value.is_empty())
+}
+
+/// A node that expects ZooKeeper may be one of several, and must not found a cluster of its own.
+fn refuse_zookeeper(settings: &Properties, variables: &Variables) -> Result<()> {
+    let key = "zookeeper.connect";
+    if given(settings, key).is_some() && given(settings, "process.roles").is_none() {
+        let mut names = variables.keys().map(String::as_str);
+        let name = names.find(|name| setting_name(name, variables).as_deref() == Some(key));
+        bail!(
+            "{} is set, but ZooKeeper is not supported: remove it to run one node, or set \
+             KAFKA_PROCESS_ROLES, KAFKA_NODE_ID and KAFKA_CONTROLLER_QUORUM_VOTERS for KRaft",
+            name.unwrap_or(key)
+        );
+    }
+    Ok(())
+}
+
 /// `mounts` has the format of `/proc/self/mounts`.
 fn add_defaults(settings: &mut Properties, mounts: &str) {
-    let is_set = |name: &str| settings.get(name).is_some_and(|value| !value.is_empty());
+    let is_alone = CLUSTER_SETTINGS.into_iter().all(|name| given(settings, name).is_none());
+    if is_alone {
+        add_single_node_listeners(settings);
+    }
+    let is_set = |name: &str| given(settings, name).is_some();
     let mut defaults = vec![("controller.listener.names", "CONTROLLER".to_owned())];
-    if !CLUSTER_SETTINGS.into_iter().any(is_set) {
+    if is_alone {
         defaults.extend(SINGLE_NODE.map(|(name, value)| (name, value.to_owned())));
         defaults.extend((!is_set("broker.id")).then(|| ("node.id", "1".to_owned())));
     } else if is_set("advertised.listeners") {
@@ -207,6 +230,71 @@ fn add_defaults(settings: &mut Properties, mounts: &str) {
     defaults.push(("http.listener", if has_users { ":9404" } else { "127.0.0.1:0" }.to_owned()));
     defaults.retain(|(name, _)| !is_set(name));
     settings.extend(defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));
+}
+
+/// Says where the controller of a single node is, and adds the listeners unless they are given.
+fn add_single_node_listeners(settings: &mut Properties) {
+    let mut controller = format!("127.0.0.1:{CONTROLLER_PORT}");
+    if given(settings, "listeners").is_none() {
+        let advertised = given(settings, "advertised.listeners").unwrap_or_default();
+        let (clients, warning) = client_listeners(advertised);
+        if let Some(warning) = warning {
+            tracing::warn!("{warning}");
+        }
+        let taken: Vec<u16> = split_list(&clients).iter().filter_map(|it| port_of(it)).collect();
+        if let Some(port) = (CONTROLLER_PORT..u16::MAX).find(|port| !taken.contains(port)) {
+            controller = format!("127.0.0.1:{port}");
+        }
+        settings.insert("listeners".to_owned(), format!("{clients},CONTROLLER://{controller}"));
+        choose_inter_broker_listener(settings, &clients);
+        let protocols = settings.get_mut("listener.security.protocol.map");
+        if let Some(protocols) = protocols.filter(|protocols| !protocols.is_empty()) {
+            let mut entries = split_list(protocols);
+            if !entries.iter().any(|entry| is_named(entry, "CONTROLLER")) {
+                entries.push("CONTROLLER:PLAINTEXT".to_owned());
+                *protocols = entries.join(",");
+            }
+        }
+    }
+    settings.insert("controller.quorum.bootstrap.servers".to_owned(), controller);
+}
+
+/// Without a listener called `PLAINTEXT`, which is the default, brokers use the first.
+fn choose_inter_broker_listener(settings: &mut Properties, listeners: &str) {
+    let key = "inter.broker.listener.name";
+    let is_chosen = given(settings, key).is_some()
+        || given(settings, "security.inter.broker.protocol").is_some()
+        || split_list(listeners).iter().any(|entry| is_named(entry, "PLAINTEXT"));
+    if let Some((first, _)) = listeners.split_once("://").filter(|_| !is_chosen) {
+        settings.insert(key.to_owned(), first.to_owned());
+    }
+}
+
+/// A single node's listeners for clients, and a warning if they may not be what was meant.
+fn client_listeners(advertised: &str) -> (String, Option<String>) {
+    let mut entries = split_list(advertised);
+    entries.retain(|entry| !is_named(entry, "CONTROLLER"));
+    if entries.len() > 1 || entries.iter().any(|entry| !is_named(entry, "PLAINTEXT")) {
+        return (on_every_interface(&entries.join(",")), None);
+    }
+    // Another port is usually the one that the container's is published as.
+    let other = entries.iter().filter_map(|entry| port_of(entry)).find(|it| *it != CLIENT_PORT);
+    let warning = other.map(|port| {
+        format!(
+            "the node advertises port {port}, but listens on {CLIENT_PORT}: publish \
+             {CLIENT_PORT} as {port}, or set KAFKA_LISTENERS"
+        )
+    });
+    (format!("PLAINTEXT://:{CLIENT_PORT}"), warning)
+}
+
+/// Whether an entry of a list of listeners, or of their protocols, is for this listener.
+fn is_named(entry: &str, listener: &str) -> bool {
+    entry.split_once(':').is_some_and(|(name, _)| name.trim().eq_ignore_ascii_case(listener))
+}
+
+fn port_of(listener: &str) -> Option<u16> {
+    listener.rsplit_once(':')?.1.parse().ok()
 }
 
 /// The same listeners without their hosts. Malformed entries stay, for validation to report.

@@ -74,9 +74,45 @@ fn a_single_node_keeps_the_defaults_that_are_not_overridden() {
 }
 
 #[test]
+fn a_single_node_warns_if_it_advertises_another_port_than_it_listens_on() {
+    assert!(client_listeners("PLAINTEXT://kafka:19092").1.unwrap().contains("listens on 9092"));
+    assert_eq!(client_listeners("PLAINTEXT://kafka:9092").1, None);
+}
+
+#[test]
+fn a_single_node_listens_on_all_that_it_advertises() {
+    for (port, controller) in [(9092, 9093), (9093, 9094)] {
+        let advertised = format!("PLAINTEXT://kafka:29092,HOST://localhost:{port}");
+        let variables = [
+            ("KAFKA_ADVERTISED_LISTENERS", advertised.as_str()),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:PLAINTEXT,HOST:PLAINTEXT"),
+        ];
+        assert_eq!(
+            settings_of(&variables)["listeners"],
+            format!("PLAINTEXT://:29092,HOST://:{port},CONTROLLER://127.0.0.1:{controller}")
+        );
+        assert_eq!(config_of(&variables).unwrap().voters.len(), 1);
+    }
+    let renamed = [
+        ("KAFKA_ADVERTISED_LISTENERS", "HOST://localhost:19092"),
+        ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "HOST:PLAINTEXT"),
+    ];
+    assert_eq!(config_of(&renamed).unwrap().listeners[0].bind.port, 19092);
+}
+
+#[test]
+fn zookeeper_is_refused_by_its_variable_unless_roles_are_set() {
+    for name in ["KAFKA_ZOOKEEPER_CONNECT", "KAFKA_CFG_ZOOKEEPER_CONNECT"] {
+        let (root, zookeeper) = (root_with(&[]), (name, "zookeeper:2181"));
+        let error = translate(&root, &[zookeeper]).unwrap_err().to_string();
+        assert!(error.starts_with(name) && error.contains("remove it"), "{error}");
+        translate(&root, &[zookeeper, ("KAFKA_PROCESS_ROLES", "broker")]).unwrap();
+    }
+}
+
+#[test]
 fn a_node_that_may_be_one_of_several_does_not_found_its_own_cluster() {
     for (variable, missing) in [
-        (("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181"), "ZooKeeper is not supported"),
         (("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@a:9093,2@b:9093"), "'node.id' is required"),
         (("KAFKA_PROCESS_ROLES", "broker"), "'controller.quorum.voters' is required"),
     ] {
@@ -99,6 +135,7 @@ fn listeners_default_to_the_advertised_ones_on_every_interface() {
 fn variables_without_effect_are_named_except_those_of_kubernetes() {
     let variables = [
         ("KAFKA_CFG_NUM_PARTITIONS", "2"),
+        ("KAFKA_CLUSTER_ID", "id"),
         ("KAFKA_HEAP_OPTS", "-Xmx1g"),
         ("KAFKA_JMX_PORT", "9101"),
         ("KAFKA_KRAFT_CLUSTER_ID", "id"),

@@ -1,5 +1,5 @@
 //! `heliograph guide`: prints the guides of `src/guides/`, which are built into the binary, and
-//! the reference of settings.
+//! the references of metrics and settings.
 
 use std::process::ExitCode;
 
@@ -41,6 +41,8 @@ enum Guide {
     Chaos,
     /// Watch and operate a cluster in a browser.
     Console,
+    /// Monitor a cluster with metrics and health checks.
+    Metrics,
     /// Look up any broker, topic, group or mirror setting.
     Settings,
 }
@@ -59,6 +61,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
         Guide::Console => include_str!("../guides/console.md"),
+        Guide::Metrics => include_str!("../../actors/METRICS.md"),
         Guide::Settings => {
             reference = config::settings_reference();
             &reference

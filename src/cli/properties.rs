@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 
-use super::cluster::read_properties;
+use super::cluster::{read_properties, warn};
 
 /// The properties that have not been taken yet.
 #[derive(Debug, Default)]
@@ -72,11 +72,11 @@ impl Properties {
         }
     }
 
-    /// Fails if a property is left. `owner` says whose properties they are.
-    pub fn finish(self, owner: &str) -> Result<()> {
-        match self.0.into_keys().next() {
-            Some(key) => bail!("'{key}' is not a property of the {owner}: --help lists them"),
-            None => Ok(()),
+    /// Warns of each property that is left, which Kafka's tools ignore too. `owner` says whose
+    /// properties they are.
+    pub fn finish(self, owner: &str) {
+        for key in self.0.into_keys() {
+            warn(&format!("Warning: '{key}' is ignored: --help lists the {owner}'s properties."));
         }
     }
 

@@ -287,9 +287,9 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
 
 /// An empty variable counts as unset, as container tools pass one.
 fn cluster_id_of_environment(arguments: &Arguments) -> Result<Option<String>> {
-    let alias = arguments.container.then_some(container::CLUSTER_ID_ALIAS);
+    let aliases = container::CLUSTER_ID_ALIASES.into_iter().filter(|_| arguments.container);
     let read = |name| Some((name, std::env::var_os(name).filter(|text| !text.is_empty())?));
-    let Some((name, text)) = ["CLUSTER_ID"].into_iter().chain(alias).find_map(read) else {
+    let Some((name, text)) = ["CLUSTER_ID"].into_iter().chain(aliases).find_map(read) else {
         return Ok(None);
     };
     let text = text.to_str().with_context(|| format!("{name} is not valid UTF-8"))?;

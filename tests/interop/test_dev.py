@@ -5,8 +5,6 @@ import json
 import os
 import random
 import re
-import shlex
-import shutil
 import signal
 import socket
 import subprocess
@@ -353,20 +351,13 @@ def test_the_table_and_the_commands_it_says_to_try(tmp_path):
         assert re.search(r"replication +3 ", printed) and "(temporary)" in printed
         shown = int(re.search(r"ready in +(\d+) ms", printed)[1])
         assert abs(shown - ready["ready_ms"]) <= 1, (shown, ready)
-        commands = printed.split("Try:\n")[1].split("Ctrl-C")[0].splitlines()
-        tried = [shlex.split(command) for command in commands]
-        assert len(tried) == 3 and f"{ready['http']}/api/chaos" in printed, printed
-        done = subprocess.run(tried[2], text=True, capture_output=True, timeout=30,
-                              env={**os.environ, "TMPDIR": str(tmp_path)})
-        assert done.returncode == 0 and "controller" in done.stdout, done
-        done = subprocess.run(tried[0], text=True, capture_output=True, timeout=30)
-        assert (done.returncode, done.stdout) == (0, "No mirrors found\n"), done
-        assert tried[1][:2] == ["kcat", "-b"] and tried[1][3:] == ["-L"]
-        if shutil.which("kcat"):
-            done = subprocess.run(tried[1], text=True, capture_output=True, timeout=30)
-            assert done.returncode == 0 and "3 brokers" in done.stdout, done
-        else:  # kcat is built on the same client library
-            assert harness.cluster_answers(tried[1][2], 3)
+        assert f"{ready['http']}/api/chaos" in printed, printed
+        commands = printed.split("Try:\n")[1].split("Ctrl-C")[0]
+        assert "kafka-topics" in commands, commands
+        done = subprocess.run(["bash", "-ec", commands], text=True, capture_output=True,
+                              timeout=60, env={**os.environ, "TMPDIR": str(tmp_path)})
+        assert done.returncode == 0, done
+        assert "hello" in done.stdout.splitlines() and "controller" in done.stdout, done
 
 
 FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")

@@ -335,14 +335,32 @@ def test_tools_log_in_over_tls_under_their_script_names(tmp_path):
     ("console-producer", "--topic t --command-property transactional.id=a", "transactions"),
     ("console-producer", "--topic t --command-property akcs=1", "akcs"),
     ("console-consumer", "--topic t --formatter my.Formatter", "Java classes"),
-    ("console-consumer", "--topic t --property print.keys=true", "print.keys"),
     ("console-consumer", "--topic t --partition 0 --group g", "together"),
     ("consumer-groups", "--reset-offsets --group g --all-topics", "--to-earliest"),
     ("consumer-groups", "--delete --group g --dry-run", "cannot be used with"),
+    ("consumer-groups", "--list --group g", "cannot be used with"),
     ("consumer-groups", "--list --state sleeping", "Valid states"),
 ])
 def test_unsupported_options_are_refused_with_a_reason(heliograph, tool, options, reason):
     assert reason in Tools(heliograph).refusal(tool, options)
+
+
+def test_what_kafkas_tools_ignore_is_accepted(heliograph, unique):
+    tools, group = Tools(heliograph), unique("lenient")
+    topic = tools.create(unique("lenient"), 1)
+    written = tools.run("console-producer", f"--topic {topic} --property acks=1 "
+                        "--property print.key=true", "a\n")
+    assert "'acks' is ignored" in written.stderr and "'print.key' is ignored" in written.stderr
+    read = tools.run("console-consumer", f"--topic {topic} --group {group} --from-beginning "
+                     "--max-messages 1 --property parse.key=true")
+    assert read.stdout == "a\n" and "'parse.key' is ignored" in read.stderr
+    assert group in tools("consumer-groups", "--list --all-groups").split()
+    assert topic in tools("topics.sh", "--list").split()
+
+
+def test_guide_to_metrics_is_built_in():
+    text = subprocess.check_output([harness.heliograph_binary(), "guide", "metrics"], text=True)
+    assert text.startswith("# Metrics and health checks")
 
 
 def test_bash_completes_commands_and_options():

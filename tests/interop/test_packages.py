@@ -40,6 +40,11 @@ def test_failed_start_reports_the_output_of_the_process(monkeypatch, tmp_path):
         Cluster()
 
 
+def test_topics_as_a_list_are_refused():
+    with pytest.raises(TypeError, match="topics must map names to numbers of partitions"):
+        Cluster(topics=["orders"])
+
+
 def test_stop_reports_a_cluster_that_has_died():
     cluster = Cluster(1)
     cluster._process.kill()

@@ -67,7 +67,7 @@ def test_archive_holds_a_stripped_binary_that_runs(tmp_path):
     assert not subprocess.run(["nm", binary], capture_output=True).stdout
     run(binary, "dev", "--port", "0", "--until-stdin-closes", input="", env=environment)
     tools = [path for path in binary.parent.iterdir() if path != binary]
-    assert {"kafka-mirrors", "kafka-topics"} <= {tool.name for tool in tools}
+    assert {"kafka-mirrors", "kafka-topics", "kafka-topics.sh"} <= {tool.name for tool in tools}
     for tool in tools:
         # Only the binary's own help lists `guide` as a command.
         assert "\n  guide " not in run(tool, "--help", env=environment)

@@ -88,7 +88,7 @@ impl Formatter {
             values,
             headers,
         };
-        properties.finish("formatter")?;
+        properties.finish("formatter");
         Ok(formatter)
     }
 

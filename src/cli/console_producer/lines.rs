@@ -87,7 +87,7 @@ impl LineFormat {
             headers_key_separator: within,
             null_marker,
         };
-        properties.finish("line reader")?;
+        properties.finish("line reader");
         Ok(format)
     }
 
@@ -266,9 +266,10 @@ mod tests {
     }
 
     #[test]
-    fn contradictory_and_unknown_properties_are_refused() {
-        for pair in ["key.separator=", "headers.separator=:", "null.marker=,", "parse.keys=true"] {
+    fn contradictory_properties_are_refused_and_unknown_ones_are_not() {
+        for pair in ["key.separator=", "headers.separator=:", "null.marker=,"] {
             assert!(LineFormat::new(Properties::of(&[pair])).is_err(), "{pair}");
         }
+        assert_eq!(read(&["parse.keys=true"], &["k\tv\n"]), ["|~|k\tv"]);
     }
 }

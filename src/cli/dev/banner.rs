@@ -102,14 +102,14 @@ pub fn text(facts: &Facts) -> String {
     let broker =
         facts.nodes.first().map_or(facts.bootstrap.as_str(), |node| node.address.as_str());
     let login = command_config(facts.client_files.as_ref());
-    let kcat = match &facts.client_files {
-        Some(files) => format!("-F {}", files.librdkafka.display()),
-        None => format!("-b {broker}"),
-    };
     format!(
         "{}\n\nConsole: {}\n\nTry:\n  \
-         {program} kafka-mirrors --bootstrap-server {broker} --list{login}\n  \
-         kcat {kcat} -L\n  {program} chaos tree\nCtrl-C stops it.\n",
+         {program} kafka-topics --bootstrap-server {broker} --list{login}\n  \
+         echo hello | {program} kafka-console-producer \\\n    \
+         --bootstrap-server {broker} --topic greetings{login}\n  \
+         {program} kafka-console-consumer --bootstrap-server {broker} \\\n    \
+         --topic greetings --from-beginning --max-messages 1{login}\n  \
+         {program} chaos tree\nCtrl-C stops it.\n",
         table(facts),
         facts.console
     )
@@ -186,7 +186,8 @@ pub mod tests {
             "2  127.0.0.1:9093  ",
             "87 ms",
             "(temporary)",
-            "--list",
+            "kafka-topics --bootstrap-server 127.0.0.1:9092 --list\n",
+            "kafka-console-producer \\\n    --bootstrap-server 127.0.0.1:9092 --topic ",
             "http://127.0.0.1:59092/api/chaos",
             "Console: http://127.0.0.1:59092/\n",
             " chaos tree",

@@ -20,6 +20,10 @@ function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, a
   if (Object.keys(unknown).length > 0) {
     throw new TypeError(`unknown options of a cluster: ${Object.keys(unknown).join(', ')}`)
   }
+  if (typeof topics !== 'object' || topics === null || Symbol.iterator in topics) {
+    throw new TypeError(
+      'topics must be an object of names and numbers of partitions, such as { orders: 1 }')
+  }
   const each = (option, pairs, separator) =>
     Object.entries(pairs).map(pair => `--${option}=${pair.join(separator)}`)
   return [

@@ -12,6 +12,7 @@ function failsWith(promise, message) {
 test('a failed start reports the output of the process', async () => {
   await failsWith(Cluster.start({ settings: { 'num.partitions': 'many' } }), /num\.partitions/)
   await assert.rejects(Cluster.start({ topic: 'orders' }), /unknown options of a cluster: topic/)
+  await assert.rejects(Cluster.start({ topics: ['orders'] }), /TypeError: topics must be/)
 })
 
 test('a binary that is missing or hangs is reported', async t => {

@@ -49,6 +49,9 @@ class Cluster:
                  settings: Mapping[str, str | int | bool] | None = None, tls: bool = False,
                  users: Mapping[str, str] | None = None, acls: bool = False,
                  arguments: Sequence[str] = (), timeout: float = 60) -> None:
+        if topics is not None and not isinstance(topics, Mapping):
+            raise TypeError("topics must map names to numbers of partitions, such as "
+                            f"{{'orders': 1}}, but is a {type(topics).__name__}")
         options = [f"--nodes={nodes}", "--port=0", "--until-stdin-closes"]
         options += [f"--topic={name}:{count}" for name, count in (topics or {}).items()]
         options += [f"--override={key}={_text(value)}" for key, value in (settings or {}).items()]

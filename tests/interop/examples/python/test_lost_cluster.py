@@ -10,8 +10,10 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 def send(cluster, value):
     producer = Producer(cluster.client_config())
-    producer.produce("orders", value)
-    assert producer.flush(60) == 0
+    errors = []
+    producer.produce("orders", value, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(60)
+    assert errors == [None]
 
 
 @pytest.mark.heliograph(nodes=1, topics={"orders": 1})
