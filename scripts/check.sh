@@ -45,7 +45,7 @@ run() {
   shift 2
   timeout -k 20 "$limit" "$@" >"$logs/$name.log" 2>&1 &
   # `timeout` leads a process group of its own, which would outlive the gate.
-  trap "kill $! 2>/dev/null" TERM
+  trap "kill $! 2>/dev/null" TERM INT HUP
   wait $! || status=$?
   echo "$status $((SECONDS - started)) $limit" >"$logs/$name.result"
 }
@@ -208,6 +208,15 @@ else
   finish release
   step interop 2400 bash -c interop
 fi
+
+# Even after a failure: an interrupted installation would leave the system's packages broken.
+[ -z "${job_setup:-}" ] || wait "$job_setup" 2>/dev/null
+for name in "${only[@]}"; do
+  job="job_$name"
+  [ "$failed" -eq 0 ] && [ -z "${!job:-}" ] || continue
+  echo "this run has no step called '$name': see the end of scripts/check.sh"
+  failed=$((failed + 1))
+done
 
 if [ "$(git status --porcelain 2>/dev/null)" != "$before" ]; then
   echo 'the gate must only read, but it changed files that git tracks:'

@@ -20,6 +20,7 @@ use super::families::{Definition, Families};
 use crate::connection::broker::Broker;
 use crate::connection::list_offsets::{CONSUMER, LATEST};
 use crate::coordinators::{ShardKind, locate};
+use crate::error::Refusal;
 use crate::host::Host;
 use crate::leader_client;
 
@@ -98,7 +99,10 @@ async fn add_shard(
     partition: PartitionIndex,
     groups: &mut Vec<OffsetFetchResponseGroup>,
 ) -> bool {
-    let Ok(shard) = locate::shard::<GroupMachine>(&broker.shards, partition) else { return true };
+    let shard = match locate::shard::<GroupMachine>(&broker.shards, partition) {
+        Ok(shard) => shard,
+        Err(refusal) => return matches!(refusal, Refusal::NotCoordinator),
+    };
     let end = Instant::now() + STEP_DEADLINE;
     let list = GroupCommand::ListGroups(ListGroupsRequest::default());
     let Ok(GroupResponse::ListGroups(listed)) = shard.call(list, STEP_DEADLINE).await else {

@@ -76,6 +76,10 @@ const SINGLE_NODE: [(&str, &str); 5] = [
     ("transaction.state.log.replication.factor", "1"),
 ];
 
+/// What an unset `listener.security.protocol.map` means.
+const STANDARD_PROTOCOLS: &str =
+    "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
+
 /// Environment variables by name.
 type Variables = BTreeMap<String, String>;
 
@@ -235,7 +239,13 @@ fn add_defaults(settings: &mut Properties, mounts: &str) {
 /// Says where the controller of a single node is, and adds the listeners unless they are given.
 fn add_single_node_listeners(settings: &mut Properties) {
     let mut controller = format!("127.0.0.1:{CONTROLLER_PORT}");
-    if given(settings, "listeners").is_none() {
+    if let Some(listeners) = given(settings, "listeners") {
+        let listeners = split_list(listeners);
+        let own = listeners.iter().find(|entry| is_named(entry, "CONTROLLER"));
+        if let Some(port) = own.and_then(|entry| port_of(entry)) {
+            controller = format!("127.0.0.1:{port}");
+        }
+    } else {
         let advertised = given(settings, "advertised.listeners").unwrap_or_default();
         let (clients, warning) = client_listeners(advertised);
         if let Some(warning) = warning {
@@ -247,13 +257,11 @@ fn add_single_node_listeners(settings: &mut Properties) {
         }
         settings.insert("listeners".to_owned(), format!("{clients},CONTROLLER://{controller}"));
         choose_inter_broker_listener(settings, &clients);
-        let protocols = settings.get_mut("listener.security.protocol.map");
-        if let Some(protocols) = protocols.filter(|protocols| !protocols.is_empty()) {
-            let mut entries = split_list(protocols);
-            if !entries.iter().any(|entry| is_named(entry, "CONTROLLER")) {
-                entries.push("CONTROLLER:PLAINTEXT".to_owned());
-                *protocols = entries.join(",");
-            }
+        let key = "listener.security.protocol.map";
+        let mut protocols = split_list(given(settings, key).unwrap_or(STANDARD_PROTOCOLS));
+        if !protocols.iter().any(|entry| is_named(entry, "CONTROLLER")) {
+            protocols.push("CONTROLLER:PLAINTEXT".to_owned());
+            settings.insert(key.to_owned(), protocols.join(","));
         }
     }
     settings.insert("controller.quorum.bootstrap.servers".to_owned(), controller);

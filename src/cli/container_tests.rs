@@ -74,6 +74,13 @@ fn a_single_node_keeps_the_defaults_that_are_not_overridden() {
 }
 
 #[test]
+fn the_controller_of_a_single_node_needs_no_further_variables() {
+    config_of(&[("KAFKA_LISTENERS", "PLAINTEXT://:9092,CONTROLLER://:29093")]).unwrap();
+    let settings = settings_of(&[("KAFKA_ADVERTISED_LISTENERS", "SASL_SSL://kafka:9092")]);
+    assert!(settings["listener.security.protocol.map"].ends_with("SSL,CONTROLLER:PLAINTEXT"));
+}
+
+#[test]
 fn a_single_node_warns_if_it_advertises_another_port_than_it_listens_on() {
     assert!(client_listeners("PLAINTEXT://kafka:19092").1.unwrap().contains("listens on 9092"));
     assert_eq!(client_listeners("PLAINTEXT://kafka:9092").1, None);

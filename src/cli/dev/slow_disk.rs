@@ -14,6 +14,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(15);
 /// One slow sync may be chance.
 const SAMPLES: usize = 3;
 const SYNCS_PER_TIMEOUT: u32 = 20;
+const TIMEOUT_MIN: Duration = Duration::from_millis(600);
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// Sets the election timeout if the user has not, and syncs in `directory` are slow.
@@ -40,7 +41,7 @@ fn election_timeout(mut sync: impl FnMut() -> io::Result<Duration>) -> Option<Du
     for _ in 0..SAMPLES {
         fastest = fastest.min(sync().ok().filter(|took| *took >= SLOW_SYNC)?);
     }
-    Some((fastest * SYNCS_PER_TIMEOUT).min(TIMEOUT_MAX))
+    Some((fastest * SYNCS_PER_TIMEOUT).clamp(TIMEOUT_MIN, TIMEOUT_MAX))
 }
 
 #[cfg(test)]
