@@ -54,6 +54,7 @@ pub mod items;
 mod link;
 mod listener_view;
 mod merging;
+mod reassignments;
 mod refusals;
 mod response_writer;
 mod store_changes;

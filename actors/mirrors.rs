@@ -180,8 +180,15 @@ impl MirrorsState {
             let topic = image.topics.by_name(&resource.name)?;
             topic.mirror.as_ref().map(|member| member.mirror.clone())
         });
+        // A leader that was reassigned to another broker ends without stopping its fetches.
+        let elsewhere = delta.partitions.iter().filter_map(|id| {
+            let topic = image.topics.by_id(id.topic_id)?;
+            let (member, partition) =
+                (topic.mirror.as_ref()?, topic.partitions.get(&id.partition)?);
+            (!partition.is_replica(self.host.node_id())).then(|| member.mirror.clone())
+        });
         let changed: BTreeSet<MirrorName> =
-            delta.mirrors.iter().cloned().chain(configured).collect();
+            delta.mirrors.iter().cloned().chain(configured).chain(elsewhere).collect();
         changed.iter().for_each(|name| self.reconcile(name));
         // The offsets of a topic's groups should be here soon after its records.
         let topics = delta.topics.iter().filter_map(|id| image.topics.by_id(*id));

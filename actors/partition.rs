@@ -264,8 +264,8 @@ pub enum PartitionMsg {
     OutOfRange {
         /// The leader epoch of the fetch.
         leader_epoch: LeaderEpoch,
-        /// First offset of the leader's log.
-        leader_log_start: Offset,
+        /// First offset of the leader's log. If that log is empty, also its epoch; else `NONE`.
+        leader_log_start: EpochStart,
         /// The log's position afterwards.
         reply: RpcReplyPort<Result<FollowerPosition, Error>>,
     },

@@ -75,6 +75,10 @@ impl Pending {
                 if partition.leader.is_none() || !replicas.iter().all(|id| local.contains(id)) {
                     continue;
                 }
+                // A reassignment may take hours.
+                if partition.reassignment.is_some() {
+                    continue;
+                }
                 let is_full = partition.isr.len() == replicas.len();
                 if !is_full {
                     self.steps.push(id);

@@ -239,13 +239,24 @@ impl ReplicasState {
             }
         }
         for (id, _) in self.waiters.entries() {
-            if image.topics.partition(id).is_none() {
-                self.waiters.remove(&id);
-                self.isr_changes.forget(id);
+            let partition = image.topics.partition(id);
+            if partition.is_some_and(|partition| partition.is_replica(self.host.node_id())) {
+                continue;
+            }
+            self.waiters.remove(&id);
+            self.isr_changes.forget(id);
+            // The partition moved to other brokers while this actor was down.
+            if let Some(topic) = partition.and(image.topics.by_id(id.topic_id))
+                && let Ok(log_dir) = self.host.log_dir()
+            {
+                let TopicIdPartition { topic_id, partition } = id;
+                let (topic, incarnation) = (topic.name.clone(), Some(topic.log_incarnation));
+                let log = LogId { topic, topic_id, partition, incarnation };
+                strays::set_aside(&log_dir, log, self.host.clock.wall_time());
             }
         }
         for (id, _) in image.topics.partitions() {
-            self.reconcile(&image, id);
+            self.reconcile(&image, id, true);
         }
     }
 
@@ -262,7 +273,7 @@ impl ReplicasState {
             }
         }
         for id in &delta.partitions {
-            self.reconcile(&image, *id);
+            self.reconcile(&image, *id, delta.from_snapshot);
         }
         for broker in &delta.brokers {
             self.on_broker_changed(&image, *broker);
@@ -319,14 +330,15 @@ impl ReplicasState {
         }
     }
 
-    /// Brings one partition of this node in line with the image.
-    fn reconcile(&mut self, image: &MetadataImage, id: TopicIdPartition) {
+    /// Brings one partition of this node in line with the image. If it has moved to other brokers,
+    /// its log is deleted, or set aside if `keep_log`.
+    fn reconcile(&mut self, image: &MetadataImage, id: TopicIdPartition, keep_log: bool) {
         let me = self.host.node_id();
         let Some(partition) = image.topics.partition(id) else {
             return;
         };
         if !partition.is_replica(me) {
-            return self.remove(id, false);
+            return self.remove(id, keep_log);
         }
         if let Some(handle) = self.partitions.get(&id) {
             handle.image_changed();

@@ -138,6 +138,7 @@ impl TestNodes {
                 replicas: replicas.clone(),
                 leader_epoch: LeaderEpoch(0),
                 partition_epoch: PartitionEpoch(0),
+                reassignment: None,
             })
         }));
         self.agree(&records);

@@ -93,6 +93,9 @@ pub enum Error {
     /// No replica can lead at all.
     #[error("No broker with a replica of partition {partition} of topic '{topic}' is active.")]
     EligibleLeadersNotAvailable { topic: TopicName, partition: PartitionIndex },
+    /// There is nothing to cancel.
+    #[error("Partition {partition} of topic '{topic}' is not being reassigned.")]
+    NoReassignment { topic: TopicName, partition: PartitionIndex },
     /// A replication factor that the cluster cannot provide now.
     #[error("{reason}")]
     InvalidReplicationFactor { reason: String },
@@ -221,6 +224,7 @@ impl Error {
             Self::EligibleLeadersNotAvailable { .. } => {
                 ErrorCode::EligibleLeadersNotAvailable.code()
             }
+            Self::NoReassignment { .. } => ErrorCode::NoReassignmentInProgress.code(),
             Self::InvalidReplicationFactor { .. } => ErrorCode::InvalidReplicationFactor.code(),
             Self::InvalidReplicaAssignment { .. } => ErrorCode::InvalidReplicaAssignment.code(),
             Self::InvalidConfig { .. } => ErrorCode::InvalidConfig.code(),

@@ -4,6 +4,7 @@
 //! from the ISR, unless `unclean.leader.election.enable` allows others.
 
 mod elections;
+mod reassignments;
 
 use std::collections::BTreeSet;
 
@@ -47,7 +48,7 @@ impl MetadataImage {
                     BrokerStatus::Active(broker) => self.with_broker(topic, image, broker),
                     BrokerStatus::Inactive(broker) => self.without_broker(topic, image, broker),
                 };
-                let Some(change) = change else { continue };
+                let Some(change) = change.map(|it| image.completing(it)) else { continue };
                 let at = PartitionChange { topic_id: topic.id, partition: *partition, ..change };
                 records.push(MetadataRecord::PartitionChange(at));
             }
@@ -204,7 +205,7 @@ impl MetadataImage {
             let resigned = self.without_broker(topic, image, broker);
             resigned.map(|change| PartitionChange { topic_id, partition, ..change })
         };
-        Ok((image, change))
+        Ok((image, change.map(|change| image.completing(change))))
     }
 
     fn checked_isr(

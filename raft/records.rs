@@ -230,6 +230,18 @@ pub struct PartitionRecord {
     pub leader_epoch: LeaderEpoch,
     /// Grows with every change of the partition.
     pub partition_epoch: PartitionEpoch,
+    /// The running reassignment.
+    pub reassignment: Option<Box<Reassignment>>,
+}
+
+/// A running reassignment. Both lists are sorted and hold only replicas. A replica is in both if a
+/// reassignment that has been replaced added it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reassignment {
+    /// The replicas that a cancellation removes.
+    pub adding: Vec<NodeId>,
+    /// The replicas that the completion removes.
+    pub removing: Vec<NodeId>,
 }
 
 /// A change of a partition; `None` leaves a field as it is. The partition epoch grows by one.
@@ -250,6 +262,8 @@ pub struct PartitionChange {
     pub leader: Option<Option<NodeId>>,
     /// The new leader epoch must be above this.
     pub min_leader_epoch: Option<LeaderEpoch>,
+    /// The new reassignment, or none.
+    pub reassignment: Option<Option<Box<Reassignment>>>,
 }
 
 impl PartitionChange {
@@ -262,6 +276,7 @@ impl PartitionChange {
             isr: None,
             leader: None,
             min_leader_epoch: None,
+            reassignment: None,
         }
     }
 
@@ -271,6 +286,7 @@ impl PartitionChange {
             && self.isr.is_none()
             && self.leader.is_none()
             && self.min_leader_epoch.is_none()
+            && self.reassignment.is_none()
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod arguments;
 mod commands;
+mod reassignments;
 mod show;
 
 use std::path::PathBuf;
@@ -118,7 +119,7 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
     let mirror = ["m", "n"][usize::from(number % 2)];
     let broker = 1 + broker % 4;
     let other = 1 + number % 4;
-    match kind % 21 {
+    match kind % 25 {
         0 | 1 => format!("register {broker} dir={broker} incarnation={epoch} epoch={epoch}"),
         2..=4 => format!("heartbeat {broker}"),
         5 => format!("heartbeat {broker} shutdown"),
@@ -137,6 +138,9 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
         17 => format!("unregister {broker}"),
         18 => format!("heartbeat {broker} fence"),
         19 => "leaderless".to_owned(),
+        20 => format!("reassign {name} 0:{broker}"),
+        21 | 22 => format!("reassign {name} 0:{broker},{other} 1:{other}"),
+        23 => format!("reassign {name} 0:cancel 1:cancel"),
         _ => {
             let on = number.is_multiple_of(2);
             format!("alter topic {name} set:unclean.leader.election.enable={on}")

@@ -164,6 +164,7 @@ pub(crate) fn partition_records(
             leader: assignment.isr.first().copied(),
             leader_epoch: LeaderEpoch(0),
             partition_epoch: PartitionEpoch(0),
+            reassignment: None,
         })
     });
     records.collect()

@@ -18,8 +18,8 @@ use protocol::messages::{
     AlterConfigsResponse, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest,
     CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse, ElectLeadersRequest,
     ElectLeadersResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
-    ListPartitionReassignmentsResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
-    UpdateFeaturesRequest, UpdateFeaturesResponse,
+    UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
+    UpdateFeaturesResponse,
 };
 use raft::acl::{Operation, ResourceType};
 use raft::{ExplicitSettings, MetadataImage, ResourceKind};
@@ -269,12 +269,6 @@ pub async fn update_features(
         response.results = updates.into_iter().map(done).collect();
     }
     response
-}
-
-/// Handles a ListPartitionReassignments request. Partitions cannot be reassigned, so none is in
-/// progress.
-pub fn list_partition_reassignments() -> ListPartitionReassignmentsResponse {
-    ListPartitionReassignmentsResponse { error_message: None, ..Default::default() }
 }
 
 /// Handles an AlterClientQuotas request.

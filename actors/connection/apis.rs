@@ -17,8 +17,8 @@ use super::{
     acls, admin, api_versions, delegation_tokens, delete_records, describe_cluster,
     describe_configs, describe_log_dirs, describe_producers, describe_quorum,
     describe_topic_partitions, epochs, fetch, find_coordinator, groups, init_producer_id,
-    list_config_resources, list_offsets, locate_offsets, metadata, mirrors, produce, quorum, sasl,
-    scram_credentials, write_txn_markers,
+    list_config_resources, list_offsets, locate_offsets, metadata, mirrors, produce, quorum,
+    reassignments, sasl, scram_credentials, write_txn_markers,
 };
 use crate::coordinators::served_states;
 
@@ -169,7 +169,11 @@ apis! {
         IncrementalAlterConfigs, Everybody, Resources(AlterConfigs):
             admin::incremental_alter_configs(context, request).await;
         ListPartitionReassignments, Everybody, Cluster(Describe):
-            admin::list_partition_reassignments();
+            reassignments::list(&context, request).await;
+        AlterPartitionReassignments, Everybody, Cluster(Alter):
+            reassignments::alter(&context, request).await;
+        AlterReplicaLogDirs, Clients, Cluster(Alter):
+            reassignments::alter_log_dirs(&context, &request);
 
         DescribeAcls, Everybody, Cluster(Describe): acls::describe(&context, request);
         CreateAcls, Everybody, Cluster(Alter): acls::create(&context, request).await;

@@ -175,6 +175,7 @@ mod tests {
                     leader: Some(NodeId(1)),
                     leader_epoch: LeaderEpoch(0),
                     partition_epoch: PartitionEpoch(0),
+                    reassignment: None,
                 };
                 image.replay(&MetadataRecord::Partition(record)).unwrap();
             }

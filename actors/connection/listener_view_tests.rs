@@ -48,6 +48,7 @@ fn partition(leader: Option<i32>) -> PartitionImage {
         leader: leader.map(NodeId),
         leader_epoch: LeaderEpoch(5),
         partition_epoch: PartitionEpoch(6),
+        reassignment: None,
         stop: StopState::Never,
         history: std::sync::Arc::default(),
     }

@@ -20,6 +20,7 @@ use protocol::messages::{
     alter_configs_response,
 };
 
+use super::reassignments;
 use crate::error::Error;
 
 /// The response to a request that failed as a whole.
@@ -71,6 +72,12 @@ pub fn refused(request: &Request, error: &Error) -> Response {
                 ..ElectLeadersResponse::default()
             }
             .into()
+        }
+        Request::AlterPartitionReassignments(request) => {
+            reassignments::refused(request, error).into()
+        }
+        Request::AlterReplicaLogDirs(request) => {
+            reassignments::log_dir_results(request, |_, _, _| error.code()).into()
         }
         Request::IncrementalAlterConfigs(request) => {
             let resources =

@@ -180,6 +180,12 @@ fn decide_request(
             image.decide_alter_configs(request, &voters()).map(Response::from)
         }
         Request::ElectLeaders(request) => answer(key, image.decide_elect_leaders(request)),
+        Request::AlterPartitionReassignments(request) => {
+            answer(key, image.decide_alter_reassignments(request))
+        }
+        Request::ListPartitionReassignments(request) => {
+            Decision::unchanged(image.list_reassignments(request).into())
+        }
         Request::UnregisterBroker(request) => answer(key, image.decide_unregister_broker(request)),
         Request::UpdateFeatures(request) => answer(key, image.decide_update_features(request)),
         Request::CreateMirror(request) => {

@@ -13,6 +13,12 @@ const LEADER_PARTITIONS: Definition = Definition {
     labels: &[],
 };
 
+const REASSIGNING: Definition = Definition {
+    name: "heliograph_reassigning_partitions",
+    help: "Partitions led here that are being reassigned.",
+    labels: &[],
+};
+
 const UNDER_REPLICATED: Definition = Definition {
     name: "heliograph_under_replicated_partitions",
     help: "Partitions led here with a replica that is not in sync.",
@@ -109,6 +115,7 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     let host = &broker.host;
     let image = host.image();
     let (mut led, mut under_replicated, mut under_min_isr) = (0_u32, 0_u32, 0_u32);
+    let mut reassigning = 0_u32;
     let running = broker.partitions.all();
     for partition in &running {
         let shared = partition.shared();
@@ -120,13 +127,14 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
         if agreed.leader != Some(host.node_id()) {
             continue;
         }
-        let in_sync = agreed.isr.len();
         led += 1;
-        under_replicated += u32::from(in_sync < agreed.replicas.len());
+        under_replicated += u32::from(agreed.is_under_replicated());
+        reassigning += u32::from(agreed.reassignment.is_some());
         under_min_isr += u32::from(is_under_min_isr(host, &image, shared.id()));
     }
     families.add(&PARTITIONS, &[], running.len() as f64);
     families.add(&LEADER_PARTITIONS, &[], f64::from(led));
     families.add(&UNDER_REPLICATED, &[], f64::from(under_replicated));
+    families.add(&REASSIGNING, &[], f64::from(reassigning));
     families.add(&UNDER_MIN_ISR, &[], f64::from(under_min_isr));
 }

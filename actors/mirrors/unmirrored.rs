@@ -144,6 +144,7 @@ mod tests {
                 leader: None,
                 leader_epoch: LeaderEpoch(0),
                 partition_epoch: PartitionEpoch(0),
+                reassignment: None,
             })
         };
         let records = [

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
+use storage::epochs::EpochStart;
 use storage::{Follows, LogDir, Loss, Origin, ReadView, Reply, Truncated};
 
 use super::leader::tell;
@@ -150,7 +151,7 @@ impl PartitionState {
     pub(super) fn on_out_of_range(
         &mut self,
         leader_epoch: LeaderEpoch,
-        leader_log_start: Offset,
+        EpochStart { epoch, start: leader_log_start }: EpochStart,
         reply: PositionReply,
     ) {
         if let Err(error) = self.check_following(leader_epoch) {
@@ -167,6 +168,11 @@ impl PartitionState {
             Ok(log_dir) => {
                 let why = "this log ends outside the leader's";
                 self.start_over(&log_dir, leader_log_start, why, reply);
+                if epoch != LeaderEpoch::NONE {
+                    // A mirror needs the epoch of its last record at a failover, even if that
+                    // record is deleted. If this fails, the log closes and reports it.
+                    log_dir.start_leader_epoch(&self.lease, epoch, Box::new(drop));
+                }
             }
             Err(error) => respond(reply, Err(error)),
         }

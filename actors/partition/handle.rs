@@ -12,6 +12,7 @@ use protocol::ids::{
     TopicIdPartition, TopicName,
 };
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
+use storage::epochs::EpochStart;
 use storage::{Lease, LogConfig, LogId, ReadView};
 use tokio::sync::oneshot;
 
@@ -327,7 +328,7 @@ impl PartitionHandle {
     pub async fn out_of_range(
         &self,
         leader_epoch: LeaderEpoch,
-        leader_log_start: Offset,
+        leader_log_start: EpochStart,
         deadline: Duration,
     ) -> Result<FollowerPosition, Error> {
         self.ask(deadline, |reply| PartitionMsg::OutOfRange {

@@ -148,6 +148,12 @@ impl ReplicaSet {
             .try_fold(leader_start, |low, start| Some(low.min(start?)))
     }
 
+    /// Forgets everything about the followers that are not in sync, until they fetch again.
+    pub fn forget_outside_isr(&mut self, now: TimestampMs) {
+        let outside = self.followers.iter_mut().filter(|(id, _)| !self.isr.contains(id));
+        outside.for_each(|(_, progress)| *progress = FollowerProgress::unknown(now));
+    }
+
     /// Forgets the log ends of followers that were above `log_end`.
     pub fn forget_ends_above(&mut self, log_end: Offset) {
         for progress in self.followers.values_mut() {
@@ -314,6 +320,19 @@ mod tests {
     fn fetch(replicas: &mut ReplicaSet, follower: NodeId, log_end: i64, now: i64) {
         let session = FollowerSession::default();
         assert!(replicas.on_fetch(follower, EPOCH, Offset(log_end), &session, TimestampMs(now)));
+    }
+
+    #[test]
+    fn a_forgotten_follower_joins_only_after_another_fetch() {
+        let mut replicas = set(&[ME, A]);
+        let may_join = |it: &ReplicaSet| it.may_join(B, Offset(0), Offset(10), Offset(10));
+        fetch(&mut replicas, A, 10, 1);
+        fetch(&mut replicas, B, 10, 1);
+        replicas.forget_outside_isr(TimestampMs(2));
+        assert!(!may_join(&replicas));
+        assert_eq!(replicas.committed_end(), Some(Offset(10)));
+        fetch(&mut replicas, B, 10, 3);
+        assert!(may_join(&replicas));
     }
 
     #[test]

@@ -170,6 +170,12 @@ impl LeaderState {
         (self.request_again, self.is_request_adopted) = (false, false);
         self.replicas.on_committed(replicas, isr, now);
     }
+
+    /// Call this in a new epoch. A follower may have been removed and added again between two
+    /// images, and has then deleted its log: what it had before must not get it into the ISR.
+    pub fn forget_followers_outside_isr(&mut self, now: TimestampMs) {
+        self.replicas.forget_outside_isr(now);
+    }
 }
 
 /// Whether the log refused a batch that skips sequence numbers.

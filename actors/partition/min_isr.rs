@@ -31,7 +31,7 @@ impl MinIsr {
         }
         let configured = host.settings().topic(&topic.name).min_insync_replicas;
         MinIsr {
-            replicas: configured.min(partition.replicas.len()),
+            replicas: configured.min(partition.replication_factor()),
             applies_from: partition.stop.last().map_or(Offset::ZERO, |stop| stop.log_end),
         }
     }

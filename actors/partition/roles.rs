@@ -77,6 +77,7 @@ impl PartitionState {
                 // A bump: the same leader in a new epoch. Pending writes keep waiting.
                 leader.on_raised(registration.leader_epoch);
                 leader.on_registration(replicas, isr, registration.partition_epoch, now);
+                leader.forget_followers_outside_isr(now);
                 leader.min_isr = min_isr;
                 self.enter_epoch(registration.leader_epoch, mirror_role.is_read_only());
             }

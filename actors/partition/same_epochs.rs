@@ -12,6 +12,8 @@ use mirror::epochs::EpochEnd;
 use mirror::overlap::{self, Overlap};
 use protocol::batch::{self, BatchHeader};
 use protocol::ids::{LeaderEpoch, Offset};
+use protocol::messages::fetch_response::PartitionData;
+use storage::epochs::EpochStart;
 use storage::{ReadUpTo, ReadView};
 
 use super::reads::read_cached_first;
@@ -89,6 +91,13 @@ pub async fn compare(
         Ok(Overlap::Nothing)
     })
     .await
+}
+
+/// Where the leader's log starts, with the epoch that begins there if the response names it.
+pub fn log_start(data: &PartitionData) -> EpochStart {
+    let start = Offset(data.log_start_offset.max(0));
+    let first = data.newer_epochs.first().filter(|first| first.start_offset == start.0);
+    EpochStart { epoch: first.map_or(LeaderEpoch::NONE, |it| LeaderEpoch(it.leader_epoch)), start }
 }
 
 #[cfg(test)]

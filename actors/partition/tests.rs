@@ -145,7 +145,7 @@ async fn an_append_of_an_earlier_leadership_is_not_acknowledged() {
         // The mailbox keeps its order: once this is answered, the previous message has been
         // handled.
         let partition = nodes.node(1).partitions.get(&id).unwrap();
-        let start = partition.out_of_range(LeaderEpoch(3), offset, PATIENCE).await;
+        let start = partition.out_of_range(LeaderEpoch(3), without_epoch(offset), PATIENCE).await;
         assert!(start.is_err(), "a leader is not a follower");
         match answer.try_recv() {
             Ok(answer) => {
@@ -166,7 +166,8 @@ async fn a_follower_below_its_leaders_log_starts_over_where_that_begins() {
     assert_eq!(nodes.produce(1, id, 1, PATIENCE).await, Ok(0));
     elect(&mut nodes, id, 2, 1).await;
     let follower = nodes.node(1).partitions.get(&id).unwrap();
-    let follow = |start: i64| follower.out_of_range(LeaderEpoch(1), Offset(start), PATIENCE);
+    let follow =
+        |start: i64| follower.out_of_range(LeaderEpoch(1), without_epoch(Offset(start)), PATIENCE);
     for start in [0, 1] {
         assert!(follow(start).await.is_err(), "its record may be the leader's");
     }
@@ -443,4 +444,8 @@ async fn a_follower_does_not_lead_while_its_log_is_being_emptied() {
     assert_eq!(emptying.await.unwrap().unwrap().log_end, Offset(0));
     eventually("it declines", || view.serving().role == storage::ServingRole::Offline).await;
     assert_eq!(view.loss().unwrap().log_end, Offset(10));
+}
+
+fn without_epoch(start: Offset) -> EpochStart {
+    EpochStart { epoch: LeaderEpoch::NONE, start }
 }

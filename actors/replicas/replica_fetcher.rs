@@ -527,11 +527,10 @@ async fn apply_partition(
     let leader_epoch = follower.leader_epoch;
     let gone = Error::NoAnswer { what: "the follower" };
     let partition = running.ok_or(gone)?;
-    let code = ErrorCode::from_code(data.error_code);
-    match code {
+    let start = same_epochs::log_start(&data);
+    match ErrorCode::from_code(data.error_code) {
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => {
-            let start = Offset(data.log_start_offset);
             let reset = partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await;
             return reset.map(|_| Applied::Cut);
         }
@@ -551,7 +550,6 @@ async fn apply_partition(
         let after = partition.diverged(leader_epoch, epoch, end, APPEND_DEADLINE).await?;
         if before == Some(after) {
             // The logs diverge below this one's start, so a retry would get the same response.
-            let start = Offset(data.log_start_offset.max(0));
             partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await?;
         }
         return Ok(Applied::Cut);

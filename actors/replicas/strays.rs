@@ -9,8 +9,8 @@ use super::{ReplicasState, delete_log};
 
 impl ReplicasState {
     /// Sets aside the logs found at startup that belong to no replica. Most likely their topics
-    /// were deleted while this node was away, but lost metadata looks the same, so nothing is
-    /// deleted yet.
+    /// were deleted or reassigned while this node was away, but lost metadata looks the same, so
+    /// nothing is deleted yet.
     pub(super) fn set_strays_aside(&self, image: &MetadataImage) {
         let (me, Ok(log_dir)) = (self.host.node_id(), self.host.log_dir()) else {
             return;

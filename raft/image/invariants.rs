@@ -8,6 +8,7 @@ impl MetadataImage {
     /// - names and ids of topics agree, partitions have no gap;
     /// - an ISR is not empty and holds only replicas, a leader is in the ISR and neither
     ///   fenced nor shutting down;
+    /// - a reassignment names only replicas, and leaves some whether it completes or not;
     /// - a mirror topic's mirror exists.
     ///
     /// # Panics
@@ -35,6 +36,12 @@ impl MetadataImage {
             assert!(!partition.isr.is_empty(), "{at} has an empty ISR");
             for id in &partition.isr {
                 assert!(partition.is_replica(*id), "{id} is in the ISR of {at} without a replica");
+            }
+            if let Some(reassignment) = &partition.reassignment {
+                let mut moving = reassignment.adding.iter().chain(&reassignment.removing);
+                assert!(moving.all(|id| partition.is_replica(*id)), "{at} moves no replica");
+                assert!(partition.replication_factor() > 0, "{at} has only new replicas");
+                assert!(!partition.target_replicas().is_empty(), "{at} has no target");
             }
             if let Some(leader) = partition.leader {
                 assert!(partition.is_in_sync(leader), "{at} is led by {leader}, outside its ISR");

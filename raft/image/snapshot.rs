@@ -97,6 +97,7 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             leader: image.leader,
             leader_epoch: image.leader_epoch,
             partition_epoch: image.partition_epoch,
+            reassignment: image.reassignment.clone(),
         }));
         if *image.history != MirrorHistory::default() {
             records.push((*image.history).clone().into_record(topic_id, partition));

@@ -62,6 +62,7 @@ fn a_leader_epoch_never_begins_again_below_zero() {
         leader: known.leader,
         leader_epoch: LeaderEpoch(epochs::BUMP_MAX - 1),
         partition_epoch: PartitionEpoch(i32::MAX),
+        reassignment: None,
     };
     image.replay(&MetadataRecord::Partition(last.clone())).expect("the log is sound");
     let bump = |image: &MetadataImage, min: i32| {
@@ -105,6 +106,7 @@ fn a_topic_that_came_back_under_its_id_is_another_one() {
             leader: None,
             leader_epoch: LeaderEpoch(0),
             partition_epoch: PartitionEpoch(0),
+            reassignment: None,
         }));
         records.extend(membership.map(|(incarnation, adopted)| {
             MetadataRecord::MirrorTopicState(MirrorTopicState {

@@ -17,7 +17,7 @@ use crate::mirror_name::MirrorName;
 use crate::records::{
     DeletedMirrorTopics, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
     MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
-    MirrorTopicState, PartitionChange, PartitionRecord, RemoveTopic, TopicRecord,
+    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, TopicRecord,
 };
 
 /// Every topic, by id and by name.
@@ -94,6 +94,8 @@ pub struct PartitionImage {
     pub leader_epoch: LeaderEpoch,
     /// Grows with every change of the partition.
     pub partition_epoch: PartitionEpoch,
+    /// The running reassignment.
+    pub reassignment: Option<Box<Reassignment>>,
     /// How its last mirroring ended, and whether it has started again since.
     pub stop: StopState,
     /// What mirroring has done to it.
@@ -268,10 +270,10 @@ impl TopicImage {
         held.is_some_and(|held| *held.mirror == *mirror && held.desired == MirrorDesired::Active)
     }
 
-    /// The number of replicas of its first partition; 0 without partitions.
+    /// The number of target replicas of its first partition; 0 without partitions.
     pub fn replication_factor(&self) -> i16 {
         self.partitions.get(&PartitionIndex(0)).map_or(0, |partition| {
-            i16::try_from(partition.replicas.len()).expect("replicas are fewer than 2^15")
+            i16::try_from(partition.target_replicas().len()).expect("replicas are fewer than 2^15")
         })
     }
 
@@ -359,6 +361,9 @@ impl PartitionImage {
         }
         if let Some(isr) = &change.isr {
             self.isr.clone_from(isr);
+        }
+        if let Some(reassignment) = &change.reassignment {
+            self.reassignment.clone_from(reassignment);
         }
         // Saturates: an epoch that wrapped below zero would block the partition for good.
         let mut epoch = self.leader_epoch.0;
@@ -460,6 +465,7 @@ impl MetadataImage {
             leader: record.leader,
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
+            reassignment: record.reassignment.clone(),
             stop: StopState::Never,
             history: Arc::default(),
         };

@@ -240,13 +240,13 @@ fn elected(
     leader: NodeId,
     unclean: bool,
 ) -> MetadataRecord {
-    MetadataRecord::PartitionChange(PartitionChange {
+    MetadataRecord::PartitionChange(topic.partitions[&partition].completing(PartitionChange {
         topic_id: topic.id,
         partition,
         leader: Some(Some(leader)),
         isr: unclean.then(|| vec![leader]),
         ..empty_change()
-    })
+    }))
 }
 
 fn result(partition: PartitionIndex, outcome: Result<(), Error>) -> PartitionResult {

@@ -39,11 +39,16 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             leader: Some(NodeId(1)),
             leader_epoch: LeaderEpoch(3),
             partition_epoch: PartitionEpoch(4),
+            reassignment: Some(Box::new(Reassignment {
+                adding: vec![NodeId(2)],
+                removing: vec![NodeId(1)],
+            })),
         }),
         MetadataRecord::PartitionChange(PartitionChange {
             isr: Some(vec![NodeId(1), NodeId(2)]),
             leader: Some(None),
             min_leader_epoch: Some(LeaderEpoch(20)),
+            reassignment: Some(None),
             ..PartitionChange::new(topic_id, partition)
         }),
         MetadataRecord::Config(ConfigRecord {

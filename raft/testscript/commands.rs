@@ -10,7 +10,7 @@ use protocol::messages::*;
 use uuid::Uuid;
 
 use super::arguments::{Arguments, numbers, parse};
-use super::{Script, show};
+use super::{Script, reassignments, show};
 use crate::cluster::RegistrationArgs;
 use crate::decision::Decision;
 use crate::error::Error;
@@ -84,6 +84,8 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
             finish(script, Ok(decision), |changed| vec![format!("= {changed} elected")])
         }
         "elect" => elect(script, &args),
+        "reassign" => reassignments::alter(script, &args),
+        "reassignments" => reassignments::list(script, &args),
         "features" => features(script, &args),
         "create" => create(script, &args),
         "offsets-topic" => offsets_topic(script, &args),
@@ -112,7 +114,7 @@ pub(super) fn run(script: &mut Script, line: &str) -> Vec<String> {
     }
 }
 
-fn finish<T>(
+pub(super) fn finish<T>(
     script: &mut Script,
     decision: Result<Decision<T>, Error>,
     answer: impl FnOnce(T) -> Vec<String>,
@@ -131,7 +133,7 @@ fn refused(code: i16, message: &str) -> String {
     format!("! {code} {message}")
 }
 
-fn outcome(name: &str, code: i16, message: Option<&str>) -> String {
+pub(super) fn outcome(name: &str, code: i16, message: Option<&str>) -> String {
     match (code, message) {
         (0, None) => format!("= {name} ok"),
         (0, Some(note)) => format!("= {name} ok: {note}"),

@@ -102,6 +102,13 @@ fn change(r: &PartitionChange) -> String {
     if let Some(min) = r.min_leader_epoch {
         text.push_str(&format!(" epoch>{min}"));
     }
+    match &r.reassignment {
+        Some(Some(it)) => {
+            text.push_str(&format!(" adding={} removing={}", ids(&it.adding), ids(&it.removing)));
+        }
+        Some(None) => text.push_str(" reassignment=none"),
+        None => {}
+    }
     text
 }
 

@@ -106,6 +106,27 @@ impl MetadataImage {
         broker_ids: &[i32],
         expected: Option<usize>,
     ) -> Result<ReplicaAssignment, Error> {
+        let replicas = self.checked_replicas(broker_ids)?;
+        if let Some(expected) = expected.filter(|expected| *expected != replicas.len()) {
+            return Err(invalid(format!(
+                "The manual partition assignment includes a partition with {} replica(s), but \
+                 this is not consistent with previous partitions, which have {expected} \
+                 replica(s).",
+                replicas.len()
+            )));
+        }
+        let isr = self.active(&replicas);
+        if isr.is_empty() {
+            return Err(invalid(format!(
+                "All brokers specified in the manual partition assignment for partition \
+                 {partition} are fenced or in controlled shutdown."
+            )));
+        }
+        Ok(ReplicaAssignment { replicas, isr })
+    }
+
+    /// Checks that a client's list of replicas names registered brokers, each once.
+    pub(crate) fn checked_replicas(&self, broker_ids: &[i32]) -> Result<Vec<NodeId>, Error> {
         let replicas: Vec<NodeId> = broker_ids.iter().copied().map(NodeId).collect();
         if replicas.is_empty() {
             return Err(invalid(
@@ -124,22 +145,7 @@ impl MetadataImage {
                  registered."
             )));
         }
-        if let Some(expected) = expected.filter(|expected| *expected != replicas.len()) {
-            return Err(invalid(format!(
-                "The manual partition assignment includes a partition with {} replica(s), but \
-                 this is not consistent with previous partitions, which have {expected} \
-                 replica(s).",
-                replicas.len()
-            )));
-        }
-        let isr = self.active(&replicas);
-        if isr.is_empty() {
-            return Err(invalid(format!(
-                "All brokers specified in the manual partition assignment for partition \
-                 {partition} are fenced or in controlled shutdown."
-            )));
-        }
-        Ok(ReplicaAssignment { replicas, isr })
+        Ok(replicas)
     }
 
     /// Requires every replica of a mirrored topic to be active: a disk that is offline now may

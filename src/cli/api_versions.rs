@@ -26,9 +26,7 @@ Exit codes:
   1  invalid usage, or no response";
 
 /// The APIs of Kafka 4.4's brokers that Heliograph has no messages for.
-const OTHER_APIS: [(i16, &str); 22] = [
-    (34, "AlterReplicaLogDirs"),
-    (45, "AlterPartitionReassignments"),
+const OTHER_APIS: [(i16, &str); 20] = [
     (71, "GetTelemetrySubscriptions"),
     (72, "PushTelemetry"),
     (76, "ShareGroupHeartbeat"),

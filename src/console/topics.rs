@@ -173,7 +173,7 @@ pub async fn describe(
 
 /// Whether it has a leader, but not all replicas in sync.
 pub fn is_under_replicated(partition: &PartitionImage) -> bool {
-    partition.leader.is_some() && partition.isr.len() < partition.replicas.len()
+    partition.leader.is_some() && partition.is_under_replicated()
 }
 
 pub fn node_ids(nodes: &[NodeId]) -> Vec<i32> {

@@ -34,7 +34,7 @@ pub(crate) fn set_aside(
     disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
     tracing::warn!(
         %log, folder = %to.display(),
-        "the cluster does not know this log: its folder was renamed, to be removed after 30 days"
+        "the cluster has no such replica here: the folder is renamed, and removed after 30 days"
     );
     Ok(())
 }

@@ -8,7 +8,7 @@ import harness
 import pytest
 import wire
 
-ALTER_REPLICA_LOG_DIRS = 34
+SHARE_GROUP_HEARTBEAT = 76
 
 
 def quorum_status(*bootstrap):
@@ -76,6 +76,39 @@ def test_kafkas_tools_find_no_reassignments_acls_or_quotas(sut, controllers):
 
 
 @pytest.mark.long
+def test_kafka_reassign_partitions_moves_a_partition_and_rolls_back(sut, controllers, unique,
+                                                                    tmp_path):
+    topic = harness.create_topic(sut, unique("moved"), 1, replicas=[[1]])
+    plan = tmp_path / "plan.json"
+
+    def reassign(command, **options):
+        return harness.tool("reassign.ReassignPartitionsCommand", command,
+                            "--bootstrap-server", sut.bootstrap,
+                            "--reassignment-json-file", str(plan), **options)
+
+    def write_plan(**partition):
+        partitions = [{"topic": topic, "partition": 0, **partition}]
+        plan.write_text(json.dumps({"version": 1, "partitions": partitions}))
+
+    def wait_for_logs(nodes):
+        harness.eventually(lambda: nodes == [node for node in controllers
+                                             if (sut.data(node) / f"{topic}-0").exists()])
+
+    write_plan(replicas=[2, 3])
+    rollback = re.search(r"^\{.*", reassign("--execute"), re.MULTILINE)[0]
+    wait_for_logs([2, 3])
+    assert "is completed" in reassign("--verify")
+    # The plan that the tool printed names the log directory of the old replica.
+    assert str(sut.data(1)) in rollback.replace("\\/", "/")
+    plan.write_text(rollback)
+    reassign("--execute")
+    wait_for_logs([1])
+    write_plan(replicas=[1], log_dirs=["/nowhere"])
+    refused = reassign("--execute", check=False)
+    assert "LogDirNotFoundException" in refused.stdout + refused.stderr
+
+
+@pytest.mark.long
 def test_kafka_log_dirs_lists_every_replica(sut, unique):
     topic = harness.create_topic(sut, unique("sized"), 1)
 
@@ -91,7 +124,7 @@ def test_kafka_log_dirs_lists_every_replica(sut, unique):
 def test_request_for_a_missing_api_logs_one_warning_with_the_client_id(single):
     for _ in range(3):
         with wire.Connection(single.bootstrap) as connection, pytest.raises(ConnectionError):
-            connection.ask(ALTER_REPLICA_LOG_DIRS, 2, b"\0" + wire.TAGS)
+            connection.ask(SHARE_GROUP_HEARTBEAT, 1, b"\0" + wire.TAGS)
     warnings = harness.eventually(
-        lambda: re.findall(r"WARN.*API key 34 .*", single.process.log.read_text()))
+        lambda: re.findall(r"WARN.*API key 76 .*", single.process.log.read_text()))
     assert len(warnings) == 1 and '"interop-wire"' in warnings[0], warnings

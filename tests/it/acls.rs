@@ -237,8 +237,14 @@ async fn a_voter_serves_only_super_users_until_it_has_caught_up() {
     let open = [("allow.everyone.if.no.acl.found", "true")];
     let mut fixture = secured("acl-loaded", 3, LinkMode::Local, &open).await;
     let code = async |node: &Arc<Broker>, user: &str| {
-        let request = ListPartitionReassignmentsRequest::default().into();
-        call(&caller(node, user, true), 0, request).await.unwrap().error_code()
+        let request = DescribeAclsRequest {
+            resource_type_filter: 1,
+            pattern_type_filter: 1,
+            operation: 1,
+            permission_type: 1,
+            ..Default::default()
+        };
+        call(&caller(node, user, true), 1, request.into()).await.unwrap().error_code()
     };
     let leader = fixture.any().host.quorum_leader().unwrap();
     let others = Vec::from_iter((1..=3).map(NodeId).filter(|id| *id != leader));

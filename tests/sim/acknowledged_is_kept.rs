@@ -18,6 +18,15 @@ const WRITERS: i32 = 3;
 
 /// Runs writers, and a reader per partition, while faults happen; then checks.
 async fn story(simulation: &mut Simulation, options: Options) {
+    let faults = async |simulation: &mut Simulation| nemesis::run(simulation, options).await;
+    Box::pin(story_with(simulation, options, faults)).await;
+}
+
+async fn story_with(
+    simulation: &mut Simulation,
+    options: Options,
+    faults: impl AsyncFnOnce(&mut Simulation),
+) {
     let client = |name: &str| {
         let random = Entropy::seeded(simulation.random.next_u64());
         Client::new(name, &simulation.running, random, &simulation.trace)
@@ -33,7 +42,7 @@ async fn story(simulation: &mut Simulation, options: Options) {
         .collect();
     let readers: Vec<Reader> =
         (0..PARTITIONS).map(|n| Reader::start(client(&format!("reader {n}")), TOPIC, n)).collect();
-    nemesis::run(simulation, options).await;
+    Box::pin(faults(simulation)).await;
     let mut histories: Vec<History> = (0..PARTITIONS).map(|_| History::default()).collect();
     for writer in writers {
         let partition = usize::try_from(writer.partition).unwrap();
@@ -93,4 +102,21 @@ fn faults_lose_nothing_with_brokers_that_do_not_vote() {
     for seed in seeds(2) {
         simulation::run(2_000 + seed, 5, async |cluster| Box::pin(story(cluster, options)).await);
     }
+}
+
+fn run_with_reassignments(seed: u64) {
+    let options = Options { faults: 8, power_cuts: seed % 2 == 1 };
+    let faults = async |it: &mut Simulation| nemesis::run_with_reassignments(it, options).await;
+    simulation::run(3_000 + seed, 4, async |it| Box::pin(story_with(it, options, faults)).await);
+}
+
+#[test]
+fn reassignments_under_faults_lose_nothing() {
+    seeds(1).for_each(run_with_reassignments);
+}
+
+#[test]
+#[ignore = "long: many seeds"]
+fn reassignments_under_faults_lose_nothing_with_many_seeds() {
+    seeds(60).for_each(run_with_reassignments);
 }

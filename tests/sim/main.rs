@@ -20,6 +20,7 @@ mod reader;
 mod writer;
 
 mod check;
+mod mover;
 mod nemesis;
 
 mod acknowledged_is_kept;
@@ -33,6 +34,7 @@ mod min_isr;
 mod mirroring;
 mod new_controller;
 mod power_loss;
+mod reassignments;
 mod settings;
 mod silent_broker;
 mod transactions;

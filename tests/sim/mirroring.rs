@@ -16,7 +16,7 @@ use tracing::Level;
 
 use crate::simulation::{self, seeds};
 use crate::trace::Trace;
-use story::Story;
+use story::{REASSIGNING_SEEDS, Story};
 
 fn run(seed: u64, level: Level) -> Trace {
     let story = async |trace: &Trace| {
@@ -52,6 +52,17 @@ fn seeds_that_found_faults_match_the_model() {
 #[ignore = "long: 2,000 seeds take minutes"]
 fn many_seeds_of_mirroring_match_the_model() {
     run_all(seeds(2_000));
+}
+
+#[test]
+fn mirrors_with_reassignments_match_the_model() {
+    run_all(seeds(3).map(|seed| REASSIGNING_SEEDS + seed));
+}
+
+#[test]
+#[ignore = "long: many seeds"]
+fn many_seeds_of_mirrors_with_reassignments_match_the_model() {
+    run_all(seeds(100).map(|seed| REASSIGNING_SEEDS + seed));
 }
 
 #[test]

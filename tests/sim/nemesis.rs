@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::ids::NodeId;
 
+use crate::mover::Mover;
 use crate::simulation::{Crash, Simulation};
 
 /// The faults that a run may have.
@@ -23,6 +24,18 @@ pub async fn run(simulation: &mut Simulation, options: Options) {
         cause_fault(simulation, options).await;
     }
     simulation.heal().await;
+}
+
+/// Like [`run`], while the partitions of all topics are reassigned and reassignments cancelled. In
+/// the end every node has a replica of everything.
+pub async fn run_with_reassignments(simulation: &mut Simulation, options: Options) {
+    let mover = Mover::new(simulation);
+    tokio::select! {
+        biased;
+        () = Box::pin(run(simulation, options)) => {}
+        () = Box::pin(mover.move_at_random()) => {}
+    }
+    mover.move_everything(&simulation.nodes()).await;
 }
 
 async fn cause_fault(simulation: &mut Simulation, options: Options) {

@@ -28,7 +28,7 @@ const APPLICATIONS: i32 = 3;
 const LONG_PAUSES: u64 = 200;
 const SHORT_PAUSES: u64 = 10;
 
-async fn story(simulation: &mut Simulation, pause_max: u64) {
+async fn story(simulation: &mut Simulation, pause_max: u64, reassigns: bool) {
     let client = |name: &str| {
         let random = Entropy::seeded(simulation.random.next_u64());
         Client::new(name, &simulation.running, random, &simulation.trace)
@@ -46,7 +46,11 @@ async fn story(simulation: &mut Simulation, pause_max: u64) {
         let consumer = Consumer::new(client(&format!("consumer {partition}")), partition);
         tokio::spawn(Box::pin(consumer.run(Arc::clone(&has_ended))))
     }));
-    nemesis::run(simulation, Options { faults: 8, power_cuts: false }).await;
+    let options = Options { faults: 8, power_cuts: false };
+    match reassigns {
+        true => nemesis::run_with_reassignments(simulation, options).await,
+        false => nemesis::run(simulation, options).await,
+    }
     stops.store(true, Ordering::Relaxed);
     let mut histories = Vec::new();
     for application in applications {
@@ -106,7 +110,7 @@ fn run(seed: u64, pause_max: u64) {
         [("offsets.topic.num.partitions", "2"), ("transaction.state.log.num.partitions", "2")];
     in_virtual_time(seed, Level::DEBUG, async |trace| {
         let mut simulation = Simulation::start(seed, 3, &settings, trace).await;
-        Box::pin(story(&mut simulation, pause_max)).await;
+        Box::pin(story(&mut simulation, pause_max, seed % 2 == 1)).await;
         trace.end();
         simulation.end().await;
     });

@@ -9,6 +9,9 @@ use net::ConnectionOptions;
 use net::route::Cut;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{NodeId, TimestampMs, TopicId};
+use protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic,
+};
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{FetchResponse, ProduceRequest, ProduceResponse};
@@ -50,6 +53,10 @@ fn samples(api: ApiKey) -> Vec<(i16, Request)> {
             Request::AlterUserScramCredentials(it) if it.upsertions.is_empty() => return None,
             Request::AddPartitionsToTxn(it) if version < 4 => {
                 it.v3_and_below_topics.first_mut()?.partitions.push(0);
+            }
+            Request::AlterReplicaLogDirs(it) => {
+                let topic = AlterReplicaLogDirTopic { name: "t".to_owned(), partitions: vec![0] };
+                it.dirs.push(AlterReplicaLogDir { path: String::new(), topics: vec![topic] });
             }
             Request::DescribeTransactions(it) => it.transactional_ids.push("t".to_owned()),
             Request::CreateAcls(it) if it.creations.is_empty() => return None,

@@ -136,7 +136,7 @@ impl MirrorState {
     }
 
     /// Stops fetching partitions that this node no longer leads. Usually their state machines do
-    /// that, but a deleted topic's partitions have none left.
+    /// that, but deleted and reassigned partitions have none left.
     pub(super) fn release_departed(&mut self) {
         let (image, me) = (self.host.image(), self.host.node_id());
         let is_led = |id: TopicIdPartition| {

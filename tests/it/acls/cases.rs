@@ -376,6 +376,8 @@ fn cluster(of: &Inputs) -> Vec<Case> {
         case(&alter, super::revoke("stranger")),
         case(&alter, credentials),
         case(&alter, elect),
+        case(&alter, cancellation()),
+        case(&alter, log_dir_move()),
         case(&alter, features),
         case(&alter, UnregisterBrokerRequest { broker_id: 99 }),
         case(&[], nodes(1)),
@@ -439,4 +441,23 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     let of_controllers =
         of_controllers.into_iter().chain(stale).map(|case| Case { to_controller: true, ..case });
     of_brokers.into_iter().chain(of_controllers).collect()
+}
+
+fn cancellation() -> AlterPartitionReassignmentsRequest {
+    build(|it: &mut AlterPartitionReassignmentsRequest| {
+        each(&mut it.topics, [TOPIC], |it, name| {
+            (it.name, it.partitions) = (name.to_owned(), vec![Default::default()]);
+        });
+    })
+}
+
+fn log_dir_move() -> AlterReplicaLogDirsRequest {
+    build(|it: &mut AlterReplicaLogDirsRequest| {
+        each(&mut it.dirs, ["/nowhere"], |dir, path| {
+            dir.path = path.to_owned();
+            each(&mut dir.topics, [TOPIC], |it, name| {
+                (it.name, it.partitions) = (name.to_owned(), vec![0]);
+            });
+        });
+    })
 }

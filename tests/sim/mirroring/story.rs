@@ -16,10 +16,14 @@ use super::model::Model;
 use super::operator::Start;
 use super::site::{Site, TOPIC, batches, records, retry};
 use crate::client::Client;
+use crate::mover::Mover;
 use crate::simulation::{Crash, Simulation};
 use crate::trace::Trace;
 
 const STEPS: usize = 30;
+
+/// From this seed on, partitions are also reassigned.
+pub const REASSIGNING_SEEDS: u64 = 1_000_000;
 
 /// Longer than any run: records expire only when the wall clock jumps.
 const RETENTION_MS: i64 = 1_800_000;
@@ -73,6 +77,7 @@ pub struct Story {
     sites: [Site; 2],
     partitions: [Partition; 2],
     is_compacted: bool,
+    reassigns: bool,
     primary: usize,
     phase: Phase,
     next_value: u64,
@@ -82,10 +87,11 @@ impl Story {
     /// Starts both clusters; site 1 mirrors site 0. One of them has three nodes in a quarter of
     /// the seeds, and the topic is compacted in a fifth.
     pub async fn begin(seed: u64, trace: &Trace) -> Story {
+        let reassigns = seed >= REASSIGNING_SEEDS;
         let site = async |index: u64, retention_ms: i64| {
             let retention = retention_ms.to_string();
             let settings = [&SETTINGS[..], &[("log.retention.ms", retention.as_str())]].concat();
-            let nodes = if seed % 8 == index { 3 } else { 1 };
+            let nodes = if seed % 8 == index || (reassigns && index == 1) { 3 } else { 1 };
             Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &settings, trace)).await)
         };
         // The second cluster's default must never apply to the topic.
@@ -112,13 +118,24 @@ impl Story {
         sites[1].create_mirror(&sites[0]).await;
         sites[1].start(Start::Keep).await;
         let (trace, phase) = (trace.clone(), Phase::Mirroring);
-        Story { random, trace, sites, partitions, is_compacted, primary: 0, phase, next_value: 0 }
+        Story {
+            random,
+            trace,
+            sites,
+            partitions,
+            is_compacted,
+            reassigns,
+            primary: 0,
+            phase,
+            next_value: 0,
+        }
     }
 
     /// Takes all steps, and ends with a complete copy.
     pub async fn run(&mut self) {
         for _ in 0..STEPS {
             Box::pin(self.step()).await;
+            self.maybe_reassign(6).await;
             self.check_logs().await;
             self.sleep_up_to(100).await;
         }
@@ -272,6 +289,24 @@ impl Story {
         }
     }
 
+    /// With one chance in `chances`, replaces every replica of every topic on the sites with three
+    /// nodes. Returns whether it did.
+    async fn maybe_reassign(&mut self, chances: u64) -> bool {
+        if !self.reassigns || !self.one_in(chances) {
+            return false;
+        }
+        let first = usize::try_from(self.below(3)).unwrap();
+        for site in self.sites.iter_mut().filter(|site| site.cluster.nodes().len() == 3) {
+            site.cluster.heal().await;
+            let (mover, mut nodes) = (Mover::new(&site.cluster), site.cluster.nodes());
+            nodes.rotate_left(first);
+            for target in [&nodes[1..2], &nodes[..1], &nodes] {
+                Box::pin(mover.move_everything(target)).await;
+            }
+        }
+        true
+    }
+
     /// Stops the mirror. The clients move, unless it is only a drill.
     async fn fail_over(&mut self) {
         self.stop().await;
@@ -288,6 +323,7 @@ impl Story {
         let standby = 1 - self.primary;
         self.trace.note(&format!("site {standby}: stop"));
         self.sites[standby].stop().await;
+        self.maybe_reassign(4).await;
         if self.one_in(12) {
             self.restart(standby).await;
         }
@@ -346,6 +382,7 @@ impl Story {
             self.sleep_up_to(150).await;
             self.restart(usize::from(self.one_in(2))).await;
         }
+        let is_interrupted = self.maybe_reassign(4).await || is_interrupted;
         let rows = self.sites[standby].wait_for("MIRRORING", |row| row.state == "MIRRORING").await;
         let is_interrupted = is_interrupted || leaders != self.leaders(standby).await;
         for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
@@ -372,6 +409,7 @@ impl Story {
         self.sites[standby].start(Start::Keep).await;
         let is_decided = |row: &Row| row.state == "MIRRORING" || row.attempt < 0;
         let rows = self.sites[standby].wait_for("the comparison", is_decided).await;
+        self.maybe_reassign(2).await;
         for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
             if row.state == "MIRRORING" {
                 let is_harmless = local.iter().all(|value| partition.model.is_removable(*value));
