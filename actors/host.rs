@@ -27,6 +27,7 @@ use crate::part::Part;
 use crate::peers::Peers;
 use crate::runtimes::RuntimeHandles;
 use crate::settings::Settings;
+use crate::throttled_rate::ThrottledRate;
 use crate::tree::ActorTree;
 
 /// The identity of a node.
@@ -72,6 +73,10 @@ pub struct Host {
     pub security: NodeSecurity,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
+    /// Limits what its leaders send to throttled followers.
+    pub leader_rate: ThrottledRate,
+    /// Limits what its throttled followers fetch.
+    pub follower_rate: ThrottledRate,
     /// Its actors.
     pub tree: Arc<ActorTree>,
     /// Limits the log lines that clients can cause.
@@ -138,6 +143,8 @@ impl Host {
             peers: parts.peers.secured(to_controllers, to_brokers),
             security,
             mirror_permits: MirrorPermits::default(),
+            leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
+            follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
             tree,
             log_limits: LogLimits::default(),
             heartbeat_answered: SharedMoment::default(),
@@ -181,6 +188,8 @@ impl Host {
     pub fn publish(&self, image: Arc<MetadataImage>, delta: &Arc<MetadataDelta>, version: u64) {
         if !delta.configs.is_empty() {
             let settings = self.settings.load().after(&image, self.node_id(), &delta.configs);
+            self.leader_rate.set(settings.broker().leader_throttled_rate);
+            self.follower_rate.set(settings.broker().follower_throttled_rate);
             self.settings.store(Arc::new(settings));
             let own =
                 raft::ConfigResource::new(raft::ResourceKind::Broker, &self.node_id().to_string());

@@ -58,6 +58,8 @@ pub mod leader_client;
 
 pub mod folder;
 
+pub mod replication_throttle;
+
 pub mod host;
 
 pub mod peers;
@@ -77,6 +79,8 @@ pub mod tree;
 pub mod admission;
 
 pub mod quota_usage;
+
+pub mod throttled_rate;
 
 pub mod batcher;
 

@@ -20,7 +20,6 @@ pub mod start_parts;
 pub mod sync;
 pub mod sync_status;
 pub mod throttled;
-pub mod throttled_rate;
 pub mod unmirrored;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,11 +35,11 @@ use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
 use crate::registry::{Registry, Running};
 use crate::supervision::RestartPolicy;
+use crate::throttled_rate::ThrottledRate;
 pub use handle::MirrorHandle;
 use mirror::{Mirror, MirrorArgs, MirrorMsg};
 pub use shared::MirrorShared;
 use shared_budget::{NODE_BYTES_MAX, SharedBudget};
-use throttled_rate::ThrottledRate;
 
 /// The mirrors that run on a node.
 pub type RunningMirrors = Running<MirrorName, MirrorHandle>;

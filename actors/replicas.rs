@@ -5,6 +5,7 @@ pub mod isr_changes;
 pub mod replica_fetcher;
 pub mod strays;
 
+mod follower_throttle;
 mod offline;
 
 use std::collections::{BTreeMap, BTreeSet};

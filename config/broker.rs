@@ -15,6 +15,7 @@ pub(crate) mod mirror;
 pub(crate) mod network;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
+pub(crate) mod replication;
 pub(crate) mod sasl;
 pub(crate) mod security;
 pub(crate) mod transactions;

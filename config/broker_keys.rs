@@ -3,7 +3,7 @@
 //! Owns their names, types, defaults, ranges and texts. It never reads a value; settings that
 //! Kafka has and this version does not act on are in `broker_not_built`.
 
-use crate::broker::{authorizer, consumer_groups, quotas, sasl, transactions};
+use crate::broker::{authorizer, consumer_groups, quotas, replication, sasl, transactions};
 use crate::broker_not_built::BROKER_NOT_BUILT;
 use crate::listener_prefix::ListenerKey;
 use crate::log_keys::{CLEANER, LOG};
@@ -21,9 +21,10 @@ pub(crate) const TIMESTAMP_TYPES: Valid = Valid::OneOf(&["CreateTime", "LogAppen
 
 /// Every built setting, sorted by name within its area.
 pub(crate) fn built() -> impl Iterator<Item = &'static Key> {
-    [NODE, TOPICS, REPLICATION, GROUPS, NETWORK, LOG, CLEANER, MIRROR, CHAOS, authorizer::KEYS]
+    [NODE, TOPICS, GROUPS, NETWORK, LOG, CLEANER, MIRROR, CHAOS, authorizer::KEYS]
         .into_iter()
         .flatten()
+        .chain(replication::KEYS)
         .chain(consumer_groups::KEYS)
         .chain(transactions::KEYS)
         .chain(quotas::KEYS)
@@ -238,58 +239,6 @@ const TOPICS: &[Key] = &[
          The controllers read it from the metadata: set it for a topic, or for all brokers.",
     )
     .cluster_default(),
-];
-
-const REPLICATION: &[Key] = &[
-    Key::new(
-        "replica.fetch.backoff.ms",
-        Int,
-        Some("1000"),
-        "How long a follower waits after a failed fetch of a partition.",
-    )
-    .at_least(0),
-    Key::new(
-        "replica.fetch.max.bytes",
-        Int,
-        Some("1048576"),
-        "Bytes a follower requests per partition; a larger first batch is still returned whole.",
-    )
-    .at_least(0),
-    Key::new(
-        "replica.fetch.min.bytes",
-        Int,
-        Some("1"),
-        "Bytes a leader waits for before it answers a follower's fetch.",
-    )
-    .at_least(0),
-    Key::new(
-        "replica.fetch.response.max.bytes",
-        Int,
-        Some("10485760"),
-        "Bytes a follower requests per response.",
-    )
-    .at_least(0),
-    Key::new(
-        "replica.fetch.wait.max.ms",
-        Int,
-        Some("500"),
-        "How long a leader waits for replica.fetch.min.bytes.",
-    )
-    .at_least(0),
-    Key::new(
-        "replica.lag.time.max.ms",
-        Long,
-        Some("30000"),
-        "A follower that has not caught up for this long leaves the in-sync replicas.",
-    )
-    .at_least(1),
-    Key::new(
-        "replica.socket.timeout.ms",
-        Int,
-        Some("30000"),
-        "Deadline for a follower's requests.",
-    )
-    .at_least(1),
 ];
 
 const GROUPS: &[Key] = &[

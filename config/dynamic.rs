@@ -25,6 +25,10 @@ pub struct DynamicConfig {
     pub verifies_transactions: bool,
     /// `mirror.replication.throttled.rate`, in bytes per second.
     pub mirror_throttled_rate: u64,
+    /// `leader.replication.throttled.rate`, in bytes per second.
+    pub leader_throttled_rate: u64,
+    /// `follower.replication.throttled.rate`, in bytes per second.
+    pub follower_throttled_rate: u64,
     /// `max.connections.per.ip` and its overrides.
     pub address_limits: AddressLimits,
     pub(crate) topic_values: TopicValues,
@@ -86,13 +90,14 @@ impl DynamicConfig {
     fn of(layers: Layers) -> DynamicConfig {
         let values = layers.dynamic_values();
         let topic_values = topic::default_values(&layers);
+        let rate = |name| values.number(name).unsigned_abs();
         DynamicConfig {
             topic_defaults: TopicConfig::of(topic_values.clone()),
             producer_id_expiration: values.millis("producer.id.expiration.ms"),
             verifies_transactions: values.boolean("transaction.partition.verification.enable"),
-            mirror_throttled_rate: values
-                .number("mirror.replication.throttled.rate")
-                .unsigned_abs(),
+            mirror_throttled_rate: rate("mirror.replication.throttled.rate"),
+            leader_throttled_rate: rate("leader.replication.throttled.rate"),
+            follower_throttled_rate: rate("follower.replication.throttled.rate"),
             address_limits: AddressLimits::read(&values),
             topic_values,
             keeps_records: false,

@@ -84,5 +84,5 @@ pub use timing::{Profile, Timing};
 pub use topic::{
     CleanupPolicy, CompressionType, MIRROR_NAME, MessageTimestampType, TopicConfig,
     check_copied_topic_setting, check_topic_setting, check_topic_settings, describe_topic,
-    is_about_mirroring, topic_keys,
+    is_never_mirrored, topic_keys,
 };

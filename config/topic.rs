@@ -19,6 +19,8 @@ use crate::topic_keys::TOPIC;
 pub const MIRROR_NAME: &str = "mirror.name";
 
 pub(crate) const MIRROR_THROTTLED_REPLICAS: &str = "mirror.replication.throttled.replicas";
+const LEADER_THROTTLED_REPLICAS: &str = "leader.replication.throttled.replicas";
+const FOLLOWER_THROTTLED_REPLICAS: &str = "follower.replication.throttled.replicas";
 
 /// What happens to old segments. Both, one or neither may be set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,8 +72,12 @@ pub struct TopicConfig {
     pub flush_messages: i64,
     /// `flush.ms`; `i64::MAX` means never.
     pub flush_ms: i64,
+    /// `follower.replication.throttled.replicas`.
+    pub follower_throttled_replicas: ThrottledReplicas,
     /// `index.interval.bytes`.
     pub index_interval_bytes: u32,
+    /// `leader.replication.throttled.replicas`.
+    pub leader_throttled_replicas: ThrottledReplicas,
     /// `max.compaction.lag.ms`; `i64::MAX` means any.
     pub max_compaction_lag_ms: i64,
     /// `max.decompressed.message.bytes`.
@@ -144,6 +150,7 @@ impl TopicConfig {
         let values = Resolved::new(values, |name| TOPIC.iter().any(|key| key.name == name));
         let policies = values.list("cleanup.policy").unwrap_or(&[]);
         let has_policy = |name| policies.iter().any(|policy| policy == name);
+        let replicas = |name| ThrottledReplicas::parse(values.entries(name)).unwrap_or_default();
         TopicConfig {
             cleanup_policy: CleanupPolicy {
                 delete: has_policy("delete"),
@@ -154,7 +161,9 @@ impl TopicConfig {
             file_delete_delay_ms: values.number("file.delete.delay.ms"),
             flush_messages: values.number("flush.messages"),
             flush_ms: values.number("flush.ms"),
+            follower_throttled_replicas: replicas(FOLLOWER_THROTTLED_REPLICAS),
             index_interval_bytes: values.size32("index.interval.bytes"),
+            leader_throttled_replicas: replicas(LEADER_THROTTLED_REPLICAS),
             max_compaction_lag_ms: values.number("max.compaction.lag.ms"),
             max_decompressed_message_bytes: values.size32("max.decompressed.message.bytes"),
             max_message_bytes: values.size("max.message.bytes"),
@@ -167,10 +176,7 @@ impl TopicConfig {
             min_cleanable_dirty_ratio: values.double("min.cleanable.dirty.ratio"),
             min_compaction_lag_ms: values.number("min.compaction.lag.ms"),
             min_insync_replicas: values.size("min.insync.replicas"),
-            mirror_throttled_replicas: values
-                .list(MIRROR_THROTTLED_REPLICAS)
-                .and_then(|entries| ThrottledReplicas::parse(entries).ok())
-                .unwrap_or_default(),
+            mirror_throttled_replicas: replicas(MIRROR_THROTTLED_REPLICAS),
             retention_bytes: values.number("retention.bytes"),
             retention_ms: values.number("retention.ms"),
             segment_bytes: values.size32("segment.bytes"),
@@ -228,10 +234,16 @@ pub fn check_copied_topic_setting(name: &str, raw: &str) -> Result<(), Fault> {
     parse(name, raw).map(|_| ())
 }
 
-/// Whether a topic setting is about how this cluster mirrors the topic. Mirrors neither copy such
-/// a setting from their source nor remove it here.
-pub fn is_about_mirroring(name: &str) -> bool {
-    matches!(name, MIRROR_NAME | MIRROR_THROTTLED_REPLICAS)
+/// Whether a topic setting names a mirror or brokers, and so means nothing in another cluster.
+/// Mirrors neither copy such a setting from their source nor remove it here.
+pub fn is_never_mirrored(name: &str) -> bool {
+    [
+        MIRROR_NAME,
+        MIRROR_THROTTLED_REPLICAS,
+        LEADER_THROTTLED_REPLICAS,
+        FOLLOWER_THROTTLED_REPLICAS,
+    ]
+    .contains(&name)
 }
 
 /// Every setting of a topic with its effective value and source.

@@ -103,9 +103,10 @@ pub(crate) const TOPIC: &[Key] = &[
         "follower.replication.throttled.replicas",
         List,
         Some(""),
-        "Followers whose replication is throttled. Not built.",
+        "Replicas that fetch at follower.replication.throttled.rate while they are not in sync: \
+         partition:broker pairs, or * for all. Mirrors do not copy this setting.",
     )
-    .not_built(),
+    .valid(Valid::Replicas),
     topic(
         Key::new(
             "index.interval.bytes",
@@ -120,9 +121,10 @@ pub(crate) const TOPIC: &[Key] = &[
         "leader.replication.throttled.replicas",
         List,
         Some(""),
-        "Leaders whose replication is throttled. Not built.",
+        "Replicas that, as leaders, send at leader.replication.throttled.rate to followers that \
+         are not in sync: partition:broker pairs, or * for all. Mirrors do not copy this setting.",
     )
-    .not_built(),
+    .valid(Valid::Replicas),
     topic(
         Key::new("local.retention.bytes", Long, Some("-2"), "Tiered storage is not built.")
             .at_least(-2)

@@ -229,7 +229,7 @@ impl MetadataImage {
         let excluded = PatternSet::new(&config.topic_properties_exclude)
             .map_err(|error| Error::InvalidConfig { reason: error.to_string() })?;
         let mut changed = before.keys().chain(after.keys()).filter(|key| {
-            let is_own = config::is_about_mirroring(key) || excluded.matches(key);
+            let is_own = config::is_never_mirrored(key) || excluded.matches(key);
             !is_own && before.get(*key) != after.get(*key)
         });
         changed.next().map_or(Ok(()), |key| {

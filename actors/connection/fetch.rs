@@ -28,6 +28,7 @@ use super::fetch_session_cache::{
 use super::listener_view::leader_endpoints;
 use super::serving_replica::{AllowedReplicas, serving_replica};
 use super::throttle::FetchQuota;
+use crate::partition::waiters::MovedPartitions;
 use read::{Read, ReadOptions, Room, read_partition};
 
 /// First version that names topics by id.
@@ -48,12 +49,14 @@ struct Reads {
     by_turn: BTreeMap<u64, (DuePartition, Read)>,
     records_len: usize,
     urgent: usize,
+    throttled: usize,
 }
 
 impl Reads {
     fn insert(&mut self, due: DuePartition, read: Read) {
         self.records_len += read.records_len;
         self.urgent += usize::from(read.urgent);
+        self.throttled += usize::from(read.is_throttled);
         self.by_turn.insert(due.turn, (due, read));
     }
 
@@ -62,6 +65,7 @@ impl Reads {
         if let Some((_, read)) = self.by_turn.remove(&due.turn) {
             self.records_len -= read.records_len;
             self.urgent -= usize::from(read.urgent);
+            self.throttled -= usize::from(read.is_throttled);
         }
     }
 
@@ -142,16 +146,29 @@ pub(super) async fn fetch_except(
             due = session.lock().due();
             continue;
         }
-        may_wait = tokio::select! {
-            biased;
-            // A replica that has sent its next fetch no longer waits for this one.
-            () = context.superseded.cancelled(), if options.replica.is_some() => false,
-            moved = tokio::time::timeout_at(deadline, moves.readable()) => moved.is_ok(),
-        };
-        due = session.lock().moved();
+        may_wait = wait(&context, &options, &moves, reads.throttled > 0, deadline).await;
+        // Throttled partitions are read again although they did not move.
+        due = if reads.throttled > 0 { session.lock().due() } else { session.lock().moved() };
     }
     let throttle_time_ms = spend(reads.records_len);
     FetchResponse { throttle_time_ms, ..respond(&context, follower, kind, session, reads) }
+}
+
+/// Waits until there may be more to read. Returns false if the response is due.
+async fn wait(
+    context: &RequestContext,
+    options: &ReadOptions,
+    moves: &MovedPartitions,
+    is_throttled: bool,
+    deadline: Instant,
+) -> bool {
+    tokio::select! {
+        biased;
+        // A replica that has sent its next fetch no longer waits for this one.
+        () = context.superseded.cancelled(), if options.replica.is_some() => false,
+        moved = tokio::time::timeout_at(deadline, moves.readable()) => moved.is_ok(),
+        () = context.broker.host.leader_rate.ready(), if is_throttled => true,
+    }
 }
 
 impl ReadOptions {

@@ -34,13 +34,13 @@ use super::shared_budget::SharedBudget;
 use super::source::survey::{Survey, TopicListing};
 use super::source::{self, Failure, TopicSettings};
 use super::sync_status::UncopiedOffsets;
-use super::throttled_rate::ThrottledRate;
 use crate::children::ChildMsg;
 use crate::host::Host;
 use crate::mailbox::respond;
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
 use crate::partition::mirror::services::SourcePartition;
+use crate::throttled_rate::ThrottledRate;
 
 /// Deadline for requests to the source that are not part of the shared survey.
 const QUESTION_DEADLINE: Duration = Duration::from_secs(20);

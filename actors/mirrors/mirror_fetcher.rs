@@ -35,7 +35,6 @@ use super::shared::MirrorShared;
 use super::shared_budget::{Seat, SharedBudget};
 use super::source::Failure;
 use super::source::survey::SourceLeader;
-use super::throttled_rate::ThrottledRate;
 use crate::clock::SharedMoment;
 use crate::error::Error;
 use crate::fetch_session::{FetchLimits, FetchSession};
@@ -45,6 +44,7 @@ use crate::partition::mirror::MirrorInput;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::{FollowerPosition, Partitions};
 use crate::runtimes::AbortOnDrop;
+use crate::throttled_rate::ThrottledRate;
 
 use answers::Outstanding;
 use contact::{Contact, ContactReports};

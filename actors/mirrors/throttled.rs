@@ -1,5 +1,5 @@
 //! Which partitions a node copies at its throttled rate: those that their topic or their mirror
-//! names. Owns that rule; the rate itself is in `throttled_rate.rs`.
+//! names. Owns that rule; the rate itself is in `actors/throttled_rate.rs`.
 
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;

@@ -13,36 +13,30 @@
 //! A request may wait at the leader. If the assignments change meanwhile, a second, empty request
 //! makes the leader answer the first at once, so that the session can continue.
 
+mod response;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use imbl::OrdMap;
-use mirror::epochs::EpochEnd;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition,
-};
+use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, Offset, TopicIdPartition};
+use protocol::messages::FetchRequest;
 use protocol::messages::fetch_request::ReplicaState;
-use protocol::messages::fetch_response::{self, PartitionData};
-use protocol::messages::{FetchRequest, FetchResponse};
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use raft::MetadataImage;
-use storage::CompactionReach;
-use storage::epochs::EpochStart;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 
+use super::follower_throttle::{self, FollowerThrottle};
 use crate::error::Error;
 use crate::fetch_session::{FetchLimits, FetchPosition, FetchSession};
 use crate::host::Host;
 use crate::leader_client;
-use crate::partition::{
-    FollowerPosition, PartitionHandle, PartitionShared, Partitions, ReplicaAppend, same_epochs,
-};
+use crate::partition::{FollowerPosition, PartitionShared, Partitions, same_epochs};
 use crate::peers::Plane;
 use crate::runtimes::AbortOnDrop;
+use response::apply;
 
 /// The wait after a partition's first error, and the longest one; it doubles with every
 /// consecutive error. Most errors go away within milliseconds: the leader's node just learned of
@@ -71,6 +65,8 @@ pub enum ReplicaFetcherMsg {
     Located(TopicIdPartition, LeaderEpoch, Result<FollowerPosition, Error>),
     /// A partition's wait after an error is over.
     PartitionBackoffTimeout(TopicIdPartition, LeaderEpoch),
+    /// Partitions that the throttle holds back may be able to continue.
+    ThrottleChanged,
 }
 
 /// How one request went.
@@ -156,6 +152,7 @@ pub struct ReplicaFetcherState {
     broker_epoch: BrokerEpoch,
     /// Cheap to clone: each round has a snapshot of its own.
     followers: OrdMap<TopicIdPartition, Follower>,
+    throttle: FollowerThrottle,
     round: Round,
     backoff: Duration,
 }
@@ -200,6 +197,7 @@ impl Actor for ReplicaFetcher {
             session: FetchSession::default(),
             broker_epoch: BrokerEpoch::NONE,
             followers: OrdMap::new(),
+            throttle: FollowerThrottle::default(),
             round: Round::Idle,
             backoff: LINK_BACKOFF_MIN,
         })
@@ -224,6 +222,10 @@ impl Actor for ReplicaFetcher {
             ReplicaFetcherMsg::PartitionBackoffTimeout(id, leader_epoch) => {
                 state.on_partition_backoff_timeout(id, leader_epoch);
             }
+            ReplicaFetcherMsg::ThrottleChanged => {
+                state.throttle.on_woken();
+                state.wake();
+            }
         }
         Ok(())
     }
@@ -242,6 +244,7 @@ impl ReplicaFetcherState {
             let follower =
                 Follower { leader_epoch, shared, log_end, is_compared: false, failures: 0 };
             self.followers.insert(id, follower);
+            self.throttle.on_assignment();
             self.locate(id);
         }
     }
@@ -298,6 +301,7 @@ impl ReplicaFetcherState {
 
     fn on_unassign(&mut self, id: TopicIdPartition) {
         self.followers.remove(&id);
+        self.throttle.on_assignment();
         self.session.remove(id);
     }
 
@@ -311,6 +315,10 @@ impl ReplicaFetcherState {
     }
 
     fn start_round(&mut self) {
+        let fetcher = ReplicaFetcherHandle::new(self.myself.clone());
+        let wake = move || fetcher.tell(ReplicaFetcherMsg::ThrottleChanged);
+        let followers = || self.followers.keys().copied().collect();
+        self.throttle.hold_back(&self.host, followers, &mut self.session, wake);
         // A leader that still has partitions in its session assumes that they are being followed.
         if self.session.is_idle() && !self.session.must_forget() {
             self.round = Round::Idle;
@@ -375,7 +383,10 @@ impl ReplicaFetcherState {
                 () = end_wait => unreachable!("it never ends"),
             };
             match answer {
-                Ok(Response::Fetch(response)) => apply(&partitions, &followers, response).await,
+                Ok(Response::Fetch(response)) => {
+                    follower_throttle::count(&host, &response);
+                    apply(&partitions, &followers, response).await
+                }
                 Ok(other) => {
                     RoundOutcome::LinkFailed(crate::peers::unexpected(&other).to_string())
                 }
@@ -484,110 +495,6 @@ impl Follower {
             compare_from: newest.map_or(Offset::NONE, |offsets| offsets.start),
         })
     }
-}
-
-/// Hands every partition its part of the response and waits until all have stored it.
-async fn apply(
-    partitions: &Partitions,
-    followers: &OrdMap<TopicIdPartition, Follower>,
-    response: FetchResponse,
-) -> RoundOutcome {
-    let code = ErrorCode::from_code(response.error_code);
-    if code != ErrorCode::None {
-        return RoundOutcome::Refused(code);
-    }
-    let mut appends = JoinSet::new();
-    for topic in response.responses {
-        let topic_id = TopicId(topic.topic_id);
-        for data in topic.partitions {
-            let id =
-                TopicIdPartition { topic_id, partition: PartitionIndex(data.partition_index) };
-            if let Some(follower) = followers.get(&id) {
-                let (follower, running) = (follower.clone(), partitions.get(&id));
-                appends
-                    .spawn(async move { (id, apply_partition(running, &follower, data).await) });
-            }
-        }
-    }
-    let mut applied = Vec::new();
-    while let Some(joined) = appends.join_next().await {
-        match joined {
-            Ok(result) => applied.push(result),
-            Err(error) => tracing::error!(%error, "an append task failed"),
-        }
-    }
-    RoundOutcome::Answered { session_id: response.session_id, applied }
-}
-
-async fn apply_partition(
-    running: Option<PartitionHandle>,
-    follower: &Follower,
-    data: PartitionData,
-) -> Result<Applied, Error> {
-    let leader_epoch = follower.leader_epoch;
-    let gone = Error::NoAnswer { what: "the follower" };
-    let partition = running.ok_or(gone)?;
-    let start = same_epochs::log_start(&data);
-    match ErrorCode::from_code(data.error_code) {
-        ErrorCode::None => {}
-        ErrorCode::OffsetOutOfRange => {
-            let reset = partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await;
-            return reset.map(|_| Applied::Cut);
-        }
-        code => return Err(Error::answer(code)),
-    }
-    let (known, batches) =
-        same_epochs::split_at(&data.records.unwrap_or_default(), follower.log_end);
-    let diverging = match data.diverging_epoch {
-        diverging if diverging.epoch >= 0 || diverging.end_offset >= 0 => Some(EpochEnd {
-            epoch: LeaderEpoch(diverging.epoch),
-            end_offset: Offset(diverging.end_offset),
-        }),
-        _ => divergence_in(&partition, known.clone()).await?,
-    };
-    if let Some(EpochEnd { epoch, end_offset: end }) = diverging {
-        let before = partition.shared().view().map(|view| FollowerPosition::of(&view));
-        let after = partition.diverged(leader_epoch, epoch, end, APPEND_DEADLINE).await?;
-        if before == Some(after) {
-            // The logs diverge below this one's start, so a retry would get the same response.
-            partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await?;
-        }
-        return Ok(Applied::Cut);
-    }
-    if batches.is_empty() && !known.is_empty() {
-        return Ok(Applied::Continued);
-    }
-    let applied = if batches.is_empty() { Applied::Nothing } else { Applied::Continued };
-    let append = ReplicaAppend {
-        fetched_from: follower.log_end,
-        leader_epoch,
-        batches,
-        high_watermark: Offset(data.high_watermark),
-        log_start: Offset(data.log_start_offset),
-        newer_epochs: data.newer_epochs.iter().map(epoch_start).collect(),
-        compacted: data.compaction_reaches.iter().map(compaction_reach).collect(),
-    };
-    partition.replica_append(append, APPEND_DEADLINE).await.map(|_| applied)
-}
-
-/// Where this log diverges from the leader's, according to records that both should have.
-async fn divergence_in(
-    partition: &PartitionHandle,
-    known: Bytes,
-) -> Result<Option<EpochEnd>, Error> {
-    match partition.shared().view() {
-        Some(view) => Ok(same_epochs::divergence(&view, known).await?),
-        None => Ok(None),
-    }
-}
-
-fn epoch_start(epoch: &fetch_response::EpochStart) -> EpochStart {
-    EpochStart { epoch: LeaderEpoch(epoch.leader_epoch), start: Offset(epoch.start_offset) }
-}
-
-fn compaction_reach(reach: &fetch_response::CompactionReach) -> CompactionReach {
-    let epoch = LeaderEpoch(reach.leader_epoch);
-    CompactionReach::new(Offset(reach.end_offset), epoch, reach.at_source)
 }
 
 #[cfg(test)]

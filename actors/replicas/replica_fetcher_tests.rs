@@ -3,8 +3,9 @@
 use futures_util::future::BoxFuture;
 use protocol::batch::BatchBuilder;
 use protocol::ids::TimestampMs;
+use protocol::messages::FetchResponse;
 use protocol::messages::fetch_response::{
-    CompactionReach, EpochEndOffset, EpochStart, FetchableTopicResponse,
+    CompactionReach, EpochEndOffset, EpochStart, FetchableTopicResponse, PartitionData,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;

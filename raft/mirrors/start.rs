@@ -331,7 +331,7 @@ impl StartContext<'_> {
         let mut copied = ExplicitSettings::new();
         let mut refused = Vec::new();
         for (key, value) in self.args.configs.get(topic).into_iter().flatten() {
-            if config::is_about_mirroring(key) || self.excluded_settings.matches(key) {
+            if config::is_never_mirrored(key) || self.excluded_settings.matches(key) {
                 continue;
             }
             match config::check_copied_topic_setting(key, value) {

@@ -37,4 +37,5 @@ mod power_loss;
 mod reassignments;
 mod settings;
 mod silent_broker;
+mod throttles;
 mod transactions;

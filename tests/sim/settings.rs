@@ -54,8 +54,9 @@ const SETTINGS: [(Option<&str>, &str, &str); 22] = [
 /// Settings without an effect on this workload. Controllers read the first from the metadata at
 /// each election. The second needs several replicas: actors/partition/min_isr_tests.rs changes it.
 /// The others limit mirrors and connections: tests/interop/test_throttles.py and test_quotas.py
-/// change them. The last needs transactions: tests/it/transactional_writes.rs changes it.
-const OTHERS: [&str; 7] = [
+/// change them. The next needs transactions: tests/it/transactional_writes.rs changes it. The rest
+/// limit replication: tests/sim/throttles.rs changes them.
+const OTHERS: [&str; 12] = [
     "unclean.leader.election.enable",
     "min.insync.replicas",
     "mirror.replication.throttled.rate",
@@ -63,6 +64,11 @@ const OTHERS: [&str; 7] = [
     "max.connections.per.ip",
     "max.connections.per.ip.overrides",
     "transaction.partition.verification.enable",
+    "leader.replication.throttled.rate",
+    "leader.replication.throttled.replicas",
+    "follower.replication.throttled.rate",
+    "follower.replication.throttled.replicas",
+    "replica.alter.log.dirs.io.max.bytes.per.second",
 ];
 
 /// Codes of a topic and of a broker in AlterConfigs.

@@ -19,6 +19,7 @@ use crate::connection::fetch_session_cache::{DuePartition, FetchSpec, LastReport
 use crate::connection::serving_replica::{AllowedReplicas, ServingReplica};
 use crate::partition::reads::read_cached_first;
 use crate::partition::{ComparedLog, FollowerFetch, PartitionHandle};
+use crate::replication_throttle::Throttle;
 
 /// First version whose response can name a partition's leader.
 const LEADERS_FROM: i16 = 12;
@@ -40,6 +41,8 @@ pub(super) struct Read {
     pub(super) urgent: bool,
     /// Whether the next fetch finds something even if the partition does not change.
     pub(super) has_more: bool,
+    /// Whether the leader's throttle held records back.
+    pub(super) is_throttled: bool,
 }
 
 /// How much a partition may add to the response.
@@ -68,7 +71,7 @@ pub(super) async fn read_partition(
         FetchStart::Readable if !leaves_hole(context, options, &handle, &view, spec) => {}
         FetchStart::Diverging(epoch, end) => {
             data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
-            return Ok(Read { data, records_len: 0, urgent: true, has_more: true });
+            return Ok(Read::without_records(data));
         }
         FetchStart::Readable | FetchStart::OutOfRange => {
             data.error_code = ErrorCode::OffsetOutOfRange.code();
@@ -76,10 +79,9 @@ pub(super) async fn read_partition(
                 // No batch will tell the follower the epoch in which this log ends.
                 describe_history(&mut data, &view, view.log_start());
             }
-            return Ok(Read { data, records_len: 0, urgent: true, has_more: true });
+            return Ok(Read::without_records(data));
         }
     }
-    let limit = usize::try_from(spec.bytes_max).unwrap_or(0).min(room.left);
     let from = read_start(context, options, handle.shared().id(), &view, spec)
         .await
         .map_err(|error| error.error_code())?;
@@ -92,27 +94,17 @@ pub(super) async fn read_partition(
         // Otherwise the next fetch reports the position.
         has_more |= !report_position(context, &handle, due, replica, compared);
     }
-    if from < view.bound(options.up_to) && (limit > 0 || room.is_first) {
-        // Followers need no loan: their number bounds what they request.
-        let loan = options.replica.is_none().then(|| context.broker.response_budget.lend(limit));
-        let limit = loan.as_ref().map_or(limit, ResponseLoan::bytes);
-        let (up_to, is_first) = (options.up_to, room.is_first);
-        let read = move |view: &ReadView, mode| view.read(from, limit, up_to, is_first, mode);
-        let batches = read_cached_first(&view, read).await.map_err(|error| error.error_code())?;
-        data.high_watermark = batches.high_watermark.0;
-        data.last_stable_offset = batches.last_stable_offset.0;
-        data.log_start_offset = batches.log_start.0;
-        if options.committed_only {
-            let aborted = batches.aborted.iter().map(|aborted| AbortedTransaction {
-                producer_id: aborted.producer_id.0,
-                first_offset: aborted.first_offset.0,
-            });
-            data.aborted_transactions = Some(aborted.collect());
-        }
-        data.records = Some(match loan {
-            Some(loan) => loan.settle(batches.bytes),
-            None => batches.bytes,
-        });
+    let has_records = from < view.bound(options.up_to);
+    let throttle = options.replica.filter(|_| has_records).and_then(|(follower, _)| {
+        Throttle::of_leader(&context.broker.host, handle.shared().id(), follower)
+    });
+    let allowance = throttle.as_ref().map_or(Some(usize::MAX), Throttle::allowance);
+    // The batch that a follower compares is never held back.
+    let is_throttled = allowance.is_none() && from == spec.offset;
+    let requested = usize::try_from(spec.bytes_max).unwrap_or(0);
+    let room = Room { left: room.left.min(requested).min(allowance.unwrap_or(0)), ..room };
+    if has_records && !is_throttled && (room.left > 0 || room.is_first) {
+        read_batches(context, options, &view, from, room, &mut data).await?;
     }
     if options.replica.is_some() {
         describe_history(&mut data, &view, spec.offset);
@@ -121,13 +113,46 @@ pub(super) async fn read_partition(
         return Err(ErrorCode::NotLeaderOrFollower);
     }
     let records_len = data.records.as_ref().map_or(0, bytes::Bytes::len);
+    throttle.iter().for_each(|throttle| throttle.spend(records_len));
     // A follower must not lead with records that are deleted here. And one that only compares
     // these records does not learn the high watermark from this response, but from the next.
     let only_compares = from != spec.offset && records_len > 0;
     let urgent = only_compares
         || options.replica.is_some()
             && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
-    Ok(Read { data, records_len, urgent, has_more })
+    Ok(Read { data, records_len, urgent, has_more, is_throttled })
+}
+
+/// Reads batches into `data`, with the offsets that belong to them.
+async fn read_batches(
+    context: &RequestContext,
+    options: &ReadOptions,
+    view: &Arc<ReadView>,
+    from: Offset,
+    room: Room,
+    data: &mut PartitionData,
+) -> Result<(), ErrorCode> {
+    // Followers need no loan: their number bounds what they request.
+    let loan = options.replica.is_none().then(|| context.broker.response_budget.lend(room.left));
+    let limit = loan.as_ref().map_or(room.left, ResponseLoan::bytes);
+    let (up_to, is_first) = (options.up_to, room.is_first);
+    let read = move |view: &ReadView, mode| view.read(from, limit, up_to, is_first, mode);
+    let batches = read_cached_first(view, read).await.map_err(|error| error.error_code())?;
+    data.high_watermark = batches.high_watermark.0;
+    data.last_stable_offset = batches.last_stable_offset.0;
+    data.log_start_offset = batches.log_start.0;
+    if options.committed_only {
+        let aborted = batches.aborted.iter().map(|aborted| AbortedTransaction {
+            producer_id: aborted.producer_id.0,
+            first_offset: aborted.first_offset.0,
+        });
+        data.aborted_transactions = Some(aborted.collect());
+    }
+    data.records = Some(match loan {
+        Some(loan) => loan.settle(batches.bytes),
+        None => batches.bytes,
+    });
+    Ok(())
 }
 
 /// Whether a follower's empty log begins above this one, which a mirror may have restarted at a
@@ -281,7 +306,12 @@ impl Read {
                 leader_epoch: partition.leader_epoch.0,
             };
         }
-        Read { data, records_len: 0, urgent: true, has_more: true }
+        Read::without_records(data)
+    }
+
+    /// A response that the fetcher has to act on before it can read.
+    fn without_records(data: PartitionData) -> Read {
+        Read { data, records_len: 0, urgent: true, has_more: true, is_throttled: false }
     }
 
     pub(super) fn outcome(&self) -> ReadOutcome {

@@ -87,7 +87,7 @@ fn changes(
     theirs: &ExplicitSettings,
     excluded: &PatternSet,
 ) -> Vec<AlterableConfig> {
-    let is_copied = |key: &&String| !config::is_about_mirroring(key) && !excluded.matches(key);
+    let is_copied = |key: &&String| !config::is_never_mirrored(key) && !excluded.matches(key);
     let keys: BTreeSet<&String> = ours.keys().chain(theirs.keys()).filter(is_copied).collect();
     let changed = keys.into_iter().filter(|key| ours.get(*key) != theirs.get(*key));
     changed
@@ -129,13 +129,12 @@ pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> Explicit
 }
 
 /// The source's values that are not copied: excluded ones, and decisive ones that are invalid
-/// here. Lists of throttled replicas mean nothing in another cluster.
+/// here.
 pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSettings {
     let left_out = theirs.effective.iter().filter(|(key, value)| {
-        let is_local = config::is_about_mirroring(key) || key.ends_with(".throttled.replicas");
         let is_invalid = DECISIVE.contains(&key.as_str())
             && config::check_copied_topic_setting(key, value).is_err();
-        !is_local && (excluded.matches(key) || is_invalid)
+        !config::is_never_mirrored(key) && (excluded.matches(key) || is_invalid)
     });
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
@@ -196,11 +195,13 @@ mod tests {
             ("min.insync.replicas", "2"),
             ("segment.bytes", "1000000"),
             ("mirror.replication.throttled.replicas", "0:1"),
+            ("leader.replication.throttled.replicas", "0:1"),
         ]);
         let theirs = settings(&[
             ("retention.ms", "2"),
             ("segment.bytes", "1000000"),
             ("no.such.key", "1"),
+            ("follower.replication.throttled.replicas", "*"),
             ("min.insync.replicas", "1"),
         ]);
         let excluded = PatternSet::new(&["min\\..*"]).unwrap();

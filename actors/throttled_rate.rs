@@ -1,7 +1,7 @@
-//! The rate at which one node copies its throttled mirror partitions, shared by their fetchers.
-//! Owns the arithmetic and the wait; never knows which partitions are throttled.
+//! A limit in bytes per second that a node's throttled partitions share: those that it mirrors,
+//! leads or follows. Owns the arithmetic and the wait; never knows which partitions are throttled.
 //!
-//! Bytes are counted once they have arrived: a source sends a first batch whole, however little is
+//! Bytes are counted once they have arrived: a leader sends a first batch whole, however little is
 //! requested. Each byte takes its time at the rate, and the next request waits until that is over.
 
 use std::time::Duration;
@@ -19,7 +19,11 @@ const REQUEST_BYTES: u64 = 1 << 20;
 /// The longest wait for that many bytes, so that a low rate is steady.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The rate that a node's fetchers share.
+/// How long bytes that could not be held back may delay the others: the window over which Kafka
+/// measures a rate.
+const EXEMPT_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// The rate that a node's fetches share.
 #[derive(Debug)]
 pub struct ThrottledRate {
     budget: Mutex<Budget>,
@@ -53,6 +57,11 @@ impl ThrottledRate {
     /// Counts bytes that have arrived.
     pub fn spend(&self, bytes: usize) {
         self.budget.lock().spend(bytes, self.now());
+    }
+
+    /// Counts bytes that did not have to wait for an allowance.
+    pub fn spend_exempt(&self, bytes: usize) {
+        self.budget.lock().spend_exempt(bytes, self.now());
     }
 
     /// Returns once there is an allowance. Another fetcher may be faster to use it.
@@ -112,6 +121,12 @@ impl Budget {
         self.paid_until = begun.saturating_add(self.time_for(bytes));
     }
 
+    fn spend_exempt(&mut self, bytes: usize, now: Duration) {
+        let latest = self.paid_until.max(now + EXEMPT_DELAY_MAX);
+        self.spend(bytes, now);
+        self.paid_until = self.paid_until.min(latest);
+    }
+
     fn time_for(&self, bytes: u64) -> Duration {
         let nanos = u128::from(bytes) * Duration::from_secs(1).as_nanos();
         let nanos = nanos.checked_div(u128::from(self.rate)).unwrap_or(u128::MAX);
@@ -164,6 +179,18 @@ mod tests {
         budget.spend(1_000_000, BURST);
         assert!(budget.pause(BURST) > Duration::from_secs(900_000));
         assert_eq!(Budget::new(2, BURST).allowance(BURST), Some(2));
+    }
+
+    #[test]
+    fn exempt_bytes_count_but_leave_a_bounded_debt() {
+        let mut budget = Budget::new(1_000, BURST);
+        budget.spend_exempt(3_000, BURST);
+        assert_eq!(budget.pause(BURST), Duration::from_secs(2) + REQUEST_INTERVAL);
+        budget.spend_exempt(1 << 30, BURST);
+        assert_eq!(budget.pause(BURST), EXEMPT_DELAY_MAX + REQUEST_INTERVAL);
+        budget.spend(60_000, BURST);
+        budget.spend_exempt(1, BURST);
+        assert!(budget.pause(BURST) > Duration::from_secs(70), "other debt is kept");
     }
 
     #[test]

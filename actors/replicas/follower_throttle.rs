@@ -1,0 +1,97 @@
+//! The followers' side of the replication throttle. While the node's rate is used up, a fetcher
+//! leaves its throttled partitions out of its requests, and goes on with the others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::FetchResponse;
+
+use crate::fetch_session::FetchSession;
+use crate::host::Host;
+use crate::replication_throttle::{Throttle, limits_followers};
+use crate::runtimes::AbortOnDrop;
+
+/// The longest wait of throttled partitions before they are checked again.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The throttled partitions of one fetcher.
+#[derive(Debug, Default)]
+pub(super) struct FollowerThrottle {
+    /// The partitions that have to wait for the rate.
+    throttled: BTreeSet<TopicIdPartition>,
+    /// The image that they were found in; `None` after the fetcher's partitions changed.
+    image_version: Option<u64>,
+    /// Wakes the fetcher, while partitions are held back.
+    waker: Option<AbortOnDrop>,
+}
+
+impl FollowerThrottle {
+    /// The fetcher has gained or lost a partition.
+    pub(super) fn on_assignment(&mut self) {
+        self.image_version = None;
+    }
+
+    /// The fetcher was woken.
+    pub(super) fn on_woken(&mut self) {
+        self.waker = None;
+    }
+
+    /// Pauses or resumes the throttled ones among `followers` before a request. If they are
+    /// paused, `wake` is called once the rate allows more, or the image changes: a follower that
+    /// has joined the ISR must not wait any longer.
+    pub(super) fn hold_back(
+        &mut self,
+        host: &Arc<Host>,
+        followers: impl FnOnce() -> Vec<TopicIdPartition>,
+        session: &mut FetchSession,
+        wake: impl FnOnce() + Send + 'static,
+    ) {
+        let version = host.image_version();
+        if self.image_version.replace(version) != Some(version) {
+            std::mem::take(&mut self.throttled).into_iter().for_each(|id| session.hold(id, false));
+            if limits_followers(host) {
+                let waits = |id: &TopicIdPartition| {
+                    Throttle::of_follower(host, *id).is_some_and(|throttle| throttle.may_delay())
+                };
+                self.throttled = followers().into_iter().filter(waits).collect();
+            }
+        }
+        let holds = !self.throttled.is_empty() && host.follower_rate.allowance().is_none();
+        self.throttled.iter().for_each(|id| session.hold(*id, holds));
+        if !holds {
+            self.waker = None;
+        } else if self.waker.is_none() {
+            let waiting = Arc::clone(host);
+            let task = host.runtimes.spawn_data(async move {
+                let has_changed = |_: &_| waiting.image_version() != version;
+                tokio::select! {
+                    biased;
+                    () = waiting.follower_rate.ready() => {}
+                    _ = waiting.wait_for_image(WAIT_MAX, has_changed) => {}
+                }
+                wake();
+            });
+            self.waker = Some(AbortOnDrop::new(task));
+        }
+    }
+}
+
+/// Counts the records that a response has for throttled replicas.
+pub(super) fn count(host: &Host, response: &FetchResponse) {
+    if !limits_followers(host) {
+        return;
+    }
+    for topic in &response.responses {
+        for data in &topic.partitions {
+            let partition = PartitionIndex(data.partition_index);
+            let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
+            if let Some((records, throttle)) =
+                data.records.as_ref().zip(Throttle::of_follower(host, id))
+            {
+                throttle.spend(records.len());
+            }
+        }
+    }
+}

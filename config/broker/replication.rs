@@ -1,0 +1,87 @@
+//! The settings of replication within the cluster: the followers' fetches and their throttles.
+
+use crate::schema::Key;
+use crate::schema::Kind::{Int, Long};
+
+/// A rate that limits nothing.
+const UNLIMITED: Option<&str> = Some("9223372036854775807");
+
+/// Sorted by name.
+pub(crate) const KEYS: &[Key] = &[
+    Key::new(
+        "follower.replication.throttled.rate",
+        Long,
+        UNLIMITED,
+        "Bytes per second that a broker fetches for the replicas in \
+         follower.replication.throttled.replicas. In-sync replicas count, but never wait.",
+    )
+    .at_least(0)
+    .cluster_wide(),
+    Key::new(
+        "leader.replication.throttled.rate",
+        Long,
+        UNLIMITED,
+        "Bytes per second that a broker sends to followers from the replicas in \
+         leader.replication.throttled.replicas. In-sync followers count, but never wait.",
+    )
+    .at_least(0)
+    .cluster_wide(),
+    Key::new(
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        Long,
+        UNLIMITED,
+        "Limits moves between the log directories of a broker. A broker has only one, so there \
+         is nothing to limit; kafka-reassign-partitions sets and deletes this all the same.",
+    )
+    .at_least(0)
+    .cluster_wide(),
+    Key::new(
+        "replica.fetch.backoff.ms",
+        Int,
+        Some("1000"),
+        "How long a follower waits after a failed fetch of a partition.",
+    )
+    .at_least(0),
+    Key::new(
+        "replica.fetch.max.bytes",
+        Int,
+        Some("1048576"),
+        "Bytes a follower requests per partition; a larger first batch is still returned whole.",
+    )
+    .at_least(0),
+    Key::new(
+        "replica.fetch.min.bytes",
+        Int,
+        Some("1"),
+        "Bytes a leader waits for before it answers a follower's fetch.",
+    )
+    .at_least(0),
+    Key::new(
+        "replica.fetch.response.max.bytes",
+        Int,
+        Some("10485760"),
+        "Bytes a follower requests per response.",
+    )
+    .at_least(0),
+    Key::new(
+        "replica.fetch.wait.max.ms",
+        Int,
+        Some("500"),
+        "How long a leader waits for replica.fetch.min.bytes.",
+    )
+    .at_least(0),
+    Key::new(
+        "replica.lag.time.max.ms",
+        Long,
+        Some("30000"),
+        "A follower that has not caught up for this long leaves the in-sync replicas.",
+    )
+    .at_least(1),
+    Key::new(
+        "replica.socket.timeout.ms",
+        Int,
+        Some("30000"),
+        "Deadline for a follower's requests.",
+    )
+    .at_least(1),
+];
