@@ -4,6 +4,7 @@
 //! The actor never touches a file: it casts commands to the log directory's writer and receives
 //! the results as messages. Fetches bypass it: they read the partition's `ReadView`.
 
+pub mod follower_ranges;
 pub mod handle;
 pub mod isr;
 pub mod isr_change;

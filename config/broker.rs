@@ -96,6 +96,8 @@ pub struct BrokerConfig {
     pub authorizer: Option<AuthorizerConfig>,
     /// `broker.rack`.
     pub rack: Option<String>,
+    /// `replica.selector.class`: whether leaders send consumers to a follower in their rack.
+    pub selects_replica_by_rack: bool,
     /// `controlled.shutdown.enable`.
     pub controlled_shutdown_enable: bool,
     /// Intervals and timeouts of Raft and the broker, including ISR lag and group delay.
@@ -169,6 +171,7 @@ impl BrokerConfig {
             log_dir,
             authorizer: authorizer::read(&values, &mut faults),
             rack: values.text("broker.rack"),
+            selects_replica_by_rack: replication::selects_by_rack(&values),
             controlled_shutdown_enable: values.boolean("controlled.shutdown.enable"),
             timing: timing(&values),
             num_partitions: values.int("num.partitions"),

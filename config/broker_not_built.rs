@@ -180,7 +180,6 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("remote.log.storage.manager.impl.prefix", String, Some("rsm.config.")),
     key("remote.log.storage.system.enable", Boolean, Some("false")),
     key("replica.high.watermark.checkpoint.interval.ms", Long, Some("5000")),
-    key("replica.selector.class", String, None),
     key("replica.socket.receive.buffer.bytes", Int, Some("65536")),
     key("replication.quota.window.num", Int, Some("11")),
     key("replication.quota.window.size.seconds", Int, Some("1")),

@@ -2,6 +2,7 @@
 //! a partition's mailbox only to report a follower's position to the leader.
 
 mod read;
+mod read_replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,7 +56,7 @@ struct Reads {
 impl Reads {
     fn insert(&mut self, due: DuePartition, read: Read) {
         self.records_len += read.records_len;
-        self.urgent += usize::from(read.urgent);
+        self.urgent += usize::from(read.ends_wait());
         self.throttled += usize::from(read.is_throttled);
         self.by_turn.insert(due.turn, (due, read));
     }
@@ -64,7 +65,7 @@ impl Reads {
     fn forget(&mut self, due: &DuePartition) {
         if let Some((_, read)) = self.by_turn.remove(&due.turn) {
             self.records_len -= read.records_len;
-            self.urgent -= usize::from(read.urgent);
+            self.urgent -= usize::from(read.ends_wait());
             self.throttled -= usize::from(read.is_throttled);
         }
     }
@@ -126,6 +127,7 @@ pub(super) async fn fetch_except(
     }
     let (mut due, moves, mut may_wait) = {
         let mut content = session.lock();
+        content.wakes_at_any_move = options.serves_consumers;
         (content.due(), content.moves(), !content.is_empty())
     };
     // Most fetches without a session find records at once and need no notifications.
@@ -177,6 +179,7 @@ impl ReadOptions {
         request: &FetchRequest,
         replica: Option<(NodeId, BrokerEpoch)>,
     ) -> ReadOptions {
+        let by_rack = context.broker.host.config.selects_replica_by_rack;
         ReadOptions {
             up_to: match (replica, request.isolation_level) {
                 (Some(_), _) => ReadUpTo::LogEnd,
@@ -191,6 +194,9 @@ impl ReadOptions {
                 AllowedReplicas::Leader
             },
             bytes_max: bytes_max(context, request),
+            rack: (by_rack && replica.is_none() && !request.rack_id.is_empty())
+                .then(|| request.rack_id.clone()),
+            serves_consumers: by_rack && replica.is_some(),
         }
     }
 }

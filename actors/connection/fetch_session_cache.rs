@@ -137,6 +137,8 @@ pub struct Session {
     by_id: bool,
     /// The principal that opened it.
     pub owner: Arc<str>,
+    /// Whether its waiting fetch wakes at every change of a partition, not only for records.
+    pub wakes_at_any_move: bool,
 }
 
 impl Session {
@@ -207,7 +209,9 @@ impl Session {
         let Some(entry) = self.entries.get_mut(&number) else { return };
         let current = entry.subscription.take().filter(|current| current.is_among(waiters));
         let current = current.unwrap_or_else(|| waiters.subscribe(up_to, &self.moved, number));
-        current.wait_from(entry.partition.spec.offset);
+        // Every bound of a log is above −1.
+        let offset = entry.partition.spec.offset;
+        current.wait_from(if self.wakes_at_any_move { Offset::NONE } else { offset });
         entry.subscription = Some(current);
     }
 

@@ -16,6 +16,7 @@ use storage::epochs::EpochStart;
 use storage::{Lease, LogConfig, LogId, ReadView};
 use tokio::sync::oneshot;
 
+use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
 use super::mirror::totals::MirrorTotals;
@@ -50,6 +51,8 @@ pub struct PartitionShared {
     pub waiters: Arc<Waiters>,
     /// What mirroring has done here.
     pub mirror_totals: MirrorTotals,
+    /// What its followers hold, while it leads.
+    pub follower_ranges: FollowerRanges,
     view: ArcSwapOption<ReadView>,
     truncating: Arc<()>,
 }
@@ -70,6 +73,7 @@ impl PartitionShared {
             incarnation,
             waiters,
             mirror_totals: MirrorTotals::default(),
+            follower_ranges: FollowerRanges::default(),
             view: ArcSwapOption::empty(),
             truncating: Arc::default(),
         }

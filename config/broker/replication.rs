@@ -1,10 +1,16 @@
-//! The settings of replication within the cluster: the followers' fetches and their throttles.
+//! The settings of replication within the cluster: the followers' fetches, their throttles, and
+//! whether consumers read from followers.
 
-use crate::schema::Key;
-use crate::schema::Kind::{Int, Long};
+use crate::layers::Resolved;
+use crate::schema::Kind::{Int, Long, String};
+use crate::schema::{Key, Valid};
 
 /// A rate that limits nothing.
 const UNLIMITED: Option<&str> = Some("9223372036854775807");
+
+/// The values of `replica.selector.class`: the names of Kafka's classes.
+const LEADER_SELECTOR: &str = "org.apache.kafka.common.replica.LeaderSelector";
+const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Sorted by name.
 pub(crate) const KEYS: &[Key] = &[
@@ -78,6 +84,14 @@ pub(crate) const KEYS: &[Key] = &[
     )
     .at_least(1),
     Key::new(
+        "replica.selector.class",
+        String,
+        None,
+        "With the rack-aware selector, a leader sends a consumer to an in-sync follower whose \
+         broker.rack is the consumer's client.rack. Otherwise consumers read from leaders.",
+    )
+    .valid(Valid::OneOf(&[LEADER_SELECTOR, RACK_AWARE_SELECTOR])),
+    Key::new(
         "replica.socket.timeout.ms",
         Int,
         Some("30000"),
@@ -85,3 +99,8 @@ pub(crate) const KEYS: &[Key] = &[
     )
     .at_least(1),
 ];
+
+/// Whether leaders send consumers to a follower in their rack.
+pub(super) fn selects_by_rack(values: &Resolved) -> bool {
+    values.text("replica.selector.class").as_deref() == Some(RACK_AWARE_SELECTOR)
+}

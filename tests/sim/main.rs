@@ -28,6 +28,7 @@ mod broken_actors;
 mod clock_jumps;
 mod consumer_groups;
 mod failing_logs;
+mod follower_reads;
 mod formats;
 mod lost_records;
 mod min_isr;

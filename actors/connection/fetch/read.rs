@@ -12,6 +12,7 @@ use protocol::messages::fetch_response::{
 use raft::MetadataImage;
 use storage::{ReadUpTo, ReadView};
 
+use super::read_replica::preferred_read_replica;
 use crate::admission::ResponseLoan;
 use crate::connection::context::RequestContext;
 use crate::connection::epochs::end_offset_for_epoch;
@@ -31,18 +32,25 @@ pub(super) struct ReadOptions {
     pub(super) replicas: AllowedReplicas,
     pub(super) committed_only: bool,
     pub(super) bytes_max: usize,
+    /// The rack of a consumer that may be sent to a follower.
+    pub(super) rack: Option<String>,
+    /// Whether the fetcher is a follower that consumers may be sent to. They read up to its high
+    /// watermark, so it learns of a new one at once.
+    pub(super) serves_consumers: bool,
 }
 
 /// The result of reading one partition.
 pub(super) struct Read {
     pub(super) data: PartitionData,
     pub(super) records_len: usize,
-    /// An error, a divergence or a new log start: respond at once.
+    /// An error, a divergence, a redirection or a new log start: respond at once.
     pub(super) urgent: bool,
     /// Whether the next fetch finds something even if the partition does not change.
     pub(super) has_more: bool,
     /// Whether the leader's throttle held records back.
     pub(super) is_throttled: bool,
+    /// Whether it has a new high watermark for a follower that serves consumers.
+    commits: bool,
 }
 
 /// How much a partition may add to the response.
@@ -82,6 +90,13 @@ pub(super) async fn read_partition(
             return Ok(Read::without_records(data));
         }
     }
+    if let Some(rack) = &options.rack
+        && let Some(follower) =
+            preferred_read_replica(context, rack, handle.shared(), serving, spec.offset)
+    {
+        data.preferred_read_replica = follower.0;
+        return Ok(Read::without_records(data));
+    }
     let from = read_start(context, options, handle.shared().id(), &view, spec)
         .await
         .map_err(|error| error.error_code())?;
@@ -93,6 +108,10 @@ pub(super) async fn read_partition(
         let compared = ComparedLog { leader_epoch, truncations };
         // Otherwise the next fetch reports the position.
         has_more |= !report_position(context, &handle, due, replica, compared);
+        if options.serves_consumers {
+            let offsets = spec.log_start..=spec.offset;
+            handle.shared().follower_ranges.record(replica.0, leader_epoch, offsets);
+        }
     }
     let has_records = from < view.bound(options.up_to);
     let throttle = options.replica.filter(|_| has_records).and_then(|(follower, _)| {
@@ -120,7 +139,9 @@ pub(super) async fn read_partition(
     let urgent = only_compares
         || options.replica.is_some()
             && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
-    Ok(Read { data, records_len, urgent, has_more, is_throttled })
+    let is_below = |last: LastReported| last.high_watermark.0 < data.high_watermark;
+    let commits = options.serves_consumers && due.partition.last_reported.is_some_and(is_below);
+    Ok(Read { data, records_len, urgent, has_more, is_throttled, commits })
 }
 
 /// Reads batches into `data`, with the offsets that belong to them.
@@ -311,7 +332,19 @@ impl Read {
 
     /// A response that the fetcher has to act on before it can read.
     fn without_records(data: PartitionData) -> Read {
-        Read { data, records_len: 0, urgent: true, has_more: true, is_throttled: false }
+        Read {
+            data,
+            records_len: 0,
+            urgent: true,
+            has_more: true,
+            is_throttled: false,
+            commits: false,
+        }
+    }
+
+    /// Whether the response must not wait for more records.
+    pub(super) fn ends_wait(&self) -> bool {
+        self.urgent || self.commits
     }
 
     pub(super) fn outcome(&self) -> ReadOutcome {

@@ -18,6 +18,7 @@ import kafka.server.KafkaApis;
 import kafka.server.KafkaConfig;
 import kafka.server.ReplicaManager;
 import kafka.server.SharedServer;
+import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.Uuid;
 import org.apache.kafka.common.internals.Topic;
@@ -132,9 +133,19 @@ final class StandIns {
                 topicIds(nodes, id).getOrDefault(call.<String>getArgument(0), Uuid.ZERO_UUID),
             "hasAliveBroker", call -> Wire.metadata(nodes.answeringPort(id), null).brokers()
                 .stream().anyMatch(node -> node.id() == call.<Integer>getArgument(0)),
+            "getPartitionReplicaEndpoints", call -> endpoints(nodes, id, call.getArgument(0)),
             "getLeaderAndIsr", call ->
                 partition(nodes, id, call.getArgument(0), call.<Integer>getArgument(1))
                     .map(StandIns::leaderAndIsr)));
+    }
+
+    /** The live brokers among the replicas of a partition. */
+    private static Map<Integer, Node> endpoints(Nodes nodes, int id, TopicPartition partition) {
+        List<Integer> replicas = partition(nodes, id, partition.topic(), partition.partition())
+            .map(found -> found.replicaIds).orElse(List.of());
+        return Wire.metadata(nodes.answeringPort(id), null).brokers().stream()
+            .filter(node -> replicas.contains(node.id()))
+            .collect(Collectors.toMap(Node::id, node -> node));
     }
 
     private static Map<String, Uuid> topicIds(Nodes nodes, int id) {
