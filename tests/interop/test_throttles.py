@@ -4,6 +4,8 @@ Nothing here measures a rate. A throttled topic is still behind when another one
 catches up as soon as the throttle is gone.
 """
 
+from types import SimpleNamespace
+
 import harness
 import pytest
 from test_configs_tool import must, refused
@@ -111,6 +113,23 @@ def test_a_mirrors_own_throttle_applies_to_first_copies(source, destination, uni
     wait_copied(mirrors, mirror, topic, 8000)
 
 
+def test_replication_throttles_are_local_to_a_mirror_topic(source, destination, unique):
+    """Even if the mirror excludes nothing of the kind: they name brokers of one cluster."""
+    leaders, followers = (f"{it}.replication.throttled.replicas" for it in ("leader", "follower"))
+    mirrors, mirror = destination.mirrors(), unique("local")
+    topic = create_topic(source, unique("moving"), 1, **{leaders: "0:1"})
+    mirrors.create(mirror, source.bootstrap, **{"mirror.topic.properties.exclude": "segment.ms"})
+    mirrors.start(mirror, topic)
+    mirrors.wait_state(mirror, topic, "MIRRORING", partitions=1)
+    of_topic = ["--entity-type", "topics", "--entity-name", topic]
+    alter(destination, of_topic, "--add-config", f"{followers}=[0:2,0:3]")
+    must(SimpleNamespace(binary=destination.binary, bootstrap=source.bootstrap), *of_topic,
+         "--alter", "--add-config", "retention.ms=123456789")
+    harness.eventually(lambda: "=123456789" in must(destination, *of_topic, "--describe"))
+    shown = must(destination, *of_topic, "--describe")
+    assert f"{followers}=0:2,0:3" in shown and leaders not in shown, shown
+
+
 def test_invalid_throttles_are_refused(destination, source, unique):
     topic, mirror = create_topic(destination, unique("refused"), 1), unique("refusing")
     destination.mirrors().create(mirror, source.bootstrap)
@@ -118,7 +137,9 @@ def test_invalid_throttles_are_refused(destination, source, unique):
     of_mirror = ["--entity-type", "mirrors", "--entity-name", mirror]
     for entity, setting in [(DEFAULT, f"{RATE}=-1"), (DEFAULT, f"{RATE}=fast"),
                             (of_mirror, f"{REPLICAS}=all"), (of_topic, f"{REPLICAS}=0"),
-                            (of_topic, f"{REPLICAS}=[*,0:1]")]:
+                            (of_topic, f"{REPLICAS}=[*,0:1]"),
+                            (of_topic, "leader.replication.throttled.replicas=0"),
+                            (DEFAULT, "follower.replication.throttled.rate=-1")]:
         error = refused(destination, *entity, "--alter", "--add-config", setting)
         assert "it must be" in error, error
 
