@@ -53,6 +53,7 @@ mod item_errors;
 pub mod items;
 mod link;
 mod listener_view;
+mod loggers;
 mod merging;
 mod reassignments;
 mod refusals;

@@ -98,6 +98,8 @@ pub mod mailbox;
 
 pub mod runtimes;
 
+pub mod log_levels;
+
 pub mod log_limit;
 
 pub mod counter;

@@ -19,6 +19,8 @@ pub enum Source {
     DynamicBroker,
     /// Set at run time for all brokers.
     DynamicDefaultBroker,
+    /// A log level.
+    DynamicBrokerLogger,
     /// In the settings the broker was started with.
     StaticBroker,
     /// Not set anywhere.
@@ -34,6 +36,7 @@ impl Source {
             Source::DynamicDefaultBroker => 3,
             Source::StaticBroker => 4,
             Source::Default => 5,
+            Source::DynamicBrokerLogger => 6,
             Source::DynamicGroup => 8,
         }
     }

@@ -29,7 +29,7 @@ use super::await_topics::{SERVED_WAIT, wait_until_served};
 use super::context::RequestContext;
 use super::mirrors;
 use super::refusals;
-use super::{group_changes, store_changes};
+use super::{group_changes, loggers, store_changes};
 use crate::controller_client;
 use crate::error::Error;
 use crate::host::Host;
@@ -319,15 +319,19 @@ pub async fn incremental_alter_configs(
     context: RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
+    let mut answered = loggers::alter(&context, &mut request);
+    if request.resources.is_empty() && !answered.is_empty() {
+        return IncrementalAlterConfigsResponse { responses: answered, ..Default::default() };
+    }
     let image = context.broker.host.image();
-    let mut refused = mirrors::refuse_other_listeners(&context, &mut request.resources);
-    refused.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
-    refused.extend(store_changes::refuse_changes(&context, &mut request.resources).await);
-    refused.extend(group_changes::refuse_changes(&context, &mut request.resources));
+    answered.extend(mirrors::refuse_other_listeners(&context, &mut request.resources));
+    answered.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
+    answered.extend(store_changes::refuse_changes(&context, &mut request.resources).await);
+    answered.extend(group_changes::refuse_changes(&context, &mut request.resources));
     let resources = request.resources.clone();
     let validate_only = request.validate_only;
     let mut response: IncrementalAlterConfigsResponse = forward(&context, request).await;
-    response.responses.extend(refused);
+    response.responses.extend(answered);
     if !validate_only {
         let done = response.responses.iter().filter(|answer| answer.error_code == 0);
         let done: BTreeSet<(i8, &str)> =

@@ -1,5 +1,5 @@
-//! DescribeConfigs for topics, groups, mirrors, this broker and the brokers' defaults. The
-//! config crate owns the tables and has already removed secret values.
+//! DescribeConfigs for topics, groups, mirrors, this broker, its loggers and the brokers' defaults.
+//! The config crate owns the tables and has already removed secret values.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use raft::{MetadataImage, ResourceKind};
 
 use super::context::RequestContext;
-use super::merging;
+use super::{loggers, merging};
 use crate::admission::DESCRIBED_BYTES_MAX;
 use crate::error::Error;
 
@@ -112,6 +112,9 @@ fn describe(
                 Err(Error::answer_with(ErrorCode::InvalidRequest, why))
             }
         },
+        None if resource.resource_type == loggers::BROKER_LOGGER => {
+            loggers::describe(context, name)
+        }
         None => {
             let why = format!(
                 "Configuration of resource type {} is not served.",

@@ -7,9 +7,10 @@ use protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse
 use raft::{MetadataImage, ResourceKind};
 
 use super::context::RequestContext;
+use super::loggers::BROKER_LOGGER;
 
-/// Kafka's types whose configuration is not served: broker loggers and client metrics.
-const WITHOUT_CONFIGS: [i8; 2] = [8, 16];
+/// Kafka's type of client metrics, whose configuration is not served.
+const CLIENT_METRICS: i8 = 16;
 
 /// First version that lists more than client metrics.
 const ALL_TYPES_FROM: i16 = 1;
@@ -27,8 +28,9 @@ pub fn list_config_resources(
 
 /// The resources of these types, or of all if the list is empty.
 fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
-    let is_known =
-        |code: &i8| ResourceKind::from_code(*code).is_some() || WITHOUT_CONFIGS.contains(code);
+    let is_known = |code: &i8| {
+        ResourceKind::from_code(*code).is_some() || [BROKER_LOGGER, CLIENT_METRICS].contains(code)
+    };
     if !types.iter().all(is_known) {
         return ListConfigResourcesResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
@@ -61,6 +63,12 @@ fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
                 .into_iter()
                 .map(|resource_name| ConfigResource { resource_name, resource_type: kind.code() }),
         );
+    }
+    if types.is_empty() || types.contains(&BROKER_LOGGER) {
+        config_resources.extend(image.cluster.unfenced().map(|broker| ConfigResource {
+            resource_name: broker.id.to_string(),
+            resource_type: BROKER_LOGGER,
+        }));
     }
     ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() }
 }

@@ -32,6 +32,8 @@ Examples:
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --entity-type brokers --entity-default --describe
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
+      --broker-logger 1 --alter --add-config actors.mirrors=DEBUG
+  heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --group billing --alter --add-config consumer.session.timeout.ms=60000
   heliograph kafka-configs --bootstrap-server localhost:9092 \\
       --user alice --client shop --alter --add-config consumer_byte_rate=1048576
@@ -46,6 +48,7 @@ Quotas of ips:
   connection_creation_rate  connections per second, on each broker
 
 A change takes effect at once. A mirror with a new address connects to it.
+Log levels apply to all nodes in the broker's process, until that ends.
 
 Exit codes:
   0  done; also --describe of a topic, group or broker that does not exist
@@ -74,7 +77,8 @@ pub struct Arguments {
     /// With --describe: also those that were not set at run time
     #[arg(long)]
     all: bool,
-    /// topics, brokers, groups, mirrors, users, clients or ips; users and clients can be combined
+    /// topics, brokers, broker-loggers, groups, mirrors, users, clients or ips; users and clients
+    /// can be combined
     #[arg(long, value_name = "TYPE")]
     entity_type: Vec<String>,
     #[command(flatten)]
@@ -88,6 +92,9 @@ pub struct Arguments {
     /// Short for --entity-type brokers --entity-default
     #[arg(long)]
     broker_defaults: bool,
+    /// Short for --entity-type broker-loggers --entity-name ID
+    #[arg(long, value_name = "ID")]
+    broker_logger: Option<String>,
     /// Short for --entity-type groups --entity-name ID
     #[arg(long, value_name = "ID")]
     group: Option<String>,

@@ -1,10 +1,13 @@
 //! Logging to standard error, quiet unless RUST_LOG says otherwise. Owns the default filter;
-//! nothing else in the command line sets one.
+//! nothing else in the command line sets one. Operators can change it while nodes run.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tracing_subscriber::EnvFilter;
+use actors::log_levels::LogLevels;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, reload};
 
 /// Set just before an immediate exit: an installed subscriber cannot be removed.
 static SILENT: AtomicBool = AtomicBool::new(false);
@@ -30,14 +33,23 @@ pub fn start(level: &str) {
 /// As [`start`], in the given format.
 pub fn start_as(level: &str, format: LogFormat) {
     let rust_log = std::env::var("RUST_LOG").unwrap_or_default();
-    let filter = EnvFilter::builder().parse_lossy(directives(&rust_log, level));
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(writer);
+    let directives = directives(&rust_log, level);
+    // Each call site caches whether it is enabled, so a disabled one never asks the filter.
+    let (filter, handle) = reload::Layer::new(EnvFilter::builder().parse_lossy(&directives));
+    let filtered = tracing_subscriber::registry().with(filter);
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer);
     let started = match format {
-        LogFormat::Text => builder.with_ansi(io::stderr().is_terminal()).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).try_init(),
+        LogFormat::Text => filtered.with(lines.with_ansi(io::stderr().is_terminal())).try_init(),
+        LogFormat::Json => filtered.with(lines.json().flatten_event(true)).try_init(),
     };
-    if let Err(error) = started {
-        eprintln!("heliograph: cannot set up logging: {error}");
+    let apply = move |directives: &str| {
+        if let Err(error) = handle.reload(EnvFilter::builder().parse_lossy(directives)) {
+            eprintln!("heliograph: cannot change the log levels: {error}");
+        }
+    };
+    match started {
+        Ok(()) => LogLevels::new(&directives, apply).install(),
+        Err(error) => eprintln!("heliograph: cannot set up logging: {error}"),
     }
 }
 

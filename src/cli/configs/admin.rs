@@ -52,8 +52,7 @@ impl ConfigAdmin {
     }
 
     async fn names(&self, kind: EntityType) -> Result<Vec<String>> {
-        if (kind, self.client.endpoint_type()) == (EntityType::Brokers, EndpointType::Controllers)
-        {
+        if kind.is_of_nodes() && self.client.endpoint_type() == EndpointType::Controllers {
             let controllers = self.client.refresh(DEADLINE).await?.brokers;
             return Ok(controllers.keys().map(i32::to_string).collect());
         }
@@ -152,10 +151,12 @@ impl ConfigAdmin {
             ..IncrementalAlterConfigsRequest::default()
         };
         let response = match self.client.endpoint_type() {
-            EndpointType::Brokers => self.send(entity, request.into()).await?,
             // The active controller changes any node's settings, even while that node is down.
-            EndpointType::Controllers => {
+            EndpointType::Controllers if entity.kind != EntityType::BrokerLoggers => {
                 cluster::send_to_a_broker(&self.client, request.into(), DEADLINE).await?
+            }
+            EndpointType::Brokers | EndpointType::Controllers => {
+                self.send(entity, request.into()).await?
             }
         };
         let response = IncrementalAlterConfigsResponse::try_from(response)?;
@@ -165,12 +166,10 @@ impl ConfigAdmin {
         Ok(())
     }
 
-    /// Only a broker itself knows all of its settings; any broker answers for the rest.
+    /// Only a broker itself knows all of its settings and log levels; any broker answers for the rest.
     async fn send(&self, entity: &Entity, request: Request) -> Result<Response, net::Error> {
         match entity.name.parse() {
-            Ok(id) if entity.kind == EntityType::Brokers => {
-                self.client.call(id, request, DEADLINE).await
-            }
+            Ok(id) if entity.kind.is_of_nodes() => self.client.call(id, request, DEADLINE).await,
             _ => cluster::send_to_a_broker(&self.client, request, DEADLINE).await,
         }
     }

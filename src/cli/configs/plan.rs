@@ -51,6 +51,7 @@ impl Entity {
             EntityType::Topics => 1,
             EntityType::Brokers if self.name.is_empty() => 3,
             EntityType::Brokers | EntityType::Mirrors => 2,
+            EntityType::BrokerLoggers => 6,
             EntityType::Groups => 8,
         }
     }
@@ -61,14 +62,15 @@ impl Entity {
 pub enum EntityType {
     Topics,
     Brokers,
+    BrokerLoggers,
     Groups,
     Mirrors,
 }
 
 /// Types of Kafka's tool whose settings are not served.
-const NOT_BUILT: [&str; 2] = ["broker-loggers", "client-metrics"];
+const NOT_BUILT: [&str; 1] = ["client-metrics"];
 
-const TYPES: &str = "topics, brokers, groups, mirrors, users, clients or ips";
+const TYPES: &str = "topics, brokers, broker-loggers, groups, mirrors, users, clients or ips";
 
 impl EntityType {
     /// The name that `--entity-type` has for it.
@@ -76,6 +78,7 @@ impl EntityType {
         match self {
             EntityType::Topics => "topics",
             EntityType::Brokers => "brokers",
+            EntityType::BrokerLoggers => "broker-loggers",
             EntityType::Groups => "groups",
             EntityType::Mirrors => "mirrors",
         }
@@ -91,14 +94,25 @@ impl EntityType {
         match self {
             EntityType::Topics => 2,
             EntityType::Brokers => 4,
+            EntityType::BrokerLoggers => 8,
             EntityType::Groups => 32,
             EntityType::Mirrors => 64,
         }
     }
 
+    /// Whether its entities are named by node ids.
+    pub fn is_of_nodes(self) -> bool {
+        matches!(self, EntityType::Brokers | EntityType::BrokerLoggers)
+    }
+
     fn parse(name: &str) -> Result<EntityType> {
-        let all =
-            [EntityType::Topics, EntityType::Brokers, EntityType::Groups, EntityType::Mirrors];
+        let all = [
+            EntityType::Topics,
+            EntityType::Brokers,
+            EntityType::BrokerLoggers,
+            EntityType::Groups,
+            EntityType::Mirrors,
+        ];
         match all.into_iter().find(|kind| kind.plural() == name) {
             Some(kind) => Ok(kind),
             None if NOT_BUILT.contains(&name) => {
@@ -153,6 +167,7 @@ fn named_entities(arguments: &Arguments) -> Result<Vec<(&str, Option<String>)>> 
     for (kind, name, is_default) in [
         ("topics", &arguments.topic, false),
         ("brokers", &arguments.broker, arguments.broker_defaults),
+        ("broker-loggers", &arguments.broker_logger, false),
         ("groups", &arguments.group, false),
         ("clients", &arguments.client, arguments.client_defaults),
         ("users", &arguments.user, arguments.user_defaults),
@@ -201,7 +216,7 @@ fn settings_action(
     if is_default && kind != EntityType::Brokers {
         bail!("There is no default for {}: name one instead", kind.plural());
     }
-    let id = name.as_ref().filter(|_| kind == EntityType::Brokers && !is_default);
+    let id = name.as_ref().filter(|_| kind.is_of_nodes() && !is_default);
     if let Some(id) = id.filter(|id| id.parse::<i32>().is_err()) {
         bail!("The name of a broker must be its id, a number, but it is '{id}'");
     }
@@ -360,6 +375,7 @@ mod tests {
         assert_eq!(describe("--entity-type topics --entity-name t"), ("topics", named("t")));
         assert_eq!(describe("--entity-type brokers --entity-default"), ("brokers", named("")));
         assert_eq!(describe("--topic t"), ("topics", named("t")));
+        assert_eq!(describe("--broker-logger 1"), ("broker-loggers", named("1")));
         assert_eq!(describe("--group g"), ("groups", named("g")));
         assert_eq!(describe("--broker-defaults"), ("brokers", named("")));
         for (line, expected) in [
