@@ -140,6 +140,7 @@ pub(super) async fn fetch_except(
         reads.insert(due, Read::refused(&context, id, *code));
     }
     loop {
+        let image_version = context.broker.host.image_version();
         read_all(&context, &options, &session, due, subscribes, &mut reads).await;
         if !may_wait || reads.are_enough(min_bytes) || Instant::now() >= deadline {
             break;
@@ -148,7 +149,8 @@ pub(super) async fn fetch_except(
             due = session.lock().due();
             continue;
         }
-        may_wait = wait(&context, &options, &moves, reads.throttled > 0, deadline).await;
+        let throttled_in = (reads.throttled > 0).then_some(image_version);
+        may_wait = wait(&context, &options, &moves, throttled_in, deadline).await;
         // Throttled partitions are read again although they did not move.
         due = if reads.throttled > 0 { session.lock().due() } else { session.lock().moved() };
     }
@@ -157,19 +159,26 @@ pub(super) async fn fetch_except(
 }
 
 /// Waits until there may be more to read. Returns false if the response is due.
+///
+/// `throttled_in` is the version of the image in which records were held back. In another one, the
+/// follower may be in sync or no longer throttled.
 async fn wait(
     context: &RequestContext,
     options: &ReadOptions,
     moves: &MovedPartitions,
-    is_throttled: bool,
+    throttled_in: Option<u64>,
     deadline: Instant,
 ) -> bool {
+    let host = &context.broker.host;
+    let is_newer = |_: &MetadataImage| Some(host.image_version()) != throttled_in;
+    let left = deadline.saturating_duration_since(Instant::now());
     tokio::select! {
         biased;
         // A replica that has sent its next fetch no longer waits for this one.
         () = context.superseded.cancelled(), if options.replica.is_some() => false,
         moved = tokio::time::timeout_at(deadline, moves.readable()) => moved.is_ok(),
-        () = context.broker.host.leader_rate.ready(), if is_throttled => true,
+        () = host.leader_rate.ready(), if throttled_in.is_some() => true,
+        changed = host.wait_for_image(left, is_newer), if throttled_in.is_some() => changed,
     }
 }
 

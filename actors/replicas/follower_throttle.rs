@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::FetchResponse;
+use raft::MetadataImage;
 
 use crate::fetch_session::FetchSession;
 use crate::host::Host;
@@ -65,7 +66,7 @@ impl FollowerThrottle {
         } else if self.waker.is_none() {
             let waiting = Arc::clone(host);
             let task = host.runtimes.spawn_data(async move {
-                let has_changed = |_: &_| waiting.image_version() != version;
+                let has_changed = |_: &MetadataImage| waiting.image_version() != version;
                 tokio::select! {
                     biased;
                     () = waiting.follower_rate.ready() => {}

@@ -1,4 +1,4 @@
-"""Consumers read from a replica in their rack (`replica.selector.class`), shown with librdkafka."""
+"""Consumers read from a replica in their rack (`replica.selector.class`), with librdkafka."""
 
 import contextlib
 import json

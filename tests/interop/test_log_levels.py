@@ -20,7 +20,8 @@ def cluster():
 
 
 def levels(cluster, node):
-    return dict(re.findall(r"  (\S+)=(\w+) ", must(cluster, "--broker-logger", node, "--describe")))
+    described = must(cluster, "--broker-logger", node, "--describe")
+    return dict(re.findall(r"  (\S+)=(\w+) ", described))
 
 
 def alter(cluster, node, *change):

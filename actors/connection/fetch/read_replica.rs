@@ -9,8 +9,8 @@ use crate::partition::PartitionShared;
 
 /// The follower that a consumer in `rack` should read from; `None` if this replica serves it.
 ///
-/// As in Kafka, only a leader in another rack names one. The follower must be in sync, be reachable
-/// on the consumer's listener, and have `offset`.
+/// As in Kafka, only a leader in another rack names one. The follower must be in sync, be
+/// reachable on the consumer's listener, and have `offset`.
 pub(super) fn preferred_read_replica(
     context: &RequestContext,
     rack: &str,

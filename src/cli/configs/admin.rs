@@ -166,7 +166,7 @@ impl ConfigAdmin {
         Ok(())
     }
 
-    /// Only a broker itself knows all of its settings and log levels; any broker answers for the rest.
+    /// Only a broker itself knows its settings and log levels; any broker answers for the rest.
     async fn send(&self, entity: &Entity, request: Request) -> Result<Response, net::Error> {
         match entity.name.parse() {
             Ok(id) if entity.kind.is_of_nodes() => self.client.call(id, request, DEADLINE).await,
