@@ -22,9 +22,9 @@ use crate::simulation::{self, Crash, Simulation};
 const PARTITIONS: i32 = 6;
 /// Batches per partition, each with one record.
 const BATCHES: i64 = 40;
-const RECORD_BYTES: usize = 50_000;
+const RECORD_BYTES: usize = 1_000;
 /// Two batches per second.
-const RATE: &str = "100000";
+const RATE: &str = "2140";
 /// The node that has to catch up.
 const LATE: NodeId = NodeId(3);
 
@@ -125,7 +125,7 @@ async fn catch_up(simulation: &mut Simulation, side: &str, replicas: &str, sende
 fn run(side: &str, replicas: &str, senders: i64) {
     simulation::in_virtual_time(1, tracing::Level::DEBUG, async |trace| {
         let settings =
-            [("replica.fetch.max.bytes", "110000"), ("auto.leader.rebalance.enable", "false")];
+            [("replica.fetch.max.bytes", "2200"), ("auto.leader.rebalance.enable", "false")];
         let mut simulation = Simulation::start(1, 3, &settings, trace).await;
         Box::pin(catch_up(&mut simulation, side, replicas, senders)).await;
         trace.end();
