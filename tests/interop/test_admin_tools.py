@@ -90,16 +90,19 @@ def test_kafka_reassign_partitions_moves_a_partition_and_rolls_back(sut, control
         partitions = [{"topic": topic, "partition": 0, **partition}]
         plan.write_text(json.dumps({"version": 1, "partitions": partitions}))
 
+    def log_dir(node):
+        return sut.data() / f"node-{node}" / "data"
+
     def wait_for_logs(nodes):
         harness.eventually(lambda: nodes == [node for node in controllers
-                                             if (sut.data(node) / f"{topic}-0").exists()])
+                                             if (log_dir(node) / f"{topic}-0").exists()])
 
     write_plan(replicas=[2, 3])
     rollback = re.search(r"^\{.*", reassign("--execute"), re.MULTILINE)[0]
     wait_for_logs([2, 3])
     assert "is completed" in reassign("--verify")
     # The plan that the tool printed names the log directory of the old replica.
-    assert str(sut.data(1)) in rollback.replace("\\/", "/")
+    assert str(log_dir(1)) in rollback.replace("\\/", "/")
     plan.write_text(rollback)
     reassign("--execute")
     wait_for_logs([1])
