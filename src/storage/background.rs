@@ -179,30 +179,41 @@ impl Background {
 
     /// Stops every log cleanly; returns one of the errors.
     pub(crate) fn stop_all(&self, logs: Vec<&mut PartitionLog>) -> Result<(), Error> {
-        let helpers = match self {
-            Background::Inline => 0,
-            Background::Threads(_) => STOPPING_THREADS.min(logs.len()).saturating_sub(1),
+        let threads = match self {
+            Background::Inline => 1,
+            Background::Threads(_) => STOPPING_THREADS,
         };
-        let logs = Mutex::new(logs.into_iter());
-        let stop = || {
-            let mut stopped = Ok(());
-            loop {
-                let next = logs.lock().next();
-                let Some(log) = next else { return stopped };
-                stopped = stopped.and(log.stop_cleanly());
-            }
-        };
-        std::thread::scope(|scope| {
-            // Where the system refuses more threads, this one stops the logs alone.
-            let start = |_| std::thread::Builder::new().spawn_scoped(scope, stop).ok();
-            let started: Vec<_> = (0..helpers).map_while(start).collect();
-            let own = stop();
-            let others = started
-                .into_iter()
-                .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
-            others.fold(own, Result::and)
-        })
+        for_each_on_threads(logs, threads, PartitionLog::stop_cleanly)
     }
+}
+
+/// Runs `work` for every item, on up to `threads` threads including this one. Returns one of the
+/// errors.
+pub(crate) fn for_each_on_threads<T: Send>(
+    items: Vec<T>,
+    threads: usize,
+    work: impl Fn(T) -> Result<(), Error> + Sync,
+) -> Result<(), Error> {
+    let helpers = threads.min(items.len()).saturating_sub(1);
+    let items = Mutex::new(items.into_iter());
+    let run = || {
+        let mut outcome = Ok(());
+        loop {
+            let next = items.lock().next();
+            let Some(item) = next else { return outcome };
+            outcome = outcome.and(work(item));
+        }
+    };
+    std::thread::scope(|scope| {
+        // Where the system refuses more threads, this one does the work alone.
+        let start = |_| std::thread::Builder::new().spawn_scoped(scope, run).ok();
+        let started: Vec<_> = (0..helpers).map_while(start).collect();
+        let own = run();
+        let others = started
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic)));
+        others.fold(own, Result::and)
+    })
 }
 
 impl Threads {

@@ -1,14 +1,19 @@
 //! The open segment files of a process. Each is opened when needed, and closed when idle or when
 //! too many are open. Owns which files are open; never reads or writes them.
+//!
+//! Closing does not sync. Linux reports a failed write to the next sync even if the file was
+//! closed in between, but only while its inode stays cached. So a file that was written stays open
+//! for a minute, long enough for a sync that is queued or that a short `flush.ms` will start.
 
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
+use protocol::ids::TimestampMs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::disk::{Disk, DiskFile};
@@ -22,19 +27,32 @@ const FILES_MAX: usize = 1 << 20;
 /// it has a limit all the same.
 const OPEN_MAX: u64 = 10_240;
 
+/// Minimum interval between two checks for idle files, just below that of a directory's ticks.
+const IDLE_CHECK_MS: u64 = 4_000;
+
+/// For how many checks a file stays open after a write.
+const CHECKS_AFTER_WRITE: u8 = 15;
+
 /// The open files of one or more log directories, up to a limit.
 ///
 /// Files are closed by second chance: one that was used since the last check stays open.
 pub struct OpenFiles {
     limit: usize,
     open: Mutex<VecDeque<Weak<FileSlot>>>,
+    /// Shared by the directories: otherwise the check of one could follow that of another at once,
+    /// and find busy files unused.
+    checked_at: Mutex<Option<TimestampMs>>,
 }
 
 impl OpenFiles {
     /// Keeps at most `limit` files open (a few more while several are opened at once).
     #[must_use]
     pub fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { limit: limit.max(1), open: Mutex::new(VecDeque::new()) })
+        Arc::new(Self {
+            limit: limit.max(1),
+            open: Mutex::default(),
+            checked_at: Mutex::default(),
+        })
     }
 
     /// The open files of all log directories in this process. The first call raises the process's
@@ -57,9 +75,27 @@ impl OpenFiles {
         self.open.lock().len()
     }
 
-    /// Closes the files that were not used since the last call.
-    pub fn close_idle(&self) {
-        self.open.lock().retain(|slot| slot.upgrade().is_some_and(|slot| !slot.close_if_unused()));
+    /// Closes the idle files, unless the last check was only a moment ago.
+    pub(crate) fn close_idle(&self, now: TimestampMs) {
+        let mut checked_at = self.checked_at.lock();
+        // The wall clock may have been set back.
+        if checked_at.is_some_and(|last| last.0.abs_diff(now.0) < IDLE_CHECK_MS) {
+            return;
+        }
+        *checked_at = Some(now);
+        self.open.lock().retain(|slot| slot.upgrade().is_some_and(|slot| !slot.close_if_idle()));
+    }
+
+    /// Closes a file that was opened a moment ago and that nobody else uses, unless it was written.
+    pub(crate) fn close_unwritten(&self, slot: &Arc<FileSlot>) {
+        if !slot.is_open() || slot.checks_left.load(Ordering::Relaxed) > 0 {
+            return;
+        }
+        slot.file.store(None);
+        let mut open = self.open.lock();
+        if let Some(at) = open.iter().rposition(|other| other.as_ptr() == Arc::as_ptr(slot)) {
+            open.remove(at);
+        }
     }
 
     fn admit(&self, slot: &Arc<FileSlot>) {
@@ -104,6 +140,8 @@ pub(crate) struct FileSlot {
     replaced: AtomicBool,
     file: ArcSwapOption<DiskFile>,
     used: AtomicBool,
+    /// For how many more checks the file stays open because it was written.
+    checks_left: AtomicU8,
 }
 
 impl FileSlot {
@@ -119,6 +157,7 @@ impl FileSlot {
             replaced: AtomicBool::new(false),
             file: ArcSwapOption::empty(),
             used: AtomicBool::new(false),
+            checks_left: AtomicU8::new(0),
         })
     }
 
@@ -153,6 +192,12 @@ impl FileSlot {
     /// Returns the file, opening it if necessary. Fails if it does not exist.
     pub(crate) fn get(self: &Arc<Self>, files: &Files) -> Result<Arc<DiskFile>, Error> {
         self.get_or(files, |disk| self.open(disk))
+    }
+
+    /// Like [`Self::get`], for a caller that changes the file.
+    pub(crate) fn get_to_write(self: &Arc<Self>, files: &Files) -> Result<Arc<DiskFile>, Error> {
+        self.checks_left.store(CHECKS_AFTER_WRITE, Ordering::Relaxed);
+        self.get(files)
     }
 
     fn open(&self, disk: &Disk) -> io::Result<DiskFile> {
@@ -190,6 +235,13 @@ impl FileSlot {
             files.open.admit(self);
         }
         Ok(opened)
+    }
+
+    fn close_if_idle(&self) -> bool {
+        let count_down = |left: u8| left.checked_sub(1);
+        let counted =
+            self.checks_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
+        counted.is_err() && self.close_if_unused()
     }
 
     fn close_if_unused(&self) -> bool {

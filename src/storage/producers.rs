@@ -163,7 +163,8 @@ impl From<control::Error> for Error {
 /// Invariant: every entry with a transaction start has an open transaction there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerStates {
-    entries: BTreeMap<ProducerId, ProducerEntry>,
+    /// Boxed, because a map allocates room for eleven at once and most logs have one producer.
+    entries: BTreeMap<ProducerId, Box<ProducerEntry>>,
     /// Transactions without a marker, by first offset.
     open: BTreeMap<Offset, OpenTransaction>,
     /// Transactions with a marker at or above the high watermark, by first offset.
@@ -198,7 +199,7 @@ impl ProducerStates {
     /// The state of one producer.
     #[must_use]
     pub fn get(&self, producer_id: ProducerId) -> Option<&ProducerEntry> {
-        self.entries.get(&producer_id)
+        self.entries.get(&producer_id).map(Box::as_ref)
     }
 
     /// Whether any producer has ended a transaction.
@@ -209,7 +210,7 @@ impl ProducerStates {
 
     /// All producers by id.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (ProducerId, &ProducerEntry)> {
-        self.entries.iter().map(|(id, entry)| (*id, entry))
+        self.entries.iter().map(|(id, entry)| (*id, entry.as_ref()))
     }
 
     /// The transactions without a marker, by first offset.

@@ -247,9 +247,14 @@ impl Segment {
         self.log.path()
     }
 
-    /// The file of the batches.
+    /// The file of the batches, to change or sync it.
     pub(crate) fn file(&self, files: &Files) -> Result<Arc<DiskFile>, Error> {
-        self.log.get(files)
+        self.log.get_to_write(files)
+    }
+
+    /// Closes the file of a segment that readers cannot see yet, unless it was written.
+    pub(crate) fn close_unwritten(&self, files: &Files) {
+        files.open.close_unwritten(&self.log);
     }
 
     /// The file of the batches, created if it is missing.
@@ -268,7 +273,7 @@ impl Segment {
         if mode == ReadMode::CachedOnly && !self.log.is_open() && files.disk.may_block() {
             return Err(Error::WouldBlock);
         }
-        let file = self.file(files)?;
+        let file = self.log.get(files)?;
         let mut filled = 0;
         while filled < buffer.len() {
             let at = position + u64::try_from(filled).expect("a buffer's length fits");

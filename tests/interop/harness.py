@@ -5,10 +5,12 @@ process id. Waits until a client gets a response, never for a guessed time. Know
 pytest.
 """
 
+import contextlib
 import http.client
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import socket
@@ -238,6 +240,14 @@ class Process:
             if line.startswith(field + ":"):
                 return int(line.split()[1]) * 1024
         raise RuntimeError(f"no {field} for process {self.pid}")
+
+    def open_segments(self):
+        """The paths of the partitions' files that the process has open."""
+        paths = []
+        for descriptor in Path(f"/proc/{self.pid}/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                paths.append(os.readlink(descriptor))
+        return [path for path in paths if re.search(r"/\d{20}\.", path)]
 
 
 class Kafka:

@@ -1,4 +1,4 @@
-"""The shell's soft limit of open files does not limit the cluster."""
+"""Idle partitions hold no open file, and the shell's soft limit does not limit the cluster."""
 
 import contextlib
 import resource
@@ -6,6 +6,8 @@ import resource
 import harness
 import load
 import pytest
+import servers
+import wire
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
@@ -30,10 +32,46 @@ def test_more_logs_than_the_soft_limit_allows_files(unique):
         topic = unique("many")
         admin = harness.admin(cluster.bootstrap)
         admin.create_topics([NewTopic(topic, PARTITIONS, 3)])[topic].result(20)
-        client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 0})
-        for partition in range(PARTITIONS):
-            client.produce(topic, value="one", partition=partition)
-        assert client.flush(30) == 0
+        write_to_each(cluster, topic)
         assert len(load.read_all(cluster.bootstrap, topic, PARTITIONS)) == PARTITIONS
         log = cluster.process.log.read_text(errors="replace")
         assert "Too many open files" not in log
+
+
+def write_to_each(cluster, topic):
+    client = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all", "log_level": 0})
+    for partition in range(PARTITIONS):
+        client.produce(topic, value="one", partition=partition)
+    assert client.flush(30) == 0
+
+
+def open_files(cluster, topic):
+    return [path for path in cluster.processes[1].open_segments() if f"/{topic}-" in path]
+
+
+@pytest.mark.mirroring  # Kafka keeps every segment open
+def test_new_restarted_and_idle_partitions_hold_no_open_file():
+    with servers.Cluster([servers.COMBINED]) as cluster:
+        topic = harness.create_topic(cluster, "idle", PARTITIONS)
+        assert open_files(cluster, topic) == []
+        write_to_each(cluster, topic)
+        assert len(open_files(cluster, topic)) == PARTITIONS
+        for end in (cluster.kill, cluster.stop):
+            end()
+            cluster.start()
+            with wire.Connection(cluster.bootstrap) as connection:
+                assert wire.log_ends(connection, topic, PARTITIONS) == [1] * PARTITIONS
+            assert open_files(cluster, topic) == []
+        assert len(load.read_all(cluster.bootstrap, topic, PARTITIONS)) == PARTITIONS
+        harness.eventually(lambda: not open_files(cluster, topic), 30, "no open file", 0.2)
+
+
+@pytest.mark.mirroring
+@pytest.mark.long
+def test_written_partitions_close_their_files_and_reopen_them():
+    with servers.Cluster([servers.COMBINED]) as cluster:
+        topic = harness.create_topic(cluster, "idle", PARTITIONS)
+        write_to_each(cluster, topic)
+        harness.eventually(lambda: not open_files(cluster, topic), 120, "no open file", 1)
+        write_to_each(cluster, topic)
+        assert len(load.read_all(cluster.bootstrap, topic, PARTITIONS)) == 2 * PARTITIONS

@@ -8,7 +8,7 @@ import struct
 import uuid
 from collections import namedtuple
 
-FETCH, METADATA, OFFSET_FETCH, API_VERSIONS, CREATE_TOPICS = 1, 3, 9, 18, 19
+FETCH, LIST_OFFSETS, METADATA, OFFSET_FETCH, API_VERSIONS, CREATE_TOPICS = 1, 2, 3, 9, 18, 19
 INIT_PRODUCER_ID, DESCRIBE_CONFIGS = 22, 32
 START_MIRROR_TOPICS, DESCRIBE_MIRRORS = 95, 99
 READ_MIRROR_STATES, WRITE_MIRROR_STATES, BUMP_LEADER_EPOCHS = 100, 101, 105
@@ -187,6 +187,17 @@ def topic_id(connection, topic):
     assert error == 0, f"Metadata for {topic} answered {error}"
     reader.compact_string()
     return reader.uuid()
+
+
+def log_ends(connection, topic, partitions):
+    """ListOffsets v1 for the latest offset of each partition; -1 stands for an error."""
+    name = struct.pack(">h", len(topic)) + topic.encode()
+    rows = b"".join(struct.pack(">iq", partition, -1) for partition in range(partitions))
+    body = struct.pack(">ii", -1, 1) + name + struct.pack(">i", partitions) + rows
+    reader, _ = connection.ask(LIST_OFFSETS, 1, body, flexible=False)
+    reader.int32(), reader.take(len(name)), reader.int32()
+    rows = struct.iter_unpack(">ihqq", reader.take(22 * partitions))
+    return [-1 if error else offset for _, error, _, offset in rows]
 
 
 def create_topic(connection, topic, partitions, replication, timeout_ms=10_000):

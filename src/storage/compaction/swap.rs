@@ -20,6 +20,7 @@ use protocol::ids::Offset;
 
 use super::{Interruption, Order};
 use crate::active_segment::ActiveSegment;
+use crate::disk::DirectoryEntry;
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::read_view::ReadView;
@@ -143,13 +144,18 @@ impl<'a> Swap<'a> {
     }
 }
 
-/// Completes or undoes the swaps that a crash has interrupted.
+/// Completes or undoes the swaps that a crash has interrupted, in a directory with the entries
+/// `names`. Returns whether there were any.
 ///
 /// # Errors
 /// [`Error::CorruptBatch`] if the old segments are gone and the new one is damaged.
-pub(crate) fn end_all(files: &Files, dir: &Arc<Path>) -> Result<(), Error> {
-    let names = files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
-    for (base, end) in names.iter().filter_map(|entry| parse(&entry.name)) {
+pub(crate) fn end_all(
+    files: &Files,
+    dir: &Arc<Path>,
+    names: &[DirectoryEntry],
+) -> Result<bool, Error> {
+    let swaps: Vec<_> = names.iter().filter_map(|entry| parse(&entry.name)).collect();
+    for &(base, end) in &swaps {
         let parts: Vec<_> =
             names.iter().filter_map(|entry| SegmentFile::parse(&entry.name)).collect();
         let swap = Swap::new(dir, base, end);
@@ -167,7 +173,7 @@ pub(crate) fn end_all(files: &Files, dir: &Arc<Path>) -> Result<(), Error> {
         swap.finish(files, &old, &mut removed)?;
         tracing::info!(dir = %dir.display(), %base, %end, "completed an interrupted compaction");
     }
-    Ok(())
+    Ok(!swaps.is_empty())
 }
 
 /// The offsets in the name of a swap.

@@ -442,8 +442,7 @@ fn a_reader_with_an_old_segment_finds_its_replacement() {
     };
     let files = writer.lock().as_ref().unwrap().files.clone();
     compact(&run.bench, 2_000);
-    files.open.close_idle();
-    files.open.close_idle();
+    (0..20).for_each(|check| files.open.close_idle(TimestampMs(check * 5_000)));
     assert!(matches!(
         old[0].file(&files),
         Err(Error::Io { kind: std::io::ErrorKind::NotFound, .. })

@@ -11,11 +11,10 @@ use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
 
 use super::{Driver, LogDirOptions, OnFailed, Shared, WriterHandle, catch_panic, finish, report};
-use crate::background::Background;
+use crate::background::{Background, for_each_on_threads};
 use crate::checkpoint::{PartitionMetadata, read_partition_metadata, take_clean_shutdown};
 use crate::checkpoints::Checkpoints;
 use crate::command::Queue;
-use crate::config::LogConfig;
 use crate::disk::Disk;
 use crate::error::Error;
 use crate::last_use::{self, LastUse};
@@ -25,6 +24,12 @@ use crate::open_files::Files;
 use crate::partition_log::{Opening, PartitionLog, Stop};
 use crate::writer::{DELETE_SUFFIX, Writer, WriterParts};
 
+/// Maximum number of threads that open logs. They wait for the disk unless its cache is warm.
+const OPENING_THREADS_MAX: usize = 8;
+
+/// Fewer logs than this are not worth another thread.
+const LOGS_PER_THREAD_MIN: usize = 256;
+
 pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Shared, Error> {
     make_directory(&disk, path)?;
     let lock = last_use::take_lock(&disk, path)?;
@@ -32,14 +37,14 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     // From here on, every stop is unclean unless the writer records a clean one.
     let previous_broker_epoch = take_clean_shutdown(&disk, path)?;
     let checkpoints = Checkpoints::read(&disk, path)?;
-    let files = Files::new(disk.clone(), options.open_files);
+    let files = Files::new(disk.clone(), Arc::clone(&options.open_files));
     let stop = match previous_broker_epoch {
         Some(_) => Stop::Clean,
         None if last_use != LastUse::OtherBoot => Stop::Killed,
         None => Stop::Unclean,
     };
     let deleted = DeletedFolders::find(&files.disk, path)?;
-    let logs = open_logs(&files, path, &options.config, &checkpoints, stop, sync_failed)?;
+    let logs = open_logs(&files, path, &options, &checkpoints, stop, sync_failed)?;
     let found: Vec<_> = logs.iter().map(|log| log.id.clone()).collect();
     let missing = find_missing(path, checkpoints.log_ends(stop), &logs, &deleted);
     let lost_records = !missing.is_empty() || logs.iter().any(PartitionLog::may_lack_records);
@@ -220,30 +225,37 @@ fn find_missing(
 fn open_logs(
     files: &Files,
     path: &Path,
-    config: &LogConfig,
+    options: &LogDirOptions,
     checkpoints: &Checkpoints,
     stop: Stop,
     sync_failed: bool,
 ) -> Result<Vec<PartitionLog>, Error> {
     let entries = files.disk.list(path).map_err(|error| Error::io("list", path, &error))?;
-    let mut logs = Vec::new();
-    for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+    let dirs: Vec<_> = entries.into_iter().filter(|entry| entry.is_dir).collect();
+    let threads = match options.driver {
+        Driver::Inline => 1,
+        Driver::Thread => (dirs.len() / LOGS_PER_THREAD_MIN).min(OPENING_THREADS_MAX),
+    };
+    let logs = Mutex::new(Vec::with_capacity(dirs.len()));
+    for_each_on_threads(dirs, threads, |entry| {
         let dir = path.join(&entry.name);
-        let Some((topic, partition)) = log_names::parse(&entry.name) else { continue };
+        let Some((topic, partition)) = log_names::parse(&entry.name) else { return Ok(()) };
         let PartitionMetadata { topic_id, incarnation } = metadata_of(files, &dir)?;
         let id = LogId { topic, topic_id, partition, incarnation };
         let checkpoint = checkpoints.of(&id.key(), stop);
         let log_end_min = checkpoint.log_end_min();
         let dir = Arc::from(dir);
-        let (files, config) = (files.clone(), config.clone());
+        let (files, config) = (files.clone(), options.config.clone());
         let view = None;
         let opening = Opening { files, dir, config, checkpoint, log_end_min, sync_failed, view };
         // A log that cannot be opened must not affect the others.
         let log = PartitionLog::open(id.clone(), opening.clone())
             .unwrap_or_else(|error| PartitionLog::unopened(id, opening, &error));
-        logs.push(log);
-    }
-    logs.sort_by(|one, other| one.id.cmp(&other.id));
+        logs.lock().push(log);
+        Ok(())
+    })?;
+    let mut logs = logs.into_inner();
+    logs.sort_unstable_by(|one, other| one.id.cmp(&other.id));
     Ok(logs)
 }
 

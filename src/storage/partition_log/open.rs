@@ -88,12 +88,16 @@ impl Opening {
     /// Reads a log's directory and repairs what a crash may have left in it.
     fn recover(&self) -> Result<RecoveredLog, Error> {
         let Opening { files, dir, config, mut checkpoint, .. } = self.clone();
-        swap::end_all(&files, &dir)?;
+        let mut names = list(&files, &dir)?;
+        if swap::end_all(&files, &dir, &names)? {
+            names = list(&files, &dir)?;
+        }
         if let Some(start) = CompactionState::emptied_to(&files, &dir)? {
             remove_all_segments(&files, &dir)?;
             checkpoint.log_start = Some(start);
+            names = list(&files, &dir)?;
         }
-        let (mut bases, orphan) = tidy_directory(&files, &dir)?;
+        let (mut bases, orphan) = tidy_directory(&files, &dir, names)?;
         if checkpoint.stop != Stop::Unclean
             && breaks::end_at_first(&files, &dir, &mut bases, orphan)?
         {
@@ -202,6 +206,7 @@ impl PartitionLog {
         let (segments, producers) = (&recovered.segments, &mut recovered.producers);
         reopen_undecided(&files, &dir, segments, high_watermark, producers)?;
         producers.advance_log_start(recovered.log_start);
+        segments.iter().rev().for_each(|segment| segment.close_unwritten(&files));
         let loss = loss_of(&dir, &recovered, log_end_min);
         let epochs_changed = recovered.epochs_changed;
         let (next_offset, log_start) = (recovered.log_end, recovered.log_start);
@@ -387,8 +392,11 @@ fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
 
 /// Removes files left over by a crash. Returns the bases of the segments, in order, and the first
 /// base that has only index files.
-fn tidy_directory(files: &Files, dir: &Path) -> Result<(Vec<Offset>, Option<Offset>), Error> {
-    let names = files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+fn tidy_directory(
+    files: &Files,
+    dir: &Path,
+    names: Vec<DirectoryEntry>,
+) -> Result<(Vec<Offset>, Option<Offset>), Error> {
     let mut bases = Vec::new();
     let mut others = Vec::new();
     let mut leftovers = Vec::new();
@@ -416,9 +424,13 @@ fn tidy_directory(files: &Files, dir: &Path) -> Result<(Vec<Offset>, Option<Offs
 
 /// Completes the emptying of a log.
 pub(super) fn remove_all_segments(files: &Files, dir: &Path) -> Result<(), Error> {
-    let names = files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let names = list(files, dir)?;
     let parts = names.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
     parts.map(|(base, file)| file.path(dir, base)).try_for_each(|path| remove(files, &path))
+}
+
+fn list(files: &Files, dir: &Path) -> Result<Vec<DirectoryEntry>, Error> {
+    files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))
 }
 
 fn is_leftover(name: &str) -> bool {

@@ -328,6 +328,8 @@ impl PartitionLog {
     /// the next start.
     pub(super) fn remove_segment_files(&mut self, segment: &Segment) -> Result<(), Error> {
         self.names_durable = false;
+        // After a truncation, a new segment may get the same name.
+        segment.set_replaced();
         self.removed.extend(mark_deleted(&self.files, &self.dir, segment.base)?);
         Ok(())
     }

@@ -128,7 +128,7 @@ impl ProducerStates {
                 known.batches.append(&mut entry.batches);
                 entry.batches = known.batches;
             }
-            states.entries.insert(producer_id, entry);
+            states.entries.insert(producer_id, Box::new(entry));
         }
         Ok(states)
     }
@@ -253,12 +253,10 @@ impl ProducerSnapshots {
         now: TimestampMs,
         expiration_ms: i64,
     ) -> Result<ProducerStates, Error> {
-        for offset in self.offsets()? {
-            if offset < first || end < offset {
-                self.remove(offset)?;
-            }
-        }
-        self.load_newest(first, end, now, expiration_ms)
+        let (usable, outside): (Vec<_>, Vec<_>) =
+            self.offsets()?.into_iter().partition(|offset| (first..=end).contains(offset));
+        outside.into_iter().try_for_each(|offset| self.remove(offset))?;
+        self.load_last_of(&usable, first, now, expiration_ms)
     }
 
     /// As [`Self::load`], but leaves the snapshots above `end` alone.
@@ -272,8 +270,19 @@ impl ProducerSnapshots {
         now: TimestampMs,
         expiration_ms: i64,
     ) -> Result<ProducerStates, Error> {
-        let usable = self.offsets()?.into_iter().filter(|offset| (first..=end).contains(offset));
-        for offset in usable.rev() {
+        let mut usable = self.offsets()?;
+        usable.retain(|offset| (first..=end).contains(offset));
+        self.load_last_of(&usable, first, now, expiration_ms)
+    }
+
+    fn load_last_of(
+        &self,
+        usable: &[Offset],
+        first: Offset,
+        now: TimestampMs,
+        expiration_ms: i64,
+    ) -> Result<ProducerStates, Error> {
+        for &offset in usable.iter().rev() {
             let path = self.path(offset);
             let bytes = self.disk.read(&path).map_err(|error| Error::io("read", &path, &error))?;
             match ProducerStates::from_snapshot(&bytes, offset) {

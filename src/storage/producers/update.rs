@@ -16,7 +16,7 @@ use crate::lease::Origin;
 /// [`ProducerStates::commit`].
 #[derive(Clone, Debug, Default)]
 pub struct Changes {
-    pub(super) entries: BTreeMap<ProducerId, ProducerEntry>,
+    pub(super) entries: BTreeMap<ProducerId, Box<ProducerEntry>>,
     pub(super) started: SmallVec<[OpenTransaction; 1]>,
     pub(super) completed: SmallVec<[CompletedTransaction; 1]>,
     pub(super) markers: SmallVec<[(ProducerId, Offset); 1]>,
@@ -117,7 +117,7 @@ impl<'a> ProducerUpdate<'a> {
             }
             Some(_) | None => {}
         }
-        self.changes.entries.insert(producer_id, entry);
+        self.changes.entries.insert(producer_id, Box::new(entry));
         Ok(())
     }
 
@@ -182,7 +182,7 @@ impl<'a> ProducerUpdate<'a> {
                 end,
             });
         }
-        self.changes.entries.insert(producer_id, entry);
+        self.changes.entries.insert(producer_id, Box::new(entry));
         Ok(())
     }
 
@@ -201,10 +201,10 @@ impl<'a> ProducerUpdate<'a> {
     /// The state of a producer after the batches so far.
     fn entry(&self, producer_id: ProducerId) -> ProducerEntry {
         if let Some(entry) = self.changes.entries.get(&producer_id) {
-            return entry.clone();
+            return ProducerEntry::clone(entry);
         }
         match self.states.entries.get(&producer_id) {
-            Some(entry) if !self.changes.reset => entry.clone(),
+            Some(entry) if !self.changes.reset => ProducerEntry::clone(entry),
             Some(_) | None => ProducerEntry::unknown(self.orphaned_transaction(producer_id)),
         }
     }

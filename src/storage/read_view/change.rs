@@ -172,6 +172,8 @@ impl ReadView {
         self.deleted.store(true, Ordering::Release);
         self.truncations.fetch_add(1, Ordering::AcqRel);
         drop(guard);
+        // A successor's files will have the same names.
+        self.segments.load().iter().for_each(|segment| segment.set_replaced());
         self.notify();
     }
 

@@ -24,7 +24,8 @@ const HINTS: usize = 8;
 /// Where recent reads ended, so that the next ones need no index.
 #[derive(Default)]
 pub(super) struct Hints {
-    ring: Mutex<HintRing>,
+    /// `None` until the log is read.
+    ring: Mutex<Option<Box<HintRing>>>,
 }
 
 #[derive(Default)]
@@ -51,7 +52,8 @@ impl Default for Hint {
 impl Hints {
     fn find(&self, offset: Offset, segment: u64, truncations: u64) -> Option<u64> {
         let ring = self.ring.try_lock()?;
-        ring.hints
+        ring.as_ref()?
+            .hints
             .iter()
             .find(|hint| {
                 hint.offset == offset && hint.segment == segment && hint.truncations == truncations
@@ -62,6 +64,7 @@ impl Hints {
     /// Stores a hint in place of the one at `from`, where its reader was before, or of the oldest.
     fn note(&self, from: Offset, hint: Hint) {
         let Some(mut ring) = self.ring.try_lock() else { return };
+        let ring = ring.get_or_insert_default();
         let at = ring.hints.iter().position(|known| known.offset == from).unwrap_or(ring.oldest);
         ring.hints[at] = hint;
         ring.oldest = (ring.oldest + 1) % HINTS;

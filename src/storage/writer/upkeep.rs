@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::partition_log::PartitionLog;
 use crate::strays;
 
-/// How often files and indexes are closed or dropped if unused since the last check.
+/// How often unused indexes and expired producers are dropped.
 const IDLE_MS: i64 = 60_000;
 
 /// When the periodic work was last done, and what is left to do.
@@ -26,7 +26,7 @@ pub(super) struct Upkeep {
     /// The time of the last tick.
     now: TimestampMs,
     checkpointed_at: Option<TimestampMs>,
-    idle_closed_at: Option<TimestampMs>,
+    idle_dropped_at: Option<TimestampMs>,
     strays_removed_at: Option<TimestampMs>,
     retention_checked_at: Option<TimestampMs>,
     compaction_checked_at: Option<TimestampMs>,
@@ -51,8 +51,8 @@ impl Writer {
             self.compact();
         }
         self.remove_files(now);
-        if is_due(&mut self.upkeep.idle_closed_at, now, IDLE_MS, true) {
-            self.files.open.close_idle();
+        self.files.open.close_idle(now);
+        if is_due(&mut self.upkeep.idle_dropped_at, now, IDLE_MS, true) {
             for log in self.logs.iter().flatten() {
                 log.forget_idle(now);
             }

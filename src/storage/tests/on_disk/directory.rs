@@ -1,5 +1,9 @@
 //! Tests of the directory itself: its lock and its open files.
 
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
 use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicName};
 use storage::{
     CleanupConfig, Disk, Error, Lease, LogConfig, LogDir, LogDirOptions, LogId, OpenFiles, Origin,
@@ -18,39 +22,94 @@ fn a_folder_in_use_is_refused_and_free_after_a_crash() {
     open(folder.path());
 }
 
+/// Opens a directory, and that many logs in it.
+fn open_many(path: &Path, open_files: &Arc<OpenFiles>, logs: i32) -> (LogDir, Vec<Lease>) {
+    let options = LogDirOptions { open_files: open_files.clone(), ..LogDirOptions::default() };
+    let dir = LogDir::open(Disk::os(), path, options).unwrap();
+    let lease = |partition| {
+        let id = LogId {
+            topic: TopicName::from("many"),
+            topic_id: "AAAAAAAAAAAAAAAAAAAABw".parse().unwrap(),
+            partition: PartitionIndex(partition),
+            incarnation: None,
+        };
+        ask(|reply| dir.lease(id, LogConfig::default(), reply)).unwrap()
+    };
+    let leases = (0..logs).map(lease).collect();
+    (dir, leases)
+}
+
+fn read_end(log: &Lease) -> Offset {
+    let read = log.view.read(Offset(0), 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
+    read.unwrap().next_offset
+}
+
+/// Ticks as a node does, every five seconds.
+fn tick(dir: &LogDir, seconds: Range<i64>) {
+    for now in seconds.step_by(5).map(|second| TimestampMs(second * 1_000)) {
+        let cleanup = CleanupConfig { retention_check_ms: i64::MAX, ..CleanupConfig::default() };
+        ask(|reply| dir.tick(now, cleanup, reply)).unwrap();
+    }
+}
+
 #[test]
 fn few_files_stay_open_for_many_logs() {
     let folder = tempfile::tempdir().unwrap();
     let open_files = OpenFiles::new(10);
-    let options = LogDirOptions { open_files: open_files.clone(), ..LogDirOptions::default() };
-    let dir = LogDir::open(Disk::os(), folder.path(), options).unwrap();
-    let leases: Vec<Lease> = (0..50)
-        .map(|partition| {
-            let id = LogId {
-                topic: TopicName::from("many"),
-                topic_id: "AAAAAAAAAAAAAAAAAAAABw".parse().unwrap(),
-                partition: PartitionIndex(partition),
-                incarnation: None,
-            };
-            ask(|reply| dir.lease(id, LogConfig::default(), reply)).unwrap()
-        })
-        .collect();
+    let (dir, leases) = open_many(folder.path(), &open_files, 50);
     for round in 0..3 {
         for log in &leases {
             append(&dir, log, 0, Origin::Client, batch(round, -1, -1).build());
         }
     }
     assert!(open_files.count() <= 11, "{} files are open", open_files.count());
-    for log in &leases {
-        let read =
-            log.view.read(Offset(0), 1 << 20, ReadUpTo::LogEnd, true, ReadMode::MayBlock).unwrap();
-        assert_eq!(read.next_offset, Offset(21));
+    assert!(leases.iter().all(|log| read_end(log) == Offset(21)));
+}
+
+#[test]
+fn idle_logs_hold_no_open_file() {
+    // Enough for several threads to open them.
+    const LOGS: i32 = 600;
+    let folder = tempfile::tempdir().unwrap();
+    let open_files = OpenFiles::new(1_000);
+    let (dir, leases) = open_many(folder.path(), &open_files, LOGS);
+    assert_eq!(open_files.count(), 0, "new logs");
+
+    for log in &leases[..3] {
+        append(&dir, log, 0, Origin::Client, batch(0, -1, -1).build());
     }
-    // Files that were not used between two checks are closed.
-    for now in [0, 60_000, 120_000] {
-        ask(|reply| dir.tick(TimestampMs(now), CleanupConfig::default(), reply)).unwrap();
+    tick(&dir, 0..65);
+    assert_eq!(open_files.count(), 3, "written a minute ago");
+    tick(&dir, 65..90);
+    assert_eq!(open_files.count(), 0, "written long ago");
+
+    assert_eq!(read_end(&leases[0]), Offset(7));
+    tick(&dir, 90..95);
+    assert_eq!(open_files.count(), 1, "just read");
+    tick(&dir, 95..100);
+    assert_eq!(open_files.count(), 0, "read a while ago");
+
+    dir.crash();
+    let (dir, leases) = open_many(folder.path(), &open_files, LOGS);
+    assert_eq!(dir.found().len(), leases.len());
+    assert!(dir.found().is_sorted());
+    assert_eq!(open_files.count(), 0, "recovered logs");
+    assert_eq!(read_end(&leases[2]), Offset(7));
+}
+
+#[test]
+fn directories_that_tick_together_do_not_close_busy_files() {
+    let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let open_files = OpenFiles::new(10);
+    let (dir, leases) = open_many(folders[0].path(), &open_files, 1);
+    let (neighbour, _) = open_many(folders[1].path(), &open_files, 0);
+    append(&dir, &leases[0], 0, Origin::Client, batch(0, -1, -1).build());
+    for second in (0..120).step_by(5) {
+        read_end(&leases[0]);
+        tick(&dir, second..second + 1);
+        tick(&neighbour, second..second + 1);
+        assert_eq!(open_files.count(), 1);
     }
-    assert_eq!(open_files.count(), 0);
 }
 
 #[test]
