@@ -182,7 +182,8 @@ pub struct Connection<S> {
     pub closed: CancellationToken,
 }
 
-/// A request in progress or, as `InFlight<Answer>`, one whose response is ready.
+/// A request in progress or, as `InFlight<Answer>`, one whose response is ready. It is queued in a
+/// box, because a channel allocates room for 32 items at once.
 struct InFlight<T = StartedRequest> {
     key: ApiKey,
     version: i16,
@@ -196,8 +197,8 @@ struct InFlight<T = StartedRequest> {
 }
 
 impl InFlight {
-    async fn finish(self) -> InFlight<Answer> {
-        let InFlight { key, version, correlation_id, since, started, _held } = self;
+    async fn finish(self: Box<Self>) -> InFlight<Answer> {
+        let InFlight { key, version, correlation_id, since, started, _held } = *self;
         InFlight { key, version, correlation_id, since, started: started.finish().await, _held }
     }
 }
@@ -229,13 +230,15 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
         let frame_budget = sasl::request_budget(&context).clone();
         let mut frames = FrameReader::new(reading, frame_bytes_max, frame_budget);
-        let login_overdue = sasl::require_login(&mut context, &mut frames);
+        // Futures are pinned where they are made: one that is moved takes its space twice, for as
+        // long as the connection lives.
+        let login_overdue = pin!(sasl::require_login(&mut context, &mut frames));
         let idle_max = broker.host.config.network.connections_max_idle;
         let (holding, throttle) = (Holding::default(), Throttle::default());
-        let reads = read_requests(frames, context, route, queue, holding.clone(), &throttle);
+        let reads = pin!(read_requests(frames, context, route, queue, holding.clone(), &throttle));
         let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
-        let writes = write_responses(writer, waiting);
-        let serve = async {
+        let writes = pin!(write_responses(writer, waiting));
+        let serve = pin!(async {
             tokio::select! {
                 biased;
                 overdue = login_overdue => Err(overdue),
@@ -246,8 +249,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 }
                 idle = until_idle(&traffic, idle_max) => idle,
             }
-        };
-        let serve = pin!(serve);
+        });
         let ended = tokio::select! {
             biased;
             ended = throttle.timed(serve) => ended,
@@ -263,7 +265,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
 /// Runs the requests in turn and writes their responses, until the connection becomes a link.
 async fn write_responses<W: AsyncWrite + Unpin>(
     mut writer: ResponseWriter<'_, W>,
-    mut requests: mpsc::Receiver<InFlight>,
+    mut requests: mpsc::Receiver<Box<InFlight>>,
 ) -> Result<(), Error> {
     while let Some(request) = requests.recv().await {
         let key = request.key;
@@ -295,7 +297,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     mut frames: FrameReader<R>,
     mut context: RequestContext,
     route: Arc<RouteSlot>,
-    queue: mpsc::Sender<InFlight>,
+    queue: mpsc::Sender<Box<InFlight>>,
     holding: Holding,
     throttle: &Throttle,
 ) -> Result<(), Error> {
@@ -316,11 +318,12 @@ async fn read_requests<R: AsyncRead + Unpin>(
         // A frame that waits for a place in the queue holds memory, too.
         let waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
         if let Some(route) = unset_route.take() {
-            injection::identify(&mut context, frame.bytes.clone(), &route).await?;
+            Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
         }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
-            let step = sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding);
-            if Box::pin(step).await?.is_break() {
+            let step =
+                Box::pin(sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding));
+            if step.await?.is_break() {
                 break;
             }
             continue;
@@ -332,7 +335,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
         };
         // A response may have muted the connection while this frame was awaited.
         throttle.until_unmuted().await;
-        let request = begin(frame, &context, &holding, throttle).await?;
+        // Boxed, so that an idle connection does not hold the space of the largest handler.
+        let request = Box::new(Box::pin(begin(frame, &context, &holding, throttle)).await?);
         is_closing = matches!(request.started, StartedRequest::Closing(_));
         place.send(request);
         drop(waiting);

@@ -358,7 +358,7 @@ pub struct PartitionState {
     hand_overs: HandOvers,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
-    mirror: Option<MirrorRunner>,
+    mirror: Option<Box<MirrorRunner>>,
     /// When the next tick is due, if one is scheduled.
     tick_at: Option<Instant>,
     myself: ActorRef<PartitionMsg>,

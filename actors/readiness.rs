@@ -20,6 +20,9 @@ use crate::controller_client::{self, Forwarding, retry_pauses};
 /// The wait ends after this long without progress: one damaged log must not hold back the rest.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
+/// Lengthens the pause between surveys, so that they leave the CPU to the partitions that start.
+const PAUSE_PER_STEP: Duration = Duration::from_micros(4);
+
 /// What the brokers still wait for.
 #[derive(Default)]
 struct Pending {
@@ -50,6 +53,7 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
             let partition = example.partition.0;
             return tracing::warn!(topic, partition, "not every partition has recovered yet");
         }
+        let survey_pause = PAUSE_PER_STEP * u32::try_from(pending.steps.len()).unwrap_or(u32::MAX);
         if !pending.elections.is_empty() {
             let topic_partitions = Some(pending.elections);
             let request = ElectLeadersRequest { topic_partitions, ..Default::default() }.into();
@@ -57,7 +61,7 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
             // The next survey shows the outcome.
             drop(tokio::time::timeout_at(give_up, elect).await);
         }
-        tokio::time::sleep(pauses()).await;
+        tokio::time::sleep(pauses().max(survey_pause)).await;
     }
 }
 

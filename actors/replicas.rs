@@ -279,10 +279,8 @@ impl ReplicasState {
         for broker in &delta.brokers {
             self.on_broker_changed(&image, *broker);
         }
-        // A change of a topic's mirror or settings affects all its partitions.
-        for topic_id in &delta.topics {
-            self.notify_topic(&image, *topic_id);
-        }
+        // A change of a topic's settings affects all its partitions. For one of its mirror, the
+        // delta has listed them.
         for resource in &delta.configs {
             match resource.kind {
                 ResourceKind::Topic => {

@@ -35,7 +35,7 @@ pub(super) fn open(context: &RequestContext, request: &OpenLinkRequest) -> OpenL
 /// The caller has gone silent, or a response cannot be written.
 pub(super) async fn serve<W: AsyncWrite + Unpin>(
     mut writer: ResponseWriter<'_, W>,
-    mut requests: mpsc::Receiver<InFlight>,
+    mut requests: mpsc::Receiver<Box<InFlight>>,
 ) -> Result<(), Error> {
     let traffic = writer.traffic;
     let responses = async {

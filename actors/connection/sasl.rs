@@ -107,7 +107,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
     key: Option<ApiKey>,
     context: &mut RequestContext,
     frames: &mut FrameReader<R>,
-    queue: &mpsc::Sender<InFlight>,
+    queue: &mpsc::Sender<Box<InFlight>>,
     holding: &Holding,
 ) -> Result<ControlFlow<()>, Error> {
     let login = context.login.clone().expect("only a login holds frames back");
@@ -127,7 +127,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         frames.set_limits(context.broker.host.config.network.request_max_bytes, budget);
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };
-    Ok(queue.send(response).await.map_or(ControlFlow::Break(()), |()| flow))
+    Ok(queue.send(Box::new(response)).await.map_or(ControlFlow::Break(()), |()| flow))
 }
 
 /// Runs the request if it fits the stage of the login. Other requests are not even decoded.

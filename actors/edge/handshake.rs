@@ -14,7 +14,8 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// Serves a connection, over TLS if its listener has that.
 pub(super) async fn serve(connection: Connection<impl Stream + 'static>) {
     let Some(tls) = connection.broker.host.security.tls(&connection.listener_name).cloned() else {
-        return connection.run().await;
+        // Boxed, so that connections with TLS do not hold its space too.
+        return Box::pin(connection.run()).await;
     };
     let Connection { broker, listener, listener_name, stream, peer, closed } = connection;
     let evicted =

@@ -171,9 +171,9 @@ impl MirrorRunner {
         role: &MirrorRole,
         incarnation: MirrorIncarnation,
         leader_epoch: LeaderEpoch,
-    ) -> Option<Self> {
+    ) -> Option<Box<Self>> {
         let (mirror, desired, record) = mirroring_of(&partition.host, role)?;
-        Some(MirrorRunner {
+        Some(Box::new(MirrorRunner {
             host: Arc::clone(&partition.host),
             services: Arc::clone(&partition.mirror_services),
             shared: Arc::clone(&partition.shared),
@@ -194,7 +194,7 @@ impl MirrorRunner {
             failure: None,
             fetching: None,
             recording: None,
-        })
+        }))
     }
 
     /// Whether clients may write.

@@ -38,6 +38,8 @@ const PREVIEW_PATIENCE: Duration = Duration::from_secs(10);
 const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
 /// How long a broker holds back a description while partitions are being stopped.
 const AWAIT_STOPS_MS: i32 = 1_000;
+/// The wait for a large mirror is a millisecond for this many partitions.
+const AWAITED_PARTITIONS_PER_MS: usize = 2;
 /// With fewer replicas than this, the mirrors' state is worth a warning.
 const STATE_REPLICAS_MIN: usize = 3;
 const STATE_TOPIC: &str = "__mirror_state";
@@ -303,9 +305,15 @@ impl MirrorAdmin {
     }
 
     /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.
-    /// Unlike polling, this takes no time away from the stop.
-    pub async fn describe_after_stops(&self, mirror: &str) -> Result<Description> {
-        self.describe_after(Some(mirror), AWAIT_STOPS_MS).await
+    /// Unlike polling, this takes no time away from the stop. Describing many `partitions` does, so
+    /// they get longer.
+    pub async fn describe_after_stops(
+        &self,
+        mirror: &str,
+        partitions: usize,
+    ) -> Result<Description> {
+        let wait_ms = i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX);
+        self.describe_after(Some(mirror), wait_ms.max(AWAIT_STOPS_MS)).await
     }
 
     /// Has a broker query the source about the topics of `request`.

@@ -56,11 +56,13 @@ async fn poll(
     mut status: impl FnMut(&[PartitionRow]) -> WaitStatus,
 ) -> Result<Description> {
     let topics: BTreeSet<&str> = topics.iter().copied().collect();
+    let mut partitions = 0;
     loop {
-        match admin.describe_after_stops(mirror).await {
+        match admin.describe_after_stops(mirror, partitions).await {
             Ok(mut description) => {
                 let rows = &mut description.rows;
                 rows.retain(|row| topics.contains(row.topic.as_str()));
+                partitions = rows.len();
                 let WaitStatus { done, is_over, text } = status(rows);
                 progress.show(i64::try_from(done)?, i64::try_from(rows.len())?, &text);
                 if is_over {
