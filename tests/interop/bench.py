@@ -3,7 +3,7 @@
 Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-security, transactions, groups.
+security, transactions, groups, scale.
 """
 
 import os
@@ -16,6 +16,7 @@ import bench_chaos
 import bench_coordinators
 import bench_mirroring
 import bench_processes
+import bench_scale
 import bench_security
 import harness
 from confluent_kafka import Producer
@@ -189,7 +190,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "compaction": measure_compaction, "processes": bench_processes.measure,
          "security": bench_security.measure,
          "transactions": bench_coordinators.measure_transactions,
-         "groups": bench_coordinators.measure_groups}
+         "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
 
 
 def main(parts):
