@@ -2,6 +2,7 @@
 Kafka's default timing. Every partition holds a record of an idempotent producer.
 
 BENCH_SCALE multiplies the sizes, and the targets for times with them: 0.1 is a quick trial.
+The full size needs 3 GB of disk and about a quarter of an hour, most of it to delete the files.
 Memory is the growth of the process's resident memory, so it excludes what the kernel holds.
 """
 
