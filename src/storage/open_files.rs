@@ -86,7 +86,7 @@ impl OpenFiles {
         self.open.lock().retain(|slot| slot.upgrade().is_some_and(|slot| !slot.close_if_idle()));
     }
 
-    /// Closes a file that was opened a moment ago and that nobody else uses, unless it was written.
+    /// Closes a file that was just opened and that nobody else uses, unless it was written.
     pub(crate) fn close_unwritten(&self, slot: &Arc<FileSlot>) {
         if !slot.is_open() || slot.checks_left.load(Ordering::Relaxed) > 0 {
             return;

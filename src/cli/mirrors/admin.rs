@@ -305,8 +305,8 @@ impl MirrorAdmin {
     }
 
     /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.
-    /// Unlike polling, this takes no time away from the stop. Describing many `partitions` does, so
-    /// they get longer.
+    /// Unlike polling, this takes no time away from the stop. Describing many `partitions` does,
+    /// so the wait is longer for them.
     pub async fn describe_after_stops(
         &self,
         mirror: &str,
