@@ -9,7 +9,6 @@ pub mod formats;
 pub mod leader;
 pub mod metadata_publisher;
 mod mutation_quotas;
-pub mod returning;
 pub mod sessions;
 pub mod transport;
 pub mod voters;

@@ -25,6 +25,7 @@ use crate::log_limit::LogLimits;
 use crate::node_security::NodeSecurity;
 use crate::part::Part;
 use crate::peers::Peers;
+use crate::replica_reports::ReplicaReports;
 use crate::runtimes::RuntimeHandles;
 use crate::settings::Settings;
 use crate::throttled_rate::ThrottledRate;
@@ -83,6 +84,8 @@ pub struct Host {
     pub log_limits: LogLimits,
     /// When the controller last answered a heartbeat.
     pub heartbeat_answered: SharedMoment,
+    /// What the next heartbeat says about its replicas.
+    pub replica_reports: ReplicaReports,
     settings: ArcSwap<Settings>,
     image: ArcSwap<MetadataImage>,
     image_version: AtomicU64,
@@ -133,6 +136,7 @@ impl Host {
         let to_controllers = security.link(&parts.config.security.to_controllers);
         let to_brokers = security.link(&parts.config.security.to_brokers);
         Host {
+            replica_reports: ReplicaReports::new(parts.identity.node_id),
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,

@@ -62,6 +62,8 @@ pub mod replication_throttle;
 
 pub mod host;
 
+pub mod replica_reports;
+
 pub mod peers;
 
 pub mod node_security;

@@ -1,29 +1,28 @@
 //! The broker's membership in its cluster: registration, heartbeats and controlled shutdown. It
 //! opens the listeners before it asks to be unfenced, but handles no requests.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::BrokerEpoch;
-use protocol::messages::broker_registration_request::Listener;
+use protocol::messages::broker_registration_request::{CompleteTopic, Listener};
 use protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use raft::consensus::Consensus;
-use raft::{LastStop, MetadataImage};
+use raft::MetadataImage;
 use storage::LogDir;
-use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::controller::decide::own_min_isr;
 use crate::controller::voters;
 use crate::controller_client;
 use crate::edge::sockets::{SocketSlot, Sockets};
 use crate::error::Error;
 use crate::host::Host;
-use crate::replicas::strays;
 use crate::runtimes::AbortOnDrop;
 
 /// How long one registration may look for a controller before it starts over.
@@ -34,12 +33,6 @@ const REGISTRATION_RETRY: Duration = Duration::from_millis(50);
 
 /// Pause after a refusal that only an operator can resolve.
 const REFUSED_RETRY: Duration = Duration::from_secs(2);
-
-/// How long the image may take to catch up with the metadata store.
-const REPLAY_DEADLINE: Duration = Duration::from_secs(1);
-
-/// Interval for checking whether it has.
-const REPLAY_POLL: Duration = Duration::from_millis(2);
 
 /// How long leaderships may take to move away during a shutdown.
 const SHUTDOWN_DEADLINE: Duration = Duration::from_secs(5);
@@ -85,8 +78,8 @@ pub struct LifecycleState {
     myself: ActorRef<LifecycleMsg>,
     incarnation_id: Uuid,
     registration: Registration,
-    /// The request in flight. It ends with this actor: a heartbeat that is retried after a
-    /// controlled shutdown would unfence the broker again.
+    /// The request in flight, or the pause after it. It ends with this actor: a heartbeat that is
+    /// retried after a controlled shutdown would unfence the broker again.
     request: Option<AbortOnDrop>,
     /// Why the last registration failed; the same reason is logged once.
     last_failure: Option<String>,
@@ -164,8 +157,16 @@ impl LifecycleState {
         self.request = Some(AbortOnDrop::new(request));
     }
 
-    fn step_after(&self, pause: Duration) {
-        self.myself.send_after(pause, || LifecycleMsg::StepTimeout);
+    /// Takes the next step after a pause, or as soon as a replica has something to report.
+    fn step_after(&mut self, pause: Duration) {
+        let (host, myself) = (Arc::clone(&self.host), self.myself.clone());
+        let timer = self.host.runtimes.spawn_control(async move {
+            let _ = tokio::time::timeout(pause, host.replica_reports.added()).await;
+            if myself.cast(LifecycleMsg::StepTimeout).is_err() {
+                tracing::trace!("the lifecycle actor is gone");
+            }
+        });
+        self.request = Some(AbortOnDrop::new(timer));
     }
 
     fn on_registered(
@@ -216,6 +217,7 @@ impl LifecycleState {
                 if fenced != was_fenced {
                     let now = if fenced { "unfenced → fenced" } else { "fenced → unfenced" };
                     tracing::info!(node = %self.host.node_id(), %epoch, "{now}");
+                    warn_of_unused_min_isr(&self.host);
                 }
                 self.registration = Registration::Registered { epoch, fenced };
                 // A fenced broker serves no requests, so retry soon.
@@ -245,7 +247,7 @@ const FENCED_RETRY: Duration = Duration::from_millis(10);
 async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch, Error> {
     host.wait_for_image(REGISTRATION_DEADLINE, |image| image.cluster.id().is_some()).await;
     let cluster_id = host.image().cluster.id().ok_or(Error::ControllerSilent)?.to_owned();
-    let previous = previous_stop(host, &*host.log_dir()?).await;
+    let log_dir = host.log_dir()?;
     let advertised = host.advertised();
     let listeners = advertised.iter().map(|listener| Listener {
         name: listener.name.clone(),
@@ -261,9 +263,11 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
         features: raft::registration_features(),
         rack: host.config.rack.clone(),
         log_dirs: vec![host.identity.directory_id.0],
-        previous_broker_epoch: previous,
+        previous_broker_epoch: log_dir.previous_broker_epoch().unwrap_or(BrokerEpoch::NONE).0,
+        complete_replicas: complete_replicas(&log_dir),
         ..BrokerRegistrationRequest::default()
     };
+    drop(log_dir);
     match controller_client::call(host, Request::from(request), REGISTRATION_DEADLINE).await? {
         Response::BrokerRegistration(response) => {
             match ErrorCode::from_code(response.error_code) {
@@ -284,50 +288,26 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
     }
 }
 
-/// How the node last stopped, as its registration reports it. If another topic's log lies in the
-/// place of a replica, the replica's records are gone, however clean the stop was.
-async fn previous_stop(host: &Host, log_dir: &LogDir) -> i64 {
-    let previous = previous_epoch(log_dir);
-    let known = [LastStop::Unclean, LastStop::Damaged].map(LastStop::previous_epoch);
-    if known.contains(&previous) || log_dir.found().is_empty() {
-        return previous;
+/// The logs that have everything they had when the broker last ran. None is known to after a power
+/// cut, which a clean stop without a registration does not make up for.
+fn complete_replicas(log_dir: &LogDir) -> Vec<CompleteTopic> {
+    let was_clean = log_dir.previous_broker_epoch().is_some_and(|it| it != BrokerEpoch::NONE);
+    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    for log in log_dir.found_whole().filter(|_| was_clean || log_dir.was_killed()) {
+        topics.entry(log.topic_id.0).or_default().push(log.partition.0);
     }
-    let image = match host.consensus() {
-        Some(consensus) => replayed(&consensus).await,
-        None => host.image(),
-    };
-    match strays::misplaced(log_dir.found(), &image, host.node_id()) {
-        None => previous,
-        Some(log) => {
-            tracing::error!(
-                %log, found = %log.topic_id,
-                "the folder holds the log of another topic: it is set aside, with the suffix \
-                 -stray, and the replica copies its records from other replicas, if there are any"
-            );
-            LastStop::Damaged.previous_epoch()
-        }
-    }
+    let topics = topics.into_iter();
+    topics.map(|(topic_id, partitions)| CompleteTopic { topic_id, partitions }).collect()
 }
 
-/// The image once it has what the metadata store held at startup. Some of that may never have been
-/// committed, so the wait is limited.
-async fn replayed(consensus: &Consensus) -> Arc<MetadataImage> {
-    let stored = consensus.metrics().last;
-    let end = Instant::now() + REPLAY_DEADLINE;
-    while consensus.metrics().applied < stored && Instant::now() < end {
-        tokio::time::sleep(REPLAY_POLL).await;
-    }
-    consensus.image()
-}
-
-fn previous_epoch(log_dir: &LogDir) -> i64 {
-    let clean = log_dir.previous_broker_epoch();
-    if clean.is_none() && !log_dir.was_killed() {
-        LastStop::Unclean.previous_epoch()
-    } else if log_dir.lost_records() {
-        LastStop::Damaged.previous_epoch()
-    } else {
-        clean.map_or(LastStop::Intact.previous_epoch(), |epoch| epoch.0)
+/// Warns if the broker's file asks for more in-sync replicas than the cluster's default.
+fn warn_of_unused_min_isr(host: &Host) {
+    let own = own_min_isr(&host.config);
+    if let Some(default) = host.image().default_min_isr().filter(|default| *default < own) {
+        tracing::warn!(
+            "min.insync.replicas={own} has no effect, because the cluster's default is {default}: \
+             change that with kafka-configs --entity-type brokers --entity-default"
+        );
     }
 }
 
@@ -357,6 +337,7 @@ async fn heartbeat(
         current_metadata_offset: if registered { epoch.0 } else { epoch.0 - 1 },
         want_fence: false,
         want_shut_down,
+        replica_reports: host.replica_reports.pending(&host.image()),
         ..BrokerHeartbeatRequest::default()
     };
     let deadline = host.config.timing.broker_session;

@@ -12,7 +12,6 @@ pub mod min_isr;
 pub mod mirror;
 pub mod pending;
 pub mod reads;
-pub mod resignation;
 pub mod same_epochs;
 pub mod waiters;
 
@@ -47,7 +46,6 @@ use crate::mailbox::respond;
 pub use handle::{LeaseAnswer, PartitionHandle, PartitionShared, Partitions};
 use isr_change::{IsrChanges, IsrUnchanged};
 use leader::LeaderState;
-use resignation::{HandOvers, Resignation};
 
 /// Longest interval between checks of the followers while there is something to check.
 const TICK_MAX: Duration = Duration::from_millis(500);
@@ -353,9 +351,8 @@ pub struct PartitionState {
     cuts: Arc<()>,
     /// Whether another actor served the partition before, and may have refused writes.
     is_successor: bool,
-    /// The progress of returning a leadership that this replica cannot take.
-    resignation: Resignation,
-    hand_overs: HandOvers,
+    /// Whether the log was found to have an unreadable batch.
+    is_damaged: bool,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
@@ -390,8 +387,7 @@ impl Actor for Partition {
             role: Role::Idle,
             cuts: Arc::default(),
             is_successor,
-            resignation: Resignation::default(),
-            hand_overs: HandOvers::default(),
+            is_damaged: false,
             mirror: None,
             tick_at: None,
             myself,
@@ -455,7 +451,6 @@ impl Actor for Partition {
             }
             PartitionMsg::Tick => {
                 state.tick_at = None;
-                state.retry_decline();
                 state.on_tick();
             }
             PartitionMsg::LogClosed => state.check_log()?,
@@ -473,15 +468,11 @@ impl PartitionState {
     /// Schedules a tick if time alone can give this partition something to do. Idle partitions
     /// need none.
     fn schedule_tick(&mut self) {
-        let longest = self.host.config.timing.replica_lag_time_max / 2;
-        let pause = if self.leader_needs_tick() {
-            longest.min(TICK_MAX)
-        } else if self.resignation.is_under_way() {
-            longest
-        } else {
+        if !self.leader_needs_tick() {
             return;
-        };
-        let pause = pause.max(Duration::from_millis(1));
+        }
+        let longest = self.host.config.timing.replica_lag_time_max / 2;
+        let pause = longest.clamp(Duration::from_millis(1), TICK_MAX);
         let at = Instant::now() + pause;
         if self.tick_at.is_none_or(|due| at < due) {
             self.tick_at = Some(at);

@@ -1,9 +1,9 @@
 //! The last step of a start: waits until the partitions that the brokers found on disk serve
 //! again, so that the first request of a client succeeds.
 //!
-//! After a restart, one broker leads everything and is alone in sync. The controller would move
-//! the leaders back a moment later, under the first clients. So for partitions whose replicas are
-//! all in this process, the start waits for the full ISR and elects the preferred leaders itself.
+//! After a restart, one broker leads everything at first. The controller would move the leaders
+//! back a moment later, under the first clients. So for partitions whose replicas are all in this
+//! process, the start waits for the full ISR and elects the preferred leaders itself.
 
 use std::sync::Arc;
 use std::time::Duration;

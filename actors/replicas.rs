@@ -3,27 +3,23 @@
 
 pub mod isr_changes;
 pub mod replica_fetcher;
-pub mod strays;
 
 mod follower_throttle;
-mod offline;
+mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
-use protocol::ids::{NodeId, PartitionEpoch, TopicId, TopicIdPartition};
+use protocol::ids::{NodeId, TopicId, TopicIdPartition};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
-use raft::{MetadataDelta, MetadataImage, ResourceKind};
+use raft::{MetadataDelta, MetadataImage, ReplicaFault, ResourceKind};
 use storage::LogId;
 
 use crate::children::{Change, ChildMsg, Children, Ended};
 use crate::host::Host;
-use crate::mailbox::send_interval;
 use crate::part::Part;
-use crate::partition::isr_change::{IsrChanges, IsrUnchanged};
+use crate::partition::isr_change::IsrChanges;
 use crate::partition::mirror::services::MirrorServices;
-use crate::partition::resignation::Resignation;
 use crate::partition::waiters::Waiters;
 use crate::partition::{Partition, PartitionArgs, PartitionHandle, PartitionShared};
 use crate::registry::Registry;
@@ -55,11 +51,6 @@ pub enum ReplicasMsg {
     ImageChanged(Arc<MetadataDelta>),
     /// The start of a partition or fetcher has finished, or its restart is due.
     Child(ChildMsg<ReplicasChild>),
-    /// The controller did not take back the leadership that an offline partition had under this
-    /// registration, or its response was lost.
-    ResignationFailed(TopicIdPartition, PartitionEpoch, IsrUnchanged),
-    /// Time to check offline and leaderless partitions.
-    Tick,
 }
 
 /// What the supervisor is started with.
@@ -101,19 +92,6 @@ impl ReplicasHandle {
             tracing::debug!("replicas are restarting and will read the whole image");
         }
     }
-
-    /// Reports that the controller did not take back the leadership of an offline partition.
-    pub fn resignation_failed(
-        &self,
-        id: TopicIdPartition,
-        registration: PartitionEpoch,
-        why: IsrUnchanged,
-    ) {
-        let message = ReplicasMsg::ResignationFailed(id, registration, why);
-        if self.actor.cast(message).is_err() {
-            tracing::debug!("replicas are restarting, and every partition with them");
-        }
-    }
 }
 
 /// The state of one incarnation of the supervisor.
@@ -129,10 +107,8 @@ pub struct ReplicasState {
     fetchers: BTreeMap<NodeId, ReplicaFetcherHandle>,
     /// Which leader each running follower copies from.
     assigned: BTreeMap<TopicIdPartition, NodeId>,
-    /// Partitions of this node that have no leader.
-    leaderless: BTreeSet<TopicIdPartition>,
     /// Partitions that ended too often, until a later start succeeds.
-    offline: BTreeMap<TopicIdPartition, Resignation>,
+    offline: BTreeSet<TopicIdPartition>,
     /// Whether the image has this broker's current registration. An older image may name leaders
     /// and followers of long ago, so nothing is started from it.
     caught_up: bool,
@@ -152,9 +128,7 @@ impl Actor for Replicas {
         let ReplicasArgs { host, partitions, waiters, isr_changes, isr_queue, mirror_services } =
             args;
         let handle = ReplicasHandle::new(myself.clone());
-        let sender = handle.clone();
-        let sender =
-            isr_changes::spawn(Arc::clone(&host), partitions.running(), sender, isr_queue);
+        let sender = isr_changes::spawn(Arc::clone(&host), partitions.running(), isr_queue);
         host.subscribe(Part::Replicas, move |delta| handle.image_changed(Arc::clone(delta)));
         let branch = host.tree.branch(Part::Replicas.name());
         let children =
@@ -169,14 +143,11 @@ impl Actor for Replicas {
             shared: BTreeMap::new(),
             fetchers: BTreeMap::new(),
             assigned: BTreeMap::new(),
-            leaderless: BTreeSet::new(),
-            offline: BTreeMap::new(),
+            offline: BTreeSet::new(),
             caught_up: false,
             _isr_sender: sender,
         };
         state.start_if_caught_up();
-        let lag_max = state.host.config.timing.replica_lag_time_max;
-        send_interval(&myself, (lag_max / 2).max(Duration::from_millis(1)), || ReplicasMsg::Tick);
         Ok(state)
     }
 
@@ -192,10 +163,6 @@ impl Actor for Replicas {
                 let change = state.children.on_message(message);
                 change.map_or(Ok(()), |change| state.on_change(change))?;
             }
-            ReplicasMsg::ResignationFailed(id, registration, error) => {
-                state.on_resignation_failed(id, registration, &error);
-            }
-            ReplicasMsg::Tick => state.on_tick(),
         }
         Ok(())
     }
@@ -352,13 +319,16 @@ impl ReplicasState {
             self.shared.insert(id, Arc::new(shared));
             self.spawn_partition(id);
         }
-        if partition.leader.is_none() {
-            self.leaderless.insert(id);
-        } else {
-            self.leaderless.remove(&id);
-        }
         self.assign(image, id);
-        self.resign_if_offline(image, id);
+        self.report_if_offline(image, id);
+    }
+
+    /// Tells the controller that another replica must lead. The partition withdraws the report
+    /// when it runs again.
+    fn report_if_offline(&self, image: &MetadataImage, id: TopicIdPartition) {
+        if self.offline.contains(&id) {
+            self.host.replica_reports.set(image, id, Some(ReplicaFault::Offline));
+        }
     }
 
     /// Assigns a running follower to the fetcher for its leader, or removes it there.
@@ -400,7 +370,6 @@ impl ReplicasState {
         }
         self.children.stop_and_forget(&ReplicasChild::Partition(id));
         self.offline.remove(&id);
-        self.leaderless.remove(&id);
         self.partitions.remove(&id);
         let Some(shared) = self.shared.remove(&id) else {
             return;
@@ -464,12 +433,11 @@ impl ReplicasState {
         // The image may have changed while it was starting.
         handle.image_changed();
         let image = self.host.image();
-        let was_offline = self.offline.remove(&id).is_some();
+        let was_offline = self.offline.remove(&id);
         self.assign(&image, id);
         if was_offline {
             tracing::info!(partition = %id, "the partition is online again");
         }
-        self.lead_if_leaderless(&image, id);
     }
 
     fn on_fetcher(&mut self, leader: NodeId, fetcher: ReplicaFetcherHandle) {
@@ -493,31 +461,19 @@ impl ReplicasState {
                 }
                 let image = self.host.image();
                 self.assign(&image, id);
-                if ended.verdict == Verdict::GiveUp && !self.offline.contains_key(&id) {
+                if ended.verdict == Verdict::GiveUp && self.offline.insert(id) {
                     tracing::error!(
                         partition = %id, pause = ?OFFLINE_PAUSE,
                         "ended too often: it is offline, and restarted after a pause"
                     );
-                    self.offline.insert(id, Resignation::default());
-                    self.resign_if_offline(&image, id);
                 }
+                self.report_if_offline(&image, id);
             }
             ReplicasChild::Fetcher(leader) => {
                 self.fetchers.remove(&leader);
             }
         }
         ended.escalate()
-    }
-
-    fn on_tick(&mut self) {
-        let image = self.host.image();
-        for id in self.offline.keys().copied().collect::<Vec<_>>() {
-            self.offline.entry(id).or_default().on_tick();
-            self.resign_if_offline(&image, id);
-        }
-        for id in &self.leaderless {
-            self.lead_if_leaderless(&image, *id);
-        }
     }
 }
 

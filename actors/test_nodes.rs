@@ -134,6 +134,7 @@ impl TestNodes {
                 topic_id,
                 partition: PartitionIndex(partition),
                 isr: replicas.clone(),
+                eligibility: raft::Eligibility::default(),
                 leader: replicas.first().copied(),
                 replicas: replicas.clone(),
                 leader_epoch: LeaderEpoch(0),

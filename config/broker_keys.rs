@@ -220,7 +220,9 @@ const TOPICS: &[Key] = &[
         "min.insync.replicas",
         Int,
         Some("1"),
-        "In-sync replicas that a write with acks=all requires.",
+        "In-sync replicas that a write with acks=all requires. A new cluster takes the value of \
+         its first controller as the default for all brokers; after that, change it with \
+         kafka-configs.",
     )
     .at_least(1)
     .cluster_wide(),

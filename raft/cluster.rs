@@ -7,7 +7,9 @@
 //! working cluster, and the rest is decided again: a broker leaves its partitions before it is
 //! fenced, and leads again only after it is unfenced.
 
-use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, TopicIdPartition};
+use std::collections::BTreeSet;
+
+use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest,
     BrokerRegistrationResponse, UnregisterBrokerRequest, UnregisterBrokerResponse,
@@ -15,28 +17,17 @@ use protocol::messages::{
 
 use crate::decision::Decision;
 use crate::error::Error;
-use crate::image::{MetadataImage, PartitionImage};
-use crate::last_stop::LastStop;
+use crate::image::MetadataImage;
 use crate::partitions::BrokerStatus;
 use crate::records::{
     AdvertisedListener, BrokerChanged, BrokerRegistration, MetadataRecord, SupportedFeature,
     UnregisterBroker,
 };
 
-/// The outcome of a registration.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Registered {
-    /// The response to the broker.
-    pub response: BrokerRegistrationResponse,
-    /// Partitions that have only this broker in their ISR although its last stop was unclean: it
-    /// will lead them with whatever its disk holds, which is worth a log line.
-    pub sole_member_after_unclean_stop: Vec<TopicIdPartition>,
-}
-
 /// What the controller knows about a registering broker beyond its request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RegistrationArgs {
-    /// The metadata directory the broker runs on.
+    /// The log directory the broker runs on.
     pub directory_id: DirectoryId,
     /// The epoch of the new registration: the log index of its record, or a lower one above every
     /// earlier registration's.
@@ -48,9 +39,8 @@ pub struct RegistrationArgs {
 impl MetadataImage {
     /// Registers a new or returning broker; it starts fenced.
     ///
-    /// A broker that returns with its directory and host replaces its session at once. It first
-    /// leaves every ISR that has another member: a clean stop has already removed it, and after an
-    /// unclean one it may have lost acknowledged records.
+    /// A broker that returns with its directory and host replaces its session at once. Replicas
+    /// that it reports as complete stay in sync or eligible; the others leave both sets.
     ///
     /// # Errors
     /// A foreign cluster id; another live broker with this id; no listener; an epoch that does not
@@ -59,7 +49,7 @@ impl MetadataImage {
         &self,
         request: &BrokerRegistrationRequest,
         args: RegistrationArgs,
-    ) -> Result<Decision<Registered>, Error> {
+    ) -> Result<Decision<BrokerRegistrationResponse>, Error> {
         self.check_registration(request, args)?;
         let id = NodeId(request.broker_id);
         let known = self.cluster.broker(id);
@@ -70,49 +60,21 @@ impl MetadataImage {
             // The response was lost: the same process retries and keeps its registration.
             return Ok(Decision::unchanged(registered_at(known.epoch)));
         }
-        // A broker that would lead with an empty log would make the others truncate theirs.
-        if known.is_some_and(|known| known.directory_id != args.directory_id)
-            && let Some((partitions, example)) = self.only_in_sync(id)
-        {
-            return Err(Error::LostDisk { broker: id, partitions, example });
-        }
-        let clean = self.last_stop(request, args.directory_id) == LastStop::Intact;
-        let mut records = self.updates_for(BrokerStatus::Inactive(id));
-        records.push(MetadataRecord::RegisterBroker(new_registration(request, args)));
-        let sole_member_after_unclean_stop =
-            if clean { Vec::new() } else { self.sole_member_of(id).collect() };
-        let response = registered_at(args.broker_epoch).response;
-        Ok(Decision::new(records, Registered { response, sole_member_after_unclean_stop }))
-    }
-
-    /// How a registering broker stopped the last time.
-    pub fn last_stop(
-        &self,
-        request: &BrokerRegistrationRequest,
-        directory_id: DirectoryId,
-    ) -> LastStop {
-        let known = self.cluster.broker(NodeId(request.broker_id));
-        let clean = known.is_some_and(|known| {
-            request.previous_broker_epoch == known.epoch.0 && known.directory_id == directory_id
+        // A clean stop under an earlier registration shows that this is an old copy.
+        let is_same_directory = known.is_some_and(|known| {
+            known.directory_id == args.directory_id
+                && [BrokerEpoch::NONE.0, known.epoch.0].contains(&request.previous_broker_epoch)
         });
-        LastStop::of(request.previous_broker_epoch, clean)
-    }
-
-    fn sole_member_of(&self, broker: NodeId) -> impl Iterator<Item = TopicIdPartition> {
-        let alone = move |image: &PartitionImage| image.isr == [broker];
-        self.topics.partitions().filter(move |(_, image)| alone(image)).map(|(at, _)| at)
-    }
-
-    /// How many partitions with several replicas have only this one in sync, and the first's name.
-    fn only_in_sync(&self, broker: NodeId) -> Option<(usize, String)> {
-        let has_others = |at: &TopicIdPartition| {
-            self.topics.partition(*at).is_some_and(|partition| partition.replicas.len() > 1)
-        };
-        let mut found = self.sole_member_of(broker).filter(has_others);
-        let first = found.next()?;
-        let name = self.topics.name_of(first.topic_id).map(ToString::to_string);
-        let example = format!("{}-{}", name.unwrap_or_default(), first.partition);
-        Some((1 + found.count(), example))
+        let complete = complete_replicas(request);
+        let mut records = self.updates_for(id, |at| {
+            if is_same_directory && complete.contains(&at) {
+                BrokerStatus::Restarted(id)
+            } else {
+                BrokerStatus::Unclean(id)
+            }
+        });
+        records.push(MetadataRecord::RegisterBroker(new_registration(request, args)));
+        Ok(Decision::new(records, registered_at(args.broker_epoch)))
     }
 
     fn check_registration(
@@ -166,8 +128,9 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Processes a heartbeat: unfences a broker that has caught up, fences one that requests it,
-    /// moves leaderships off one that wants to shut down, and lets it stop once none are left.
+    /// Processes a heartbeat: records the faults of replicas, unfences a broker that has caught
+    /// up, fences one that requests it, moves leaderships off one that wants to shut down, and
+    /// lets it stop once none are left.
     ///
     /// # Errors
     /// The broker is not registered, or has another epoch: it must register again.
@@ -178,6 +141,22 @@ impl MetadataImage {
         let id = NodeId(request.broker_id);
         let epoch = BrokerEpoch(request.broker_epoch);
         self.check_broker_epoch(id, epoch)?;
+        let mut records = self.updates_for_reports(id, &request.replica_reports);
+        if records.is_empty() {
+            return Ok(self.decide_broker_status(id, request));
+        }
+        let mut after = self.clone();
+        after.replay_batch(&records).expect("a decided change replays");
+        let status = after.decide_broker_status(id, request);
+        records.extend(status.records);
+        Ok(Decision::new(records, status.response))
+    }
+
+    fn decide_broker_status(
+        &self,
+        id: NodeId,
+        request: &BrokerHeartbeatRequest,
+    ) -> Decision<BrokerHeartbeatResponse> {
         let broker = self.cluster.broker(id).expect("its epoch was just checked");
         let caught_up = request.current_metadata_offset >= broker.epoch.0;
         let mut records = Vec::new();
@@ -204,10 +183,11 @@ impl MetadataImage {
         } else {
             answer(broker.fenced, false)
         };
-        Ok(Decision::new(records, response))
+        Decision::new(records, response)
     }
 
-    /// Fences a broker whose session has expired; no change if it is fenced already.
+    /// Fences a broker whose session has expired. One that is fenced already may still be in sync,
+    /// because it has just restarted.
     ///
     /// # Errors
     /// The broker is not registered, or has registered again since.
@@ -224,18 +204,14 @@ impl MetadataImage {
     /// Removes a broker from the cluster. Its replicas stay assigned, but offline.
     ///
     /// # Errors
-    /// The broker is not registered, or it alone has every acknowledged record of a partition:
-    /// without the registration, it could return with another disk and lead.
+    /// The broker is not registered.
     pub fn decide_unregister_broker(
         &self,
         request: &UnregisterBrokerRequest,
     ) -> Result<Decision<UnregisterBrokerResponse>, Error> {
         let broker = NodeId(request.broker_id);
         let known = self.cluster.broker(broker).ok_or(Error::UnknownBroker { broker })?;
-        if let Some((partitions, example)) = self.only_in_sync(broker) {
-            return Err(Error::OnlyInSync { broker, partitions, example });
-        }
-        let mut records = self.fence_records(known);
+        let mut records = self.updates_for(broker, |_| BrokerStatus::Unclean(broker));
         let epoch = known.epoch;
         records.push(MetadataRecord::UnregisterBroker(UnregisterBroker { id: broker, epoch }));
         Ok(Decision::new(records, UnregisterBrokerResponse::default()))
@@ -247,17 +223,14 @@ impl MetadataImage {
     }
 
     fn fence_records(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
-        if broker.fenced {
-            return Vec::new();
-        }
-        let mut records = self.updates_for(BrokerStatus::Inactive(broker.id));
-        records.push(changed(broker, Some(true), None));
+        let mut records = self.updates_for(broker.id, |_| BrokerStatus::Inactive(broker.id));
+        records.extend((!broker.fenced).then(|| changed(broker, Some(true), None)));
         records
     }
 
     fn unfence_records(&self, broker: &BrokerRegistration) -> Vec<MetadataRecord> {
         let mut records = vec![changed(broker, Some(false), Some(false))];
-        records.extend(self.updates_for(BrokerStatus::Active(broker.id)));
+        records.extend(self.updates_for(broker.id, |_| BrokerStatus::Active(broker.id)));
         records
     }
 
@@ -265,7 +238,7 @@ impl MetadataImage {
         if broker.in_controlled_shutdown {
             return Vec::new();
         }
-        let mut records = self.updates_for(BrokerStatus::Inactive(broker.id));
+        let mut records = self.updates_for(broker.id, |_| BrokerStatus::Inactive(broker.id));
         records.push(changed(broker, None, Some(true)));
         records
     }
@@ -284,12 +257,17 @@ fn changed(
     })
 }
 
-fn registered_at(epoch: BrokerEpoch) -> Registered {
-    let response = BrokerRegistrationResponse {
-        broker_epoch: epoch.0,
-        ..BrokerRegistrationResponse::default()
-    };
-    Registered { response, sole_member_after_unclean_stop: Vec::new() }
+fn registered_at(epoch: BrokerEpoch) -> BrokerRegistrationResponse {
+    BrokerRegistrationResponse { broker_epoch: epoch.0, ..BrokerRegistrationResponse::default() }
+}
+
+fn complete_replicas(request: &BrokerRegistrationRequest) -> BTreeSet<TopicIdPartition> {
+    let replicas = request.complete_replicas.iter().flat_map(|topic| {
+        let topic_id = TopicId(topic.topic_id);
+        let partitions = topic.partitions.iter().copied().map(PartitionIndex);
+        partitions.map(move |partition| TopicIdPartition { topic_id, partition })
+    });
+    replicas.collect()
 }
 
 fn new_registration(

@@ -19,7 +19,7 @@ use protocol::reader::STRING_BYTES_MAX;
 
 use crate::decision::Decision;
 use crate::error::Error;
-use crate::image::{ExplicitSettings, MetadataImage};
+use crate::image::{ExplicitSettings, MIN_ISR, MetadataImage};
 use crate::mirrors::patterns;
 use crate::records::{ConfigRecord, MetadataRecord, MirrorDesired, ResourceKind};
 use crate::topics::Authority;
@@ -163,6 +163,10 @@ impl MetadataImage {
         if request.validate_only {
             records.clear();
         }
+        if records.iter().any(|it| matches!(it, MetadataRecord::Config(set) if set.key == MIN_ISR))
+        {
+            records.extend(self.clear_elr());
+        }
         records.extend(self.elections_after(&records));
         Decision::new(records, response)
     }
@@ -198,6 +202,7 @@ impl MetadataImage {
                     self.check_kept(name, before, &after)?;
                 }
             }
+            ResourceKind::Broker if self.has_elr() => check_min_isr(name, before, &after)?,
             ResourceKind::Broker | ResourceKind::Group => {}
         }
         Ok(config_changes(kind, name, before, &after))
@@ -280,6 +285,23 @@ impl MetadataImage {
             | ResourceKind::Mirror => Ok(kind),
         }
     }
+}
+
+/// The controller must know each leader's minimum ISR, so its default is set for all brokers.
+fn check_min_isr(
+    broker: &str,
+    before: &ExplicitSettings,
+    after: &ExplicitSettings,
+) -> Result<(), Error> {
+    let (was_set, is_set) = (before.contains_key(MIN_ISR), after.contains_key(MIN_ISR));
+    let refusal = match broker {
+        "" if was_set && !is_set => "its default cannot be removed: set another value",
+        "" => return Ok(()),
+        _ if is_set => "it cannot be set for one broker: use --entity-default",
+        _ => return Ok(()),
+    };
+    let reason = format!("Eligible leader replicas depend on '{MIN_ISR}', so {refusal}.");
+    Err(Error::InvalidConfig { reason })
 }
 
 fn check_distinct_keys(resource: &AlterConfigsResource) -> Result<(), Error> {

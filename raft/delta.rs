@@ -86,6 +86,7 @@ impl MetadataDelta {
                 }
             }
             MetadataRecord::ProducerIds(_)
+            | MetadataRecord::ClearElr
             | MetadataRecord::Acl(_)
             | MetadataRecord::RemoveAcl(_)
             | MetadataRecord::MirrorAcl(_)

@@ -32,22 +32,6 @@ pub enum Error {
     /// A cluster id other than ours, or than the one recorded for a mirror.
     #[error("expected cluster id {expected}, but got {actual}")]
     InconsistentClusterId { expected: String, actual: String },
-    /// A broker returns without the disk that held the only complete copy of some partitions.
-    #[error(
-        "broker {broker} comes back without its disk, which alone had every acknowledged record \
-         of {partitions} partitions with other replicas, such as {example}: bring that disk back, \
-         or start the others and let one lead with what it has (kafka-leader-election \
-         --election-type unclean), or delete these topics"
-    )]
-    LostDisk { broker: NodeId, partitions: usize, example: String },
-    /// No other broker can replace this one, which is to be unregistered.
-    #[error(
-        "broker {broker} alone has every acknowledged record of {partitions} partitions with \
-         other replicas, such as {example}: start it until others are in sync, or let one of \
-         them lead with what it has (kafka-leader-election --election-type unclean), or delete \
-         these topics"
-    )]
-    OnlyInSync { broker: NodeId, partitions: usize, example: String },
     /// An invalid registration.
     #[error("{reason}")]
     InvalidRegistration { reason: String },
@@ -202,10 +186,7 @@ impl Error {
             Self::UnknownBroker { .. } => ErrorCode::BrokerIdNotRegistered.code(),
             Self::DuplicateBroker { .. } => ErrorCode::DuplicateBrokerRegistration.code(),
             Self::InconsistentClusterId { .. } => ErrorCode::InconsistentClusterId.code(),
-            Self::InvalidRegistration { .. } | Self::LostDisk { .. } => {
-                ErrorCode::InvalidRegistration.code()
-            }
-            Self::OnlyInSync { .. } => ErrorCode::PolicyViolation.code(),
+            Self::InvalidRegistration { .. } => ErrorCode::InvalidRegistration.code(),
             Self::UnknownTopic { .. } | Self::UnknownPartition { .. } => {
                 ErrorCode::UnknownTopicOrPartition.code()
             }

@@ -14,11 +14,14 @@ use protocol::messages::{
 
 use crate::decision::Decision;
 use crate::error::Error;
-use crate::image::MetadataImage;
-use crate::records::{ClusterCreated, FeatureLevel, MetadataRecord};
+use crate::image::{MIN_ISR, MetadataImage, default_min_isr_record};
+use crate::records::{ClusterCreated, ConfigRecord, FeatureLevel, MetadataRecord, ResourceKind};
 
 /// The feature that gates cluster mirroring.
 pub const MIRROR_VERSION: &str = "mirror.version";
+
+/// The feature that gates eligible leader replicas; see [`MetadataImage::has_elr`].
+const ELR_VERSION: &str = "eligible.leader.replicas.version";
 
 /// The feature that gates the consumer groups of KIP-848.
 const GROUP_VERSION: &str = "group.version";
@@ -36,7 +39,8 @@ const FORMATS_MAX: i16 = 1;
 
 /// Supported features as name, lowest and highest level. The metadata and quorum levels are Kafka
 /// 4.4's.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 6] = [
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 7] = [
+    (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
     (HELIOGRAPH_VERSION, 1, FORMATS_MAX),
     ("kraft.version", 0, 1),
@@ -47,11 +51,11 @@ pub const SUPPORTED_FEATURES: [(&str, i16, i16); 6] = [
 
 /// Features of Kafka 4.4 whose function is not built, so that they stay at level 0. Its tools and
 /// clients may still ask for that level.
-const NOT_BUILT: [&str; 3] =
-    ["eligible.leader.replicas.version", "share.version", "streams.version"];
+const NOT_BUILT: [&str; 2] = ["share.version", "streams.version"];
 
 /// Feature levels of a new cluster.
-const FIRST_LEVELS: [(&str, i16); 6] = [
+const FIRST_LEVELS: [(&str, i16); 7] = [
+    (ELR_VERSION, 1),
     (GROUP_VERSION, 1),
     (HELIOGRAPH_VERSION, FORMATS_MAX),
     ("kraft.version", 1),
@@ -130,6 +134,12 @@ impl MetadataImage {
         self.features.get(name).copied().unwrap_or(0)
     }
 
+    /// Whether replicas that leave an ISR below its minimum stay eligible (KIP-966). That minimum
+    /// then comes from the metadata alone. Otherwise only the last member of an ISR does.
+    pub fn has_elr(&self) -> bool {
+        self.feature_level(ELR_VERSION) > 0
+    }
+
     /// The level of `group.version`: from 1, groups may use the protocol of KIP-848.
     pub fn group_version(&self) -> i16 {
         self.feature_level(GROUP_VERSION)
@@ -153,13 +163,15 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Changes the finalized levels of features: of all in the request, or of none.
+    /// Changes the finalized levels of features: of all in the request, or of none. `min_isr`
+    /// is the controller's `min.insync.replicas`.
     ///
     /// # Errors
     /// A level is not possible, or not now (95); a feature is named twice (42).
     pub fn decide_update_features(
         &self,
         request: &UpdateFeaturesRequest,
+        min_isr: usize,
     ) -> Result<Decision<UpdateFeaturesResponse>, Error> {
         let mut names = BTreeSet::new();
         let mut records = Vec::new();
@@ -176,6 +188,9 @@ impl MetadataImage {
                     name: feature.clone(),
                     level: *level,
                 }));
+                if feature == ELR_VERSION {
+                    records.extend(self.after_elr_version(*level, min_isr));
+                }
             }
         }
         if request.validate_only {
@@ -183,6 +198,30 @@ impl MetadataImage {
         }
         let response = UpdateFeaturesResponse { error_message: None, ..Default::default() };
         Ok(Decision::new(records, response))
+    }
+
+    /// The records that go with a new level of `eligible.leader.replicas.version`. From level 1,
+    /// the default minimum ISR is one for the whole cluster.
+    fn after_elr_version(&self, level: i16, min_isr: usize) -> Vec<MetadataRecord> {
+        if level == 0 {
+            return Vec::from_iter(self.clear_elr());
+        }
+        let of_brokers = self.configs.iter().filter(|(resource, settings)| {
+            resource.kind == ResourceKind::Broker
+                && !resource.name.is_empty()
+                && settings.contains_key(MIN_ISR)
+        });
+        let removals = of_brokers.map(|(resource, _)| {
+            let (name, key) = (resource.name.to_string(), MIN_ISR.to_owned());
+            MetadataRecord::Config(ConfigRecord {
+                resource: resource.kind,
+                name,
+                key,
+                value: None,
+            })
+        });
+        let default = self.default_min_isr().is_none().then(|| default_min_isr_record(min_isr));
+        removals.chain(default).collect()
     }
 
     /// Whether an update changes the feature's level. The error says why it cannot.
@@ -204,7 +243,8 @@ impl MetadataImage {
             return Ok(false);
         }
         match name {
-            GROUP_VERSION | HELIOGRAPH_VERSION | MIRROR_VERSION | TRANSACTION_VERSION
+            ELR_VERSION | GROUP_VERSION | HELIOGRAPH_VERSION | MIRROR_VERSION
+            | TRANSACTION_VERSION
                 if level > current =>
             {
                 self.check_brokers_support(name, level)?
@@ -213,7 +253,7 @@ impl MetadataImage {
                 return Err(format!("Data in the formats of level {current} may exist."));
             }
             MIRROR_VERSION => self.check_unused()?,
-            GROUP_VERSION | TRANSACTION_VERSION => {}
+            ELR_VERSION | GROUP_VERSION | TRANSACTION_VERSION => {}
             _ => return Err(format!("Heliograph works at level {current} only.")),
         }
         Ok(true)

@@ -7,6 +7,7 @@ mod answers;
 mod cluster;
 mod configs;
 mod invariants;
+mod min_isr;
 mod mirrors;
 mod snapshot;
 mod topics;
@@ -14,6 +15,8 @@ mod topics;
 pub use answers::AnswersImage;
 pub use cluster::ClusterImage;
 pub use configs::{ConfigResource, ConfigsImage, ExplicitSettings};
+pub(crate) use min_isr::MIN_ISR;
+pub use min_isr::default_min_isr_record;
 pub use mirrors::{MirrorImage, MirrorsImage};
 pub use topics::{MirrorRole, MirrorTopic, PartitionImage, StopState, TopicImage, TopicsImage};
 
@@ -88,6 +91,7 @@ impl MetadataImage {
             MetadataRecord::RemoveTopic(r) => self.replay_remove_topic(r)?,
             MetadataRecord::Partition(r) => self.replay_partition(r)?,
             MetadataRecord::PartitionChange(r) => self.replay_partition_change(r)?,
+            MetadataRecord::ClearElr => self.replay_clear_elr()?,
             MetadataRecord::Config(r) => self.replay_config(r),
             MetadataRecord::Acl(r) => edit(&mut self.acls, |acls| acls.insert(r)),
             MetadataRecord::RemoveAcl(r) => edit(&mut self.acls, |acls| acls.remove(r)),

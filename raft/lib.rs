@@ -12,7 +12,6 @@ mod delta;
 mod error;
 mod features;
 mod image;
-mod last_stop;
 mod mirror_name;
 mod mirrors;
 mod numbered;
@@ -25,7 +24,7 @@ mod scram;
 mod topics;
 mod working_image;
 
-pub use cluster::{Registered, RegistrationArgs};
+pub use cluster::RegistrationArgs;
 pub use decision::Decision;
 pub use delta::MetadataDelta;
 pub use error::{Error, ReplayError};
@@ -36,9 +35,8 @@ pub use features::{
 pub use image::{
     AnswersImage, ClusterImage, ConfigResource, ConfigsImage, ExplicitSettings, MetadataImage,
     MirrorImage, MirrorRole, MirrorTopic, MirrorsImage, PartitionImage, ProducerIdCursor,
-    StopState, TopicImage, TopicsImage,
+    StopState, TopicImage, TopicsImage, default_min_isr_record,
 };
-pub use last_stop::LastStop;
 pub use mirror_name::MirrorName;
 pub use mirrors::{MirrorEventKind, StartArgs};
 pub use partitions::ELECTIONS_MAX;

@@ -1,17 +1,19 @@
 //! Partitions: elections, the in-sync replicas, leader epochs.
 //!
-//! Owns which replicas lead and are in sync, and every reason for a new leader epoch. Leaders come
-//! from the ISR, unless `unclean.leader.election.enable` allows others.
+//! Owns which replicas lead and are in sync, and every reason for a new leader epoch. The rules of
+//! an election are in `partitions/leadership.rs`.
 
 mod elections;
+mod leadership;
 mod reassignments;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::epochs;
 use protocol::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicIdPartition,
 };
+use protocol::messages::broker_heartbeat_request::ReplicaReport;
 use protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BumpLeaderEpochsRequest,
     BumpLeaderEpochsResponse, alter_partition_request, alter_partition_response,
@@ -20,115 +22,54 @@ use protocol::messages::{
 
 use crate::decision::Decision;
 use crate::error::Error;
-use crate::image::{MetadataImage, PartitionImage, TopicImage};
-use crate::records::{MetadataRecord, PartitionChange, ResourceKind};
+use crate::image::{MetadataImage, PartitionImage};
+use crate::records::{MetadataRecord, PartitionChange, ReplicaFault};
 
 pub use elections::ELECTIONS_MAX;
+pub(crate) use leadership::BrokerStatus;
 
-/// The setting that allows leaders from outside the ISR.
+/// The setting that allows leaders that may lack committed records.
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 
-/// A broker's new status, which its partitions have to follow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BrokerStatus {
-    /// It may lead and join ISRs from now on.
-    Active(NodeId),
-    /// It gives up its leaderships and leaves each ISR that has another member. A sole member
-    /// stays, because only it has every acknowledged record, but it does not lead.
-    Inactive(NodeId),
-}
-
 impl MetadataImage {
-    /// The partition changes that follow from a broker's new status.
-    pub(crate) fn updates_for(&self, status: BrokerStatus) -> Vec<MetadataRecord> {
-        let mut records = Vec::new();
-        for topic in self.topics.iter() {
-            for (partition, image) in &topic.partitions {
-                let change = match status {
-                    BrokerStatus::Active(broker) => self.with_broker(topic, image, broker),
-                    BrokerStatus::Inactive(broker) => self.without_broker(topic, image, broker),
-                };
-                let Some(change) = change.map(|it| image.completing(it)) else { continue };
-                let at = PartitionChange { topic_id: topic.id, partition: *partition, ..change };
-                records.push(MetadataRecord::PartitionChange(at));
-            }
-        }
-        records
-    }
-
-    /// Elects a leader for a leaderless partition, now that `broker` is active.
-    fn with_broker(
+    /// The partition changes that follow from a broker's new status, which `status` gives for each
+    /// of its replicas.
+    pub(crate) fn updates_for(
         &self,
-        topic: &TopicImage,
-        image: &PartitionImage,
         broker: NodeId,
-    ) -> Option<PartitionChange> {
-        if image.leader.is_some() || !image.is_replica(broker) {
-            return None;
-        }
-        let can_lead = |id: NodeId| id == broker || self.cluster.is_active(id);
-        self.elect(topic, image, &image.isr, can_lead)
+        status: impl Fn(TopicIdPartition) -> BrokerStatus,
+    ) -> Vec<MetadataRecord> {
+        let own = self.topics.partitions().filter(|(_, image)| image.is_replica(broker));
+        let changes = own.filter_map(|(at, _)| {
+            self.settle(PartitionChange::new(at.topic_id, at.partition), Some(status(at)))
+        });
+        changes.map(MetadataRecord::PartitionChange).collect()
     }
 
-    /// Takes `broker` out of the partition's ISR and leadership.
-    fn without_broker(
+    /// The partition changes that follow from what a broker reports about its replicas. A report
+    /// about a replica that no longer exists changes nothing.
+    pub(crate) fn updates_for_reports(
         &self,
-        topic: &TopicImage,
-        image: &PartitionImage,
         broker: NodeId,
-    ) -> Option<PartitionChange> {
-        if !image.is_in_sync(broker) && image.leader != Some(broker) {
-            return None;
-        }
-        let others: Vec<NodeId> = image.isr.iter().copied().filter(|id| *id != broker).collect();
-        let isr = if others.is_empty() { image.isr.clone() } else { others };
-        let can_lead = |id: NodeId| id != broker && self.cluster.is_active(id);
-        let mut change = if image.leader == Some(broker) || image.leader.is_none() {
-            self.elect(topic, image, &isr, can_lead).unwrap_or_else(empty_change)
-        } else {
-            empty_change()
-        };
-        if change.isr.is_none() && isr != image.isr {
-            change.isr = Some(isr);
-        }
-        (!change.is_empty()).then_some(change)
-    }
-
-    /// Elects the first ISR member that can lead; otherwise an unclean leader, if the topic allows
-    /// it; otherwise none, and keeps the ISR. Returns `None` if the leader stays the same.
-    fn elect(
-        &self,
-        topic: &TopicImage,
-        image: &PartitionImage,
-        isr: &[NodeId],
-        can_lead: impl Fn(NodeId) -> bool,
-    ) -> Option<PartitionChange> {
-        let eligible = || image.replicas.iter().copied().filter(|id| can_lead(*id));
-        let mut change = empty_change();
-        if let Some(leader) = eligible().find(|id| isr.contains(id)) {
-            change.leader = Some(Some(leader));
-        } else if let Some(leader) = eligible().next().filter(|_| self.unclean_allowed(topic)) {
-            change.leader = Some(Some(leader));
-            change.isr = Some(vec![leader]);
-        } else {
-            change.leader = Some(None);
-        }
-        if change.leader == Some(image.leader) { None } else { Some(change) }
-    }
-
-    fn unclean_allowed(&self, topic: &TopicImage) -> bool {
-        let topic = self.configs.get(ResourceKind::Topic, &topic.name, UNCLEAN_ELECTION);
-        let set = topic.or_else(|| self.configs.get(ResourceKind::Broker, "", UNCLEAN_ELECTION));
-        set.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        reports: &[ReplicaReport],
+    ) -> Vec<MetadataRecord> {
+        let latest = BTreeMap::from_iter(reports.iter().map(|report| {
+            let partition = PartitionIndex(report.partition_index);
+            let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
+            (at, ReplicaFault::from_code(report.fault))
+        }));
+        let changes = latest.into_iter().filter_map(|(at, fault)| {
+            let image = self.topics.partition(at).filter(|it| it.fault_of(broker) != fault)?;
+            let mut eligibility = image.eligibility.clone();
+            eligibility.faults.retain(|(id, _)| *id != broker);
+            eligibility.faults.extend(fault.map(|fault| (broker, fault)));
+            let unchanged = PartitionChange::new(at.topic_id, at.partition);
+            self.settle(PartitionChange { eligibility: Some(eligibility), ..unchanged }, None)
+        });
+        changes.map(MetadataRecord::PartitionChange).collect()
     }
 
     /// Changes ISRs at the request of their leaders (KIP-497, KIP-841, KIP-903).
-    ///
-    /// A leader that requests an ISR without itself resigns: its replica is offline, but its
-    /// broker is alive. Kafka refuses such a request, and its brokers never send one. It means for
-    /// a single partition what a lost directory (KIP-858) means in Kafka, and the usual checks of
-    /// leader and partition epochs protect it. If no other member can lead, the replica requests
-    /// the unchanged ISR once it runs again, and leads.
     ///
     /// # Errors
     /// The broker is not registered, or has another epoch. Errors of single partitions are in the
@@ -189,23 +130,9 @@ impl MetadataImage {
             .ok_or_else(|| Error::UnknownPartition { topic: topic.name.clone(), partition })?;
         check_leader(image, broker, requested)?;
         let isr = self.checked_isr(image, broker, requested)?;
-        let change = if image.leader.is_none() {
-            if isr != image.isr {
-                let reason = format!("only a leader changes the ISR, which is {:?}", image.isr);
-                return Err(Error::InvalidRequest { reason });
-            }
-            let elected = self.elect(topic, image, &isr, |id| id == broker);
-            elected.map(|change| PartitionChange { topic_id, partition, ..change })
-        } else if isr.contains(&broker) {
-            (isr != image.isr).then(|| PartitionChange {
-                isr: Some(isr),
-                ..PartitionChange::new(topic_id, partition)
-            })
-        } else {
-            let resigned = self.without_broker(topic, image, broker);
-            resigned.map(|change| PartitionChange { topic_id, partition, ..change })
-        };
-        Ok((image, change.map(|change| image.completing(change))))
+        let wanted =
+            PartitionChange { isr: Some(isr), ..PartitionChange::new(topic_id, partition) };
+        Ok((image, self.settle(wanted, None)))
     }
 
     fn checked_isr(
@@ -229,20 +156,18 @@ impl MetadataImage {
                 format!("the ISR {isr:?} does not lie within the replicas {:?}", image.replicas);
             return Err(Error::InvalidRequest { reason });
         }
-        let resigned = image.isr.iter().filter(|id| **id != leader);
-        if !isr.contains(&leader) && !isr.iter().eq(resigned) {
-            let reason = format!(
-                "the ISR {isr:?} lacks its leader {leader}, but is not the rest of {:?}",
-                image.isr
-            );
+        if !isr.contains(&leader) {
+            let reason = format!("the ISR {isr:?} lacks its leader {leader}");
             return Err(Error::InvalidRequest { reason });
         }
         // A stale leader must not bring back a broker that was fenced or has registered again
-        // since.
-        let ineligible = with_epochs.iter().filter(|(id, epoch)| {
-            self.cluster.broker(*id).is_none_or(|known| {
-                !known.is_active() || (*epoch != BrokerEpoch::NONE && known.epoch != *epoch)
-            })
+        // since. A member that lost anything was removed, which changed the partition epoch.
+        let joining = with_epochs.iter().filter(|(id, _)| !image.is_in_sync(*id));
+        let ineligible = joining.filter(|(id, epoch)| {
+            !image.may_join_isr(*id)
+                || self.cluster.broker(*id).is_none_or(|known| {
+                    !known.is_active() || (*epoch != BrokerEpoch::NONE && known.epoch != *epoch)
+                })
         });
         let replicas: Vec<NodeId> = ineligible.map(|(id, _)| *id).collect();
         if !replicas.is_empty() {
@@ -312,11 +237,6 @@ impl MetadataImage {
     }
 }
 
-/// An empty change, of no partition yet.
-fn empty_change() -> PartitionChange {
-    PartitionChange::new(TopicId::ZERO, PartitionIndex(0))
-}
-
 fn check_leader(
     image: &PartitionImage,
     broker: NodeId,
@@ -335,8 +255,7 @@ fn check_leader(
     if leader_epoch < current {
         return Err(Error::FencedLeaderEpoch { request: leader_epoch, current });
     }
-    let returns = image.leader.is_none() && image.is_in_sync(broker);
-    if image.leader != Some(broker) && !returns {
+    if image.leader != Some(broker) {
         let reason =
             format!("broker {broker} sent the request, but the leader is {}", image.leader_id());
         return Err(Error::InvalidRequest { reason });

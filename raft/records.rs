@@ -8,7 +8,10 @@
 //! number instead, add its bytes to the golden file, and write it only from a new level of
 //! `heliograph.version` on.
 
+mod eligibility;
 mod numbers;
+
+pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault};
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -48,6 +51,8 @@ pub enum MetadataRecord {
     Partition(PartitionRecord),
     /// Replicas, ISR, leader or epoch of a partition changed.
     PartitionChange(PartitionChange),
+    /// A minimum ISR may have fallen: partitions that reach theirs have no eligible replicas.
+    ClearElr,
     /// A configuration key of a resource was set or removed.
     Config(ConfigRecord),
     /// An ACL was created.
@@ -119,7 +124,7 @@ pub struct FeatureLevel {
 pub struct BrokerRegistration {
     /// The broker's node id.
     pub id: NodeId,
-    /// The metadata directory the broker runs on; it identifies the broker.
+    /// The log directory the broker runs on; it identifies the broker.
     pub directory_id: DirectoryId,
     /// The process incarnation: a new one at each start.
     pub incarnation_id: Uuid,
@@ -222,9 +227,11 @@ pub struct PartitionRecord {
     pub partition: PartitionIndex,
     /// The brokers that hold a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
-    /// The replicas in sync, never empty.
+    /// The replicas in sync.
     pub isr: Vec<NodeId>,
-    /// The leader; `None` while no member of the ISR can lead.
+    /// Which other replicas may lead.
+    pub eligibility: Eligibility,
+    /// The leader; `None` while no replica can lead.
     pub leader: Option<NodeId>,
     /// Grows with every change of leader.
     pub leader_epoch: LeaderEpoch,
@@ -258,6 +265,8 @@ pub struct PartitionChange {
     pub replicas: Option<Vec<NodeId>>,
     /// The new ISR.
     pub isr: Option<Vec<NodeId>>,
+    /// Which other replicas may lead from now on.
+    pub eligibility: Option<Eligibility>,
     /// The new leader, or none; set also for the same leader under a new epoch.
     pub leader: Option<Option<NodeId>>,
     /// The new leader epoch must be above this.
@@ -274,6 +283,7 @@ impl PartitionChange {
             partition,
             replicas: None,
             isr: None,
+            eligibility: None,
             leader: None,
             min_leader_epoch: None,
             reassignment: None,
@@ -284,6 +294,7 @@ impl PartitionChange {
     pub fn is_empty(&self) -> bool {
         self.replicas.is_none()
             && self.isr.is_none()
+            && self.eligibility.is_none()
             && self.leader.is_none()
             && self.min_leader_epoch.is_none()
             && self.reassignment.is_none()

@@ -119,7 +119,7 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
     let mirror = ["m", "n"][usize::from(number % 2)];
     let broker = 1 + broker % 4;
     let other = 1 + number % 4;
-    match kind % 25 {
+    match kind % 29 {
         0 | 1 => format!("register {broker} dir={broker} incarnation={epoch} epoch={epoch}"),
         2..=4 => format!("heartbeat {broker}"),
         5 => format!("heartbeat {broker} shutdown"),
@@ -138,9 +138,17 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
         17 => format!("unregister {broker}"),
         18 => format!("heartbeat {broker} fence"),
         19 => "leaderless".to_owned(),
-        20 => format!("reassign {name} 0:{broker}"),
-        21 | 22 => format!("reassign {name} 0:{broker},{other} 1:{other}"),
-        23 => format!("reassign {name} 0:cancel 1:cancel"),
+        20 => format!(
+            "register {broker} dir={other} incarnation={epoch} epoch={epoch} complete=a,b,{name}"
+        ),
+        21 | 22 => {
+            let fault = ["healthy", "offline", "incomplete", "damaged"][usize::from(number % 4)];
+            format!("heartbeat {broker} report={name}:{fault}")
+        }
+        23 => format!("alter topic {name} set:min.insync.replicas={other}"),
+        24 => format!("reassign {name} 0:{broker}"),
+        25 | 26 => format!("reassign {name} 0:{broker},{other} 1:{other}"),
+        27 => format!("reassign {name} 0:cancel 1:cancel"),
         _ => {
             let on = number.is_multiple_of(2);
             format!("alter topic {name} set:unclean.leader.election.enable={on}")
@@ -148,12 +156,12 @@ fn random_command(kind: u8, broker: u8, topic: u8, number: u8, step: usize) -> S
     }
 }
 
-/// A leader's change of its ISR: with `resigns`, it leaves.
-fn random_isr_change(script: &Script, name: &str, resigns: bool) -> Option<String> {
+/// A leader's change of its ISR: to all replicas, or to itself alone.
+fn random_isr_change(script: &Script, name: &str, expands: bool) -> Option<String> {
     let topic = script.image.topics.by_name(name)?;
     let partition = topic.partitions.values().next()?;
     let leader = partition.leader?;
-    let isr = partition.isr.iter().filter(|id| !resigns || **id != leader);
+    let isr = partition.replicas.iter().filter(|id| expands || **id == leader);
     let isr: Vec<String> = isr.map(ToString::to_string).collect();
     Some(format!("isr {name} 0 by={leader} isr={}", isr.join(",")))
 }
@@ -169,7 +177,7 @@ proptest::proptest! {
     ) {
         let mut script = Script::new();
         for line in ["boot", "brokers 1 2 3", "mirror m bootstrap.servers=h:1",
-            "mirror n bootstrap.servers=i:1"]
+            "mirror n bootstrap.servers=i:1", "alter broker default set:min.insync.replicas=2"]
         {
             commands::run(&mut script, line);
         }

@@ -161,6 +161,7 @@ pub(crate) fn partition_records(
             partition,
             replicas: assignment.replicas.clone(),
             isr: assignment.isr.clone(),
+            eligibility: crate::Eligibility::default(),
             leader: assignment.isr.first().copied(),
             leader_epoch: LeaderEpoch(0),
             partition_epoch: PartitionEpoch(0),

@@ -127,6 +127,7 @@ mod tests {
         assert_eq!(
             names(4),
             [
+                "eligible.leader.replicas.version",
                 "group.version",
                 "heliograph.version",
                 "kraft.version",

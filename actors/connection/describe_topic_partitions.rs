@@ -99,6 +99,10 @@ fn page(
     let partitions = topic.partitions.iter().filter(|(index, _)| index.0 >= first).take(limit);
     let partitions = partitions.map(|(index, partition)| {
         let described = view.partition(*index, partition);
+        let eligibility = &partition.eligibility;
+        // As in Kafka, clients see only the last leader, and only while there is no other.
+        let last_leader =
+            eligibility.last_known_elr.first().filter(|_| partition.leader.is_none());
         DescribeTopicPartitionsResponsePartition {
             error_code: described.error.code(),
             partition_index: described.index,
@@ -106,9 +110,8 @@ fn page(
             leader_epoch: described.leader_epoch,
             replica_nodes: described.replicas,
             isr_nodes: described.isr,
-            // Eligible leader replicas (KIP-966) are not tracked: that feature is at level 0.
-            eligible_leader_replicas: Some(Vec::new()),
-            last_known_elr: Some(Vec::new()),
+            eligible_leader_replicas: Some(eligibility.elr.iter().map(|id| id.0).collect()),
+            last_known_elr: Some(Vec::from_iter(last_leader.map(|known| known.broker.0))),
             offline_replicas: described.offline,
         }
     });
@@ -172,6 +175,7 @@ mod tests {
                     partition: PartitionIndex(partition),
                     replicas: vec![NodeId(1)],
                     isr: vec![NodeId(1)],
+                    eligibility: raft::Eligibility::default(),
                     leader: Some(NodeId(1)),
                     leader_epoch: LeaderEpoch(0),
                     partition_epoch: PartitionEpoch(0),

@@ -98,7 +98,10 @@ impl<'a> ListenerView<'a> {
             (Some(down), None) if self.is_up(down) => ErrorCode::ListenerNotFound,
             (_, None) => ErrorCode::LeaderNotAvailable,
         };
-        let offline = partition.replicas.iter().filter(|replica| self.reach(**replica).is_none());
+        let offline = partition.replicas.iter().filter(|replica| {
+            self.reach(**replica).is_none()
+                || partition.fault_of(**replica) == Some(raft::ReplicaFault::Offline)
+        });
         VisiblePartition {
             error,
             index: index.0,

@@ -45,6 +45,7 @@ fn partition(leader: Option<i32>) -> PartitionImage {
     PartitionImage {
         replicas: all.clone(),
         isr: all,
+        eligibility: raft::Eligibility::default(),
         leader: leader.map(NodeId),
         leader_epoch: LeaderEpoch(5),
         partition_epoch: PartitionEpoch(6),

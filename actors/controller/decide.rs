@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use config::BrokerConfig;
+use config::{BrokerConfig, DynamicConfig};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, Response};
-use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, TimestampMs, TopicId, TopicName};
+use protocol::ids::{
+    BrokerEpoch, DirectoryId, NodeId, TimestampMs, TopicId, TopicIdPartition, TopicName,
+};
 use protocol::messages::forward_request::TopicConfigs;
 use protocol::messages::{
     BrokerRegistrationRequest, BrokerRegistrationResponse, ForwardRequest, ForwardResponse,
@@ -187,7 +189,9 @@ fn decide_request(
             Decision::unchanged(image.list_reassignments(request).into())
         }
         Request::UnregisterBroker(request) => answer(key, image.decide_unregister_broker(request)),
-        Request::UpdateFeatures(request) => answer(key, image.decide_update_features(request)),
+        Request::UpdateFeatures(request) => {
+            answer(key, image.decide_update_features(request, own_min_isr(&inputs.config)))
+        }
         Request::CreateMirror(request) => {
             let (topic, seed) = (mirror_state_topic(&inputs.config, forward), inputs.seed);
             let topic_id = inputs.topic_ids.first().copied().unwrap_or(TopicId::ZERO);
@@ -220,7 +224,12 @@ fn decide_request(
     })
 }
 
-/// The id of the metadata directory of a registering broker.
+/// The `min.insync.replicas` in a controller's file, which becomes the cluster's default.
+pub fn own_min_isr(config: &BrokerConfig) -> usize {
+    DynamicConfig::at_start(config).topic_defaults.min_insync_replicas
+}
+
+/// The id of the log directory of a registering broker.
 pub fn directory_of(registration: &BrokerRegistrationRequest) -> DirectoryId {
     DirectoryId(registration.log_dirs.first().copied().unwrap_or_default())
 }
@@ -239,15 +248,26 @@ fn register(
         // The response only has room for a code.
         tracing::warn!(%error, "a registration was refused");
     })?;
-    let alone = registered.response.sole_member_after_unclean_stop.len();
-    if alone > 0 {
+    let partitions = registered.records.iter().filter(|it| leaves_no_eligible(image, it)).count();
+    if partitions > 0 {
         tracing::warn!(
             broker = request.broker_id,
-            partitions = alone,
-            "stopped uncleanly as the only in-sync replica: it leads with what it has"
+            partitions,
+            "the last eligible replica may have lost records. The last leader continues with what \
+             it has. If its disk is gone, bring that back, or let another replica lead: \
+             kafka-leader-election --election-type unclean"
         );
     }
-    Ok(registered.map(|registered| registered.response))
+    Ok(registered)
+}
+
+/// Whether a record leaves a partition with an empty ISR and an empty ELR.
+fn leaves_no_eligible(image: &MetadataImage, record: &MetadataRecord) -> bool {
+    let MetadataRecord::PartitionChange(change) = record else { return false };
+    let at = TopicIdPartition { topic_id: change.topic_id, partition: change.partition };
+    let isr = change.isr.as_ref().or(image.topics.partition(at).map(|known| &known.isr));
+    isr.is_some_and(Vec::is_empty)
+        && change.eligibility.as_ref().is_some_and(|it| it.elr.is_empty())
 }
 
 /// Converts a decision or a refusal to a response.

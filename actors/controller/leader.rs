@@ -12,12 +12,11 @@ use protocol::api::{Request, Response};
 use protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use raft::consensus::{self, Consensus, LogIndex, ProposeError};
-use raft::{BrokerRegistration, Decision, ELECTIONS_MAX, MetadataRecord, WorkingImage};
+use raft::{Decision, ELECTIONS_MAX, MetadataRecord, WorkingImage};
 use tokio::time::Instant;
 
 use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
-use super::returning::Returning;
 use super::sessions::Sessions;
 use crate::children::NotReady;
 use crate::error::{Error, Refusal};
@@ -113,8 +112,6 @@ pub struct ControllerLeaderState {
     committed: u64,
     sessions: Sessions,
     mutation_quotas: MutationQuotas,
-    /// Registrations on hold until it is known which other brokers are alive.
-    returning: Returning<(IncomingRequest, Reply)>,
     /// When automatic leader elections were last considered.
     balanced_at: Instant,
     /// Whether none was needed then and nothing has changed since.
@@ -154,6 +151,7 @@ impl Actor for ControllerLeader {
             let chosen = host.identity.cluster_id.clone();
             let cluster_id = chosen.unwrap_or_else(|| random_cluster_id(&host.entropy));
             let mut records = raft::bootstrap_records(&cluster_id, host.entropy.next_uuid());
+            records.push(raft::default_min_isr_record(decide::own_min_isr(&host.config)));
             records.extend(host.identity.initial_users.records());
             consensus.propose_in_term(term, records).await.map_err(not_elected)?;
             tracing::info!(cluster_id, "created a new cluster");
@@ -175,7 +173,6 @@ impl Actor for ControllerLeader {
             proposed: 0,
             committed: 0,
             sessions,
-            returning: Returning::default(),
             balanced_at: now,
             balanced: false,
             last_broker_epoch: newest.unwrap_or(BrokerEpoch(-1)),
@@ -213,23 +210,7 @@ impl ControllerLeaderState {
             }
         };
         self.record_heartbeat(incoming.request());
-        if let Request::BrokerRegistration(registration) = incoming.request() {
-            let broker = NodeId(registration.broker_id);
-            let directory_id = decide::directory_of(registration);
-            let stop = self.working.image().last_stop(registration, directory_id);
-            tracing::debug!(%broker, ?stop, "a broker asks to register");
-            self.returning.add(broker, directory_id, stop, (incoming, reply));
-        } else {
-            self.process(&incoming, reply)?;
-        }
-        self.register_returning()
-    }
-
-    /// Decides on the registrations that no longer have to wait.
-    fn register_returning(&mut self) -> Result<(), ActorProcessingErr> {
-        let (cluster, sessions) = (&self.working.image().cluster, &self.sessions);
-        let ready = self.returning.take_ready(cluster, |broker| sessions.is_live(broker));
-        ready.into_iter().try_for_each(|(incoming, reply)| self.process(&incoming, reply))
+        self.process(&incoming, reply)
     }
 
     fn process(
@@ -384,12 +365,9 @@ impl ControllerLeaderState {
         let session = self.host.config.timing.broker_session;
         for (id, epoch) in self.sessions.expired(Instant::now()) {
             let image = self.working.image();
-            // One that is back registers instead: it must not leave the ISRs before the others.
-            let away = |broker: &BrokerRegistration| !broker.fenced && !self.returning.has(broker);
-            if !image.cluster.broker(id).is_some_and(|broker| away(broker)) {
-                continue;
+            if image.cluster.broker(id).is_some_and(|broker| !broker.fenced) {
+                tracing::info!(broker = %id, after = ?session, "unfenced → fenced: no heartbeat");
             }
-            tracing::info!(broker = %id, after = ?session, "unfenced → fenced: no heartbeat");
             match image.decide_fence_broker(id, epoch) {
                 Ok(decision) => {
                     self.propose(decision.records, None)?;
@@ -397,7 +375,6 @@ impl ControllerLeaderState {
                 Err(error) => tracing::debug!(broker = %id, %error, "the broker was not fenced"),
             }
         }
-        self.register_returning()?;
         self.balance()
     }
 

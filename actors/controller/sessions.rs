@@ -14,6 +14,8 @@ struct Session {
     last_heartbeat: Instant,
     /// Whether the broker has sent this controller a heartbeat, and so may lead partitions.
     live: bool,
+    /// Whether its expiry has been reported.
+    expired: bool,
 }
 
 /// All sessions of one controller.
@@ -31,22 +33,23 @@ impl Sessions {
         brokers: impl IntoIterator<Item = (NodeId, BrokerEpoch)>,
         now: Instant,
     ) -> Sessions {
-        let sessions = brokers
-            .into_iter()
-            .map(|(id, epoch)| (id, Session { epoch, last_heartbeat: now, live: false }));
+        let sessions = brokers.into_iter().map(|(id, epoch)| {
+            (id, Session { epoch, last_heartbeat: now, live: false, expired: false })
+        });
         Sessions { length, brokers: sessions.collect(), checked_at: now }
     }
 
     /// Starts a session.
     pub fn register(&mut self, broker: NodeId, epoch: BrokerEpoch, now: Instant) {
-        self.brokers.insert(broker, Session { epoch, last_heartbeat: now, live: false });
+        self.brokers
+            .insert(broker, Session { epoch, last_heartbeat: now, live: false, expired: false });
     }
 
     /// Renews the session of a broker, if the heartbeat has its registered epoch.
     pub fn on_heartbeat(&mut self, broker: NodeId, epoch: BrokerEpoch, now: Instant) {
         let session = self.brokers.get_mut(&broker).filter(|session| session.epoch == epoch);
         if let Some(session) = session {
-            (session.last_heartbeat, session.live) = (now, true);
+            (session.last_heartbeat, session.live, session.expired) = (now, true, false);
         }
     }
 
@@ -60,16 +63,20 @@ impl Sessions {
         self.brokers.get(&broker).is_some_and(|session| now - session.last_heartbeat < self.length)
     }
 
-    /// The brokers whose sessions have expired; to be called several times per session. After a
-    /// longer gap no session counts as expired: heartbeats may still be queued.
+    /// The brokers whose sessions have expired since the last call; to be called several times per
+    /// session. After a longer gap no session counts as expired: heartbeats may still be queued.
     pub fn expired(&mut self, now: Instant) -> Vec<(NodeId, BrokerEpoch)> {
         let paused = now - self.checked_at > self.length / 2;
         self.checked_at = now;
         if paused {
             self.brokers.values_mut().for_each(|session| session.last_heartbeat = now);
         }
-        let over = self.brokers.iter().filter(|(_, one)| now - one.last_heartbeat >= self.length);
-        over.map(|(id, session)| (*id, session.epoch)).collect()
+        let over = self.brokers.iter_mut().filter_map(|(id, session)| {
+            let is_new = !session.expired && now - session.last_heartbeat >= self.length;
+            session.expired |= is_new;
+            is_new.then_some((*id, session.epoch))
+        });
+        over.collect()
     }
 }
 
@@ -90,6 +97,7 @@ mod tests {
             assert_eq!(sessions.expired(start + ms(at)), []);
         }
         assert_eq!(sessions.expired(start + ms(1_000)), [B]);
+        assert_eq!(sessions.expired(start + ms(1_000)), [], "it is reported once");
         assert!(sessions.is_alive(A.0, start + ms(1_000)));
         assert!(!sessions.is_alive(B.0, start + ms(1_000)));
     }

@@ -141,6 +141,7 @@ mod tests {
                 partition: PartitionIndex(index),
                 replicas: vec![NodeId(1)],
                 isr: vec![NodeId(1)],
+                eligibility: raft::Eligibility::default(),
                 leader: None,
                 leader_epoch: LeaderEpoch(0),
                 partition_epoch: PartitionEpoch(0),

@@ -75,6 +75,7 @@ impl PartitionState {
         let is_at_the_end = append.batches.is_empty()
             && append.newer_epochs.iter().all(|epoch| epoch.start <= append.fetched_from);
         let rises = append.log_start > view.log_start();
+        let myself = self.myself.clone();
         let finish = move |view: &ReadView| {
             let end = view.log_end();
             view.advance_high_watermark(incarnation, leader_high_watermark.min(end));
@@ -82,6 +83,8 @@ impl PartitionState {
             let has_what_it_had = |loss: Loss| is_at_the_end || loss.log_end <= end;
             if end >= leader_high_watermark && view.loss().is_some_and(has_what_it_had) {
                 view.clear_loss();
+                // Has the actor withdraw its report.
+                tell(&myself, PartitionMsg::ImageChanged);
             }
             FollowerPosition::of(view)
         };

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
-use raft::PartitionImage;
 use tokio::sync::mpsc;
 
 /// The ISR that one partition requests.
@@ -21,24 +20,6 @@ pub struct IsrChange {
     pub partition_epoch: PartitionEpoch,
     /// The requested ISR, with the members' broker epochs.
     pub isr: Vec<(NodeId, BrokerEpoch)>,
-}
-
-impl IsrChange {
-    /// The change that keeps only those members of a registered ISR that `keeps` selects.
-    pub fn of_registration(
-        id: TopicIdPartition,
-        registration: &PartitionImage,
-        keeps: impl Fn(NodeId) -> bool,
-    ) -> IsrChange {
-        let members = registration.isr.iter().copied().filter(|member| keeps(*member));
-        IsrChange {
-            partition: id,
-            leader_epoch: registration.leader_epoch,
-            partition_epoch: registration.partition_epoch,
-            // The partition's epoch guards against members that registered again since.
-            isr: members.map(|member| (member, BrokerEpoch::NONE)).collect(),
-        }
-    }
 }
 
 /// Why an ISR was not changed.

@@ -9,9 +9,7 @@ use crate::host::Host;
 /// The effective `min.insync.replicas` of a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MinIsr {
-    /// The topic's setting, capped by the number of replicas as in Kafka. A failover must work
-    /// with one replica left, so it is 1 for `__mirror_state`, and for a mirror partition until it
-    /// is STOPPED.
+    /// See [`MetadataImage::min_isr`].
     pub replicas: usize,
     /// Records below were committed before a failover raised the minimum. They stay readable under
     /// a leader that starts with an older high watermark, however small its ISR is.
@@ -26,12 +24,13 @@ impl MinIsr {
     pub fn of(host: &Host, image: &MetadataImage, id: TopicIdPartition) -> MinIsr {
         let found = image.topics.by_id(id.topic_id).zip(image.topics.partition(id));
         let Some((topic, partition)) = found else { return MinIsr::ONE };
-        if &*topic.name == raft::MIRROR_STATE || topic.mirror_role(partition).is_read_only() {
-            return MinIsr::ONE;
-        }
-        let configured = host.settings().topic(&topic.name).min_insync_replicas;
+        let replicas = if image.has_elr() {
+            image.min_isr(topic, partition)
+        } else {
+            topic.cap_min_isr(partition, host.settings().topic(&topic.name).min_insync_replicas)
+        };
         MinIsr {
-            replicas: configured.min(partition.replication_factor()),
+            replicas,
             applies_from: partition.stop.last().map_or(Offset::ZERO, |stop| stop.log_end),
         }
     }

@@ -4,12 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use protocol::ids::{LeaderEpoch, NodeId, PartitionEpoch, TopicIdPartition};
-use raft::{MetadataImage, MirrorRole, PartitionImage};
-use storage::{Loss, Serving, ServingRole};
-use tokio::time::Instant;
+use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use raft::{MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
+use storage::{Serving, ServingRole};
 
-use super::isr_change::{IsrChange, IsrUnchanged};
 use super::leader::LeaderState;
 use super::min_isr::MinIsr;
 use super::{PartitionMsg, PartitionState, Role};
@@ -19,6 +17,7 @@ impl PartitionState {
     /// Compares this replica with the image, and takes the role that the image assigns to it.
     pub(super) fn on_image_changed(&mut self) {
         self.configure_log();
+        self.report_fault();
         let image = self.host.image();
         let id = self.shared.id();
         let Some(registration) = image.topics.partition(id) else {
@@ -26,6 +25,17 @@ impl PartitionState {
             return;
         };
         let me = self.host.node_id();
+        if registration.leader.is_none()
+            && let Some(loss) = self.lease.view.loss()
+        {
+            tracing::error!(
+                partition = %self.lease.id, reason = %loss.reason,
+                "not leading: the log lost records, and no other replica has taken over. If none \
+                 returns, stop the node and restore the file from a backup, or give up the \
+                 records: start an unclean election of another replica, or remove \
+                 lost-records-checkpoint, which lists the logs that lack some"
+            );
+        }
         if registration.leader == Some(me) {
             if self.leading_epoch().is_none() && self.is_being_cut() {
                 // The end of the cut has this called again.
@@ -35,14 +45,14 @@ impl PartitionState {
             // replica here is in sync.
             let mirrors =
                 image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only());
-            match self.lease.view.loss() {
-                Some(loss)
-                    if self.leading_epoch().is_none()
-                        && !(mirrors && registration.isr == [me]) =>
-                {
-                    self.decline(registration, &loss);
-                }
-                Some(_) | None => self.lead(&image, id, registration, me),
+            let may_lead = self.lease.view.loss().is_none()
+                || self.leading_epoch().is_some()
+                || (mirrors && registration.isr == [me]);
+            if may_lead {
+                self.lead(&image, id, registration, me);
+            } else {
+                // Nobody may copy this log. The report has the controller elect another leader.
+                self.become_idle();
             }
         } else if registration.replicas.contains(&me) {
             self.follow(registration.leader_epoch);
@@ -121,71 +131,31 @@ impl PartitionState {
                 "failed over before the lost records were copied again"
             );
             view.clear_loss();
+            self.report_fault();
         }
     }
 
-    /// Returns the leadership before anyone copies a log that lost records. Without another member
-    /// of the ISR the partition has no leader until the operator restores the records or gives
-    /// them up.
-    fn decline(&mut self, registration: &PartitionImage, loss: &Loss) {
-        self.become_idle();
-        if !self.resignation.is_due(registration.partition_epoch) {
-            return;
-        }
-        tracing::error!(
-            partition = %self.lease.id, reason = %loss.reason,
-            "not leading: the log lost records. Another in-sync replica takes over. If there is \
-             none, stop the node and restore the file from a backup, or give up the records: \
-             start an unclean election of another replica, or remove lost-records-checkpoint, \
-             which lists the logs that lack some"
-        );
-        self.leave_isr(registration);
+    /// What is wrong with this replica.
+    fn fault(&self) -> Option<ReplicaFault> {
+        let incomplete = self.lease.view.loss().map(|_| ReplicaFault::Incomplete);
+        incomplete.or(self.is_damaged.then_some(ReplicaFault::Damaged))
     }
 
-    fn leave_isr(&mut self, registration: &PartitionImage) {
-        let me = self.host.node_id();
-        let id = self.shared.id();
-        let change = IsrChange::of_registration(id, registration, |member| member != me);
-        self.isr_changes.request(change);
+    /// Tells the controller what is wrong with this replica, unless the image shows it already.
+    pub(super) fn report_fault(&self) {
+        self.host.replica_reports.set(&self.host.image(), self.shared.id(), self.fault());
     }
 
-    /// Returns the leadership of a log that a coordinator cannot load, if another replica is in
-    /// sync.
+    /// Reports a log that a coordinator cannot load.
     pub(super) fn on_unreadable(&mut self, leader_epoch: LeaderEpoch, reason: &str) {
-        let image = self.host.image();
-        if let Some(registration) = image.topics.partition(self.shared.id())
-            && self.leading_epoch() == Some(leader_epoch)
-            && registration.isr.len() > 1
-            && self.hand_overs.is_due(Instant::now())
-        {
+        if self.leading_epoch() == Some(leader_epoch) && !self.is_damaged {
             tracing::error!(
                 partition = %self.lease.id, reason,
-                "not leading: a batch of the log is damaged, and another in-sync replica takes \
-                 over. Stop this node and remove the log's folder, so that it is copied again"
+                "a batch of the log is damaged: a healthy replica takes over once one is in sync. \
+                 Then stop this node and remove the log's folder, so that it is copied again"
             );
-            self.become_idle();
-            if self.resignation.is_due(registration.partition_epoch) {
-                self.leave_isr(registration);
-            }
-        }
-    }
-
-    /// Declines again if the controller still, or again, has this replica lead.
-    pub(super) fn retry_decline(&mut self) {
-        if self.resignation.on_tick() && matches!(self.role, Role::Idle) {
-            self.on_image_changed();
-        }
-    }
-
-    /// The controller did not take the leadership back, or its response was lost.
-    pub(super) fn on_resignation_failed(
-        &mut self,
-        registration: PartitionEpoch,
-        why: &IsrUnchanged,
-    ) {
-        self.resignation.on_failed(registration, why);
-        if matches!(self.role, Role::Idle) {
-            self.on_image_changed();
+            self.is_damaged = true;
+            self.report_fault();
         }
     }
 

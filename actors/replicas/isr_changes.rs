@@ -1,6 +1,6 @@
 //! Sends ISR changes to the controller: gathers them from all partitions of the node, and sends
-//! one AlterPartition request at a time. It decides nothing: partitions request the changes (for
-//! an offline one, its supervisor does), and the controller decides.
+//! one AlterPartition request at a time. It decides nothing: partitions request the changes, and
+//! the controller decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,6 @@ use protocol::messages::AlterPartitionRequest;
 use protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use tokio::sync::mpsc;
 
-use super::ReplicasHandle;
 use crate::controller_client;
 use crate::error::Error;
 use crate::host::Host;
@@ -32,23 +31,13 @@ const DEADLINE: Duration = Duration::from_secs(5);
 pub type SharedQueue = Arc<tokio::sync::Mutex<mpsc::UnboundedReceiver<(u64, IsrChange)>>>;
 
 /// Starts the task that sends changes until the node ends or the returned guard is dropped.
-pub(super) fn spawn(
-    host: Arc<Host>,
-    partitions: Partitions,
-    replicas: ReplicasHandle,
-    changes: SharedQueue,
-) -> AbortOnDrop {
+pub(super) fn spawn(host: Arc<Host>, partitions: Partitions, changes: SharedQueue) -> AbortOnDrop {
     let runtimes = host.runtimes.clone();
-    AbortOnDrop::new(runtimes.spawn_data(run(host, partitions, replicas, changes)))
+    AbortOnDrop::new(runtimes.spawn_data(run(host, partitions, changes)))
 }
 
 /// One request is in flight at a time; the changes that arrive meanwhile go into the next.
-async fn run(
-    host: Arc<Host>,
-    partitions: Partitions,
-    replicas: ReplicasHandle,
-    changes: SharedQueue,
-) {
+async fn run(host: Arc<Host>, partitions: Partitions, changes: SharedQueue) {
     let mut changes = changes.lock().await;
     let mut batch = Vec::new();
     loop {
@@ -67,17 +56,9 @@ async fn run(
         let sent = std::mem::replace(&mut batch, later);
         let answers = send(&host, &sent).await;
         for (number, change) in &sent {
-            let result = answer_for(&answers, change);
-            match (partitions.get(&change.partition), result) {
-                (Some(partition), result) => {
-                    partition.isr_answered(*number, change.partition_epoch, result);
-                }
-                (None, Ok(())) => {}
-                (None, Err(why)) => {
-                    tracing::debug!(partition = %change.partition, %why, "the ISR is unchanged");
-                    let (id, registration) = (change.partition, change.partition_epoch);
-                    replicas.resignation_failed(id, registration, why);
-                }
+            if let Some(partition) = partitions.get(&change.partition) {
+                let result = answer_for(&answers, change);
+                partition.isr_answered(*number, change.partition_epoch, result);
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Logs found at startup that belong to no replica: they are set aside, never deleted. Decides
 //! which logs these are; the folders belong to the log directory.
 
-use protocol::ids::{NodeId, TimestampMs, TopicId, TopicIdPartition};
+use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{LogDir, LogId};
 
@@ -32,20 +32,18 @@ impl ReplicasState {
             if !is_unreadable(log, image)
                 && image.topics.partition(id).is_none_or(|partition| !partition.is_replica(me))
             {
+                if image.topics.id_of(&log.topic).is_some_and(|known| known != log.topic_id) {
+                    tracing::error!(
+                        %log, found = %log.topic_id,
+                        "the folder holds the log of another topic: it is set aside, with the \
+                         suffix -stray, and the replica copies its records from other replicas, \
+                         if there are any"
+                    );
+                }
                 set_aside(&log_dir, log.clone(), self.host.clock.wall_time());
             }
         }
     }
-}
-
-/// The first log in the place of a replica of this node that belongs to another topic: the replica
-/// has lost everything.
-pub fn misplaced<'a>(found: &'a [LogId], image: &MetadataImage, me: NodeId) -> Option<&'a LogId> {
-    found.iter().find(|log| {
-        let topic = image.topics.by_name(&log.topic).filter(|topic| topic.id != log.topic_id);
-        let replica = topic.and_then(|topic| topic.partitions.get(&log.partition));
-        replica.is_some_and(|partition| partition.is_replica(me)) && !is_unreadable(log, image)
-    })
 }
 
 /// Whether the log's topic id is missing or damaged, so that its owner is unknown. The lease

@@ -6,7 +6,7 @@
 use super::security::HTTP_LISTENER;
 use crate::broker_keys;
 use crate::error::{Fault, nearest};
-use crate::listener::{ListenerKind, Listeners};
+use crate::listener::Listeners;
 use crate::listener_prefix::ListenerKey;
 use crate::properties::Properties;
 use crate::schema::{Function, Key, Scope};
@@ -37,8 +37,6 @@ enum Reason {
     NotBuilt,
     /// It takes effect only when set through the admin API.
     ClusterDefaultOnly,
-    /// Kafka's controllers pass it on to the brokers; here only a broker's own value counts.
-    BrokersOnly,
     /// No listener of this node has its name or its security protocol.
     NoListener,
     /// It restricts nobody without the change that this text names.
@@ -54,9 +52,6 @@ impl IgnoredSetting {
         match self.reason {
             Reason::NotBuilt => Fault::NotBuilt { name, default: None },
             Reason::ClusterDefaultOnly => Fault::ClusterDefaultOnly { name },
-            Reason::BrokersOnly => Fault::conflict(format!(
-                "'{name}' has no effect on a controller: set it on brokers"
-            )),
             Reason::NoListener => Fault::conflict(format!("No listener uses '{name}': remove it")),
             Reason::Needs(what) => {
                 Fault::conflict(format!("'{name}' has no effect without {what}"))
@@ -72,7 +67,6 @@ impl IgnoredSetting {
             Reason::ClusterDefaultOnly => {
                 format!("{name} (set it with kafka-configs, for a topic or for all brokers)")
             }
-            Reason::BrokersOnly => format!("{name} (it counts only in the files of brokers)"),
             Reason::NoListener => format!("{name} (no listener uses it)"),
             Reason::Needs(what) => format!("{name} (it needs {what})"),
             Reason::Unknown => match nearest(name, broker_keys::names()) {
@@ -97,10 +91,6 @@ pub(super) fn remove(
     faults: &mut Vec<Fault>,
 ) -> Vec<IgnoredSetting> {
     let mut ignored = Vec::new();
-    let is_broker = listeners.bound.iter().any(|listener| listener.kind == ListenerKind::Broker);
-    if !is_broker && let Some((name, _)) = settings.get_key_value("min.insync.replicas") {
-        ignored.push(IgnoredSetting { name: name.clone(), reason: Reason::BrokersOnly });
-    }
     settings.retain(|name, raw| {
         let Some(reason) = reason_to_ignore(name, raw, listeners) else { return true };
         if reason == Reason::Unknown

@@ -1,13 +1,14 @@
 //! Invariants of every image that decided records build. Owns the checks; repairs nothing.
 
+use super::min_isr::tracks_elr;
 use super::{MetadataImage, TopicImage};
 
 impl MetadataImage {
     /// Checks the whole image; for tests and simulations.
     ///
     /// - names and ids of topics agree, partitions have no gap;
-    /// - an ISR is not empty and holds only replicas, a leader is in the ISR and neither
-    ///   fenced nor shutting down;
+    /// - an ISR holds only replicas, a leader is in the ISR and neither fenced nor shutting down;
+    /// - eligible replicas are outside the ISR, and exist only while nothing can be committed;
     /// - a reassignment names only replicas, and leaves some whether it completes or not;
     /// - a mirror topic's mirror exists.
     ///
@@ -33,7 +34,12 @@ impl MetadataImage {
         for ((index, partition), expected) in topic.partitions.iter().zip(0..) {
             let at = format!("{}-{index}", topic.name);
             assert_eq!(index.0, expected, "{at} follows a gap");
-            assert!(!partition.isr.is_empty(), "{at} has an empty ISR");
+            let is_stale = tracks_elr(partition) && self.may_commit(topic, partition);
+            assert!(!is_stale, "{at} commits records that its eligible replicas miss");
+            for id in &partition.eligibility.elr {
+                let is_outside = partition.is_replica(*id) && !partition.is_in_sync(*id);
+                assert!(is_outside, "{id} is eligible for {at}, but in sync or without a replica");
+            }
             for id in &partition.isr {
                 assert!(partition.is_replica(*id), "{id} is in the ISR of {at} without a replica");
             }

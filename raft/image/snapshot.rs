@@ -94,6 +94,7 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             partition,
             replicas: image.replicas.clone(),
             isr: image.isr.clone(),
+            eligibility: image.eligibility.clone(),
             leader: image.leader,
             leader_epoch: image.leader_epoch,
             partition_epoch: image.partition_epoch,

@@ -15,9 +15,10 @@ use super::{MetadataImage, edit};
 use crate::error::ReplayError;
 use crate::mirror_name::MirrorName;
 use crate::records::{
-    DeletedMirrorTopics, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
+    DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
     MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
-    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, TopicRecord,
+    MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, ReplicaFault,
+    TopicRecord,
 };
 
 /// Every topic, by id and by name.
@@ -81,14 +82,16 @@ impl MirrorTopic {
 
 /// One partition.
 ///
-/// Invariants: the ISR is not empty and holds only replicas; a leader is in the ISR.
+/// Invariants: the ISR and the ELR hold only replicas, and none is in both; a leader is in the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
     /// The brokers with a replica, the preferred leader first.
     pub replicas: Vec<NodeId>,
     /// The replicas in sync.
     pub isr: Vec<NodeId>,
-    /// The leader; `None` while no member of the ISR can lead.
+    /// Which other replicas may lead.
+    pub eligibility: Eligibility,
+    /// The leader; `None` while no replica can lead.
     pub leader: Option<NodeId>,
     /// Grows with every change of leader, and when it is bumped.
     pub leader_epoch: LeaderEpoch,
@@ -242,7 +245,7 @@ impl TopicsImage {
         self.by_id.get_mut(&id).ok_or(ReplayError::UnknownTopic { topic_id: id })
     }
 
-    fn edit_partition(
+    pub(super) fn edit_partition(
         &mut self,
         topic_id: TopicId,
         partition: PartitionIndex,
@@ -355,7 +358,20 @@ impl PartitionImage {
         self.leader.unwrap_or(NodeId::NONE)
     }
 
-    fn apply(&mut self, change: &PartitionChange) {
+    /// What the broker has reported about its replica.
+    pub fn fault_of(&self, broker: NodeId) -> Option<ReplicaFault> {
+        self.eligibility.faults.iter().find(|(id, _)| *id == broker).map(|(_, fault)| *fault)
+    }
+
+    /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a
+    /// damaged leader.
+    pub fn may_join_isr(&self, broker: NodeId) -> bool {
+        let leaders = self.leader.and_then(|leader| self.fault_of(leader));
+        self.fault_of(broker)
+            .is_none_or(|fault| fault == ReplicaFault::Damaged && Some(fault) == leaders)
+    }
+
+    pub(crate) fn apply(&mut self, change: &PartitionChange) {
         if let Some(replicas) = &change.replicas {
             self.replicas.clone_from(replicas);
         }
@@ -364,6 +380,9 @@ impl PartitionImage {
         }
         if let Some(reassignment) = &change.reassignment {
             self.reassignment.clone_from(reassignment);
+        }
+        if let Some(eligibility) = &change.eligibility {
+            self.eligibility.clone_from(eligibility);
         }
         // Saturates: an epoch that wrapped below zero would block the partition for good.
         let mut epoch = self.leader_epoch.0;
@@ -376,13 +395,6 @@ impl PartitionImage {
         }
         self.leader_epoch = LeaderEpoch(epoch);
         self.partition_epoch = PartitionEpoch(self.partition_epoch.0.saturating_add(1));
-        debug_assert!(!self.isr.is_empty(), "the ISR keeps its last member");
-        debug_assert!(
-            self.leader.is_none_or(|leader| self.isr.contains(&leader)),
-            "leader {:?} is not in the ISR {:?}",
-            self.leader,
-            self.isr
-        );
     }
 }
 
@@ -462,6 +474,7 @@ impl MetadataImage {
         let partition = PartitionImage {
             replicas: record.replicas.clone(),
             isr: record.isr.clone(),
+            eligibility: record.eligibility.clone(),
             leader: record.leader,
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,

@@ -2,20 +2,17 @@
 //! they are allowed, and those an operator requests (ElectLeaders, KIP-460).
 //!
 //! Owns which partitions need one. A partition that has the right leader keeps its leader epoch.
-//!
-//! If a partition has no leader while a member of its ISR is active, that member's replica is
-//! offline and it resigned. Nothing here elects it again, except at an operator's request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
+use protocol::ids::{PartitionIndex, TopicIdPartition};
 use protocol::messages::{
     ElectLeadersRequest, ElectLeadersResponse,
     elect_leaders_response::{PartitionResult, ReplicaElectionResult},
 };
 
-use super::{UNCLEAN_ELECTION, empty_change};
+use super::UNCLEAN_ELECTION;
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
@@ -30,8 +27,7 @@ const REQUESTED_MAX: usize = 10_000;
 /// The type of election an operator requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Election {
-    /// Elects the preferred replica if it is in sync; for a leaderless partition, any that is in
-    /// sync.
+    /// Elects the preferred replica if it is in sync.
     Preferred,
     /// Elects any active replica for a leaderless partition, whatever records it lacks.
     Unclean,
@@ -48,10 +44,9 @@ impl Election {
 }
 
 impl MetadataImage {
-    /// Elects leaders for at most `limit` leaderless partitions whose topics allow unclean
-    /// elections.
+    /// Elects leaders for at most `limit` leaderless partitions, as their topics allow now.
     pub fn decide_leaderless_partitions(&self, limit: usize) -> Decision<usize> {
-        let records: Vec<_> = self.unclean_elections(self.topics.iter()).take(limit).collect();
+        let records: Vec<_> = self.leaderless_elections(self.topics.iter()).take(limit).collect();
         let elected = records.len();
         Decision::new(records, elected)
     }
@@ -74,52 +69,50 @@ impl MetadataImage {
         let mut after = self.clone();
         after.replay_batch(changes).expect("a decided change replays");
         if everywhere {
-            after.unclean_elections(after.topics.iter()).take(ELECTIONS_MAX).collect()
+            after.leaderless_elections(after.topics.iter()).take(ELECTIONS_MAX).collect()
         } else {
             let named = topics.into_iter().filter_map(|name| after.topics.by_name(name));
-            after.unclean_elections(named).take(ELECTIONS_MAX).collect()
+            after.leaderless_elections(named).take(ELECTIONS_MAX).collect()
         }
     }
 
-    fn unclean_elections<'a>(
+    fn leaderless_elections<'a>(
         &'a self,
         topics: impl Iterator<Item = &'a Arc<TopicImage>>,
     ) -> impl Iterator<Item = MetadataRecord> {
         let leaderless = topics.flat_map(|topic| {
             let partitions = topic.partitions.iter().filter(|(_, image)| image.leader.is_none());
-            partitions.map(move |(partition, image)| (topic, *partition, image))
+            partitions.map(move |(partition, _)| PartitionChange::new(topic.id, *partition))
         });
-        leaderless.filter_map(|(topic, partition, image)| {
-            let leader = self.unclean_candidate(image).filter(|_| self.unclean_allowed(topic))?;
-            Some(elected(topic, partition, leader, true))
-        })
-    }
-
-    /// The first active replica outside the ISR.
-    fn unclean_candidate(&self, image: &PartitionImage) -> Option<NodeId> {
-        let mut outside = image.replicas.iter().filter(|id| !image.is_in_sync(**id));
-        outside.find(|id| self.cluster.is_active(**id)).copied()
+        let changes = leaderless.filter_map(|unchanged| self.settle(unchanged, None));
+        changes.map(MetadataRecord::PartitionChange)
     }
 
     /// Moves leadership back to preferred replicas that are in sync and active, for at most
     /// `limit` partitions.
     pub fn decide_preferred_leaders(&self, limit: usize) -> Decision<usize> {
-        let moves = self.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().filter_map(|(partition, image)| {
-                let preferred = *image.replicas.first()?;
-                let elsewhere = image.leader.is_some_and(|leader| leader != preferred);
-                (elsewhere && self.can_lead_cleanly(image, preferred))
-                    .then(|| elected(topic, *partition, preferred, false))
-            })
-        });
+        let led = self.topics.partitions().filter(|(_, image)| image.leader.is_some());
+        let moves = led.filter_map(|(at, image)| self.preferred_election(at, image));
+        let moves = moves.map(MetadataRecord::PartitionChange);
         let records: Vec<MetadataRecord> = moves.take(limit).collect();
         let moved = records.len();
         Decision::new(records, moved)
     }
 
-    /// Whether the replica can lead without losing records.
-    fn can_lead_cleanly(&self, image: &PartitionImage, replica: NodeId) -> bool {
-        image.is_in_sync(replica) && self.cluster.is_active(replica)
+    /// The change that makes the preferred replica lead, if it is healthy and does not lead yet.
+    fn preferred_election(
+        &self,
+        at: TopicIdPartition,
+        image: &PartitionImage,
+    ) -> Option<PartitionChange> {
+        let preferred = image.replicas.first().copied().filter(|id| {
+            image.leader != Some(*id)
+                && image.is_in_sync(*id)
+                && image.fault_of(*id).is_none()
+                && self.cluster.is_active(*id)
+        })?;
+        let unchanged = PartitionChange::new(at.topic_id, at.partition);
+        self.settle(PartitionChange { leader: Some(Some(preferred)), ..unchanged }, None)
     }
 
     /// Elects leaders at an operator's request, one result per partition. Without a list it covers
@@ -203,28 +196,16 @@ impl Elections {
         if self.records.len() >= REQUESTED_MAX {
             return Err(too_many());
         }
-        let mut candidates = known.replicas.iter().copied();
-        let record = match self.election {
-            Election::Preferred => {
-                let eligible = |id: &NodeId| image.can_lead_cleanly(known, *id);
-                let leader = match known.leader {
-                    Some(_) => preferred.filter(eligible),
-                    None => candidates.find(eligible),
-                };
-                let leader =
-                    leader.ok_or(Error::PreferredLeaderNotAvailable { topic: name, partition })?;
-                elected(topic, partition, leader, false)
-            }
-            Election::Unclean => {
-                let eligible = |id: &NodeId| image.cluster.is_active(*id);
-                let leader = image.unclean_candidate(known).or_else(|| candidates.find(eligible));
-                let leader =
-                    leader.ok_or(Error::EligibleLeadersNotAvailable { topic: name, partition })?;
-                elected(topic, partition, leader, true)
-            }
+        let change = match self.election {
+            Election::Preferred => image
+                .preferred_election(at, known)
+                .ok_or(Error::PreferredLeaderNotAvailable { topic: name, partition })?,
+            Election::Unclean => image
+                .settle_uncleanly(PartitionChange::new(topic.id, partition))
+                .ok_or(Error::EligibleLeadersNotAvailable { topic: name, partition })?,
         };
         self.done.insert(at);
-        self.records.push(record);
+        self.records.push(MetadataRecord::PartitionChange(change));
         Ok(())
     }
 }
@@ -232,21 +213,6 @@ impl Elections {
 fn too_many() -> Error {
     let reason = format!("One request may elect {REQUESTED_MAX} leaders: use more than one.");
     Error::InvalidRequest { reason }
-}
-
-fn elected(
-    topic: &TopicImage,
-    partition: PartitionIndex,
-    leader: NodeId,
-    unclean: bool,
-) -> MetadataRecord {
-    MetadataRecord::PartitionChange(topic.partitions[&partition].completing(PartitionChange {
-        topic_id: topic.id,
-        partition,
-        leader: Some(Some(leader)),
-        isr: unclean.then(|| vec![leader]),
-        ..empty_change()
-    }))
 }
 
 fn result(partition: PartitionIndex, outcome: Result<(), Error>) -> PartitionResult {

@@ -22,7 +22,6 @@ use protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 
-use super::empty_change;
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
@@ -50,58 +49,55 @@ impl PartitionImage {
         self.isr.len() < self.replication_factor()
     }
 
-    fn adding(&self) -> &[NodeId] {
+    /// The replicas that a reassignment is adding.
+    pub(super) fn adding(&self) -> &[NodeId] {
         self.reassignment.as_ref().map_or(&[], |it| &it.adding)
     }
 
-    /// Extends `change` so that it completes the reassignment, if the partition is ready after it:
-    /// it has a leader, and every new replica is in sync. If the replication factor falls, all
-    /// target replicas must be in sync, so that the ISR shrinks no more than it has to.
-    pub(super) fn completing(&self, mut change: PartitionChange) -> PartitionChange {
-        let reassignment = change.reassignment.as_ref().unwrap_or(&self.reassignment);
-        let (Some(reassignment), Some(leader)) =
-            (reassignment, change.leader.unwrap_or(self.leader))
-        else {
-            return change;
+    /// Whether the reassignment can complete: every new replica is in sync and healthy, and there
+    /// is one that can lead. If the replication factor falls, that must be true of all target
+    /// replicas, so that the ISR shrinks no more than it has to.
+    pub(super) fn is_reassignment_ready(&self, is_healthy: impl Fn(NodeId) -> bool) -> bool {
+        let Some(Reassignment { adding, removing }) = self.reassignment.as_deref() else {
+            return false;
         };
-        let Reassignment { adding, removing } = &**reassignment;
-        let target = without(change.replicas.as_ref().unwrap_or(&self.replicas), removing);
-        let isr = without(change.isr.as_ref().unwrap_or(&self.isr), removing);
+        let is_ready = |id: &NodeId| self.is_in_sync(*id) && is_healthy(*id);
         let is_awaited = |id: &&NodeId| adding.len() < removing.len() || adding.contains(id);
-        let is_ready = target.iter().filter(is_awaited).all(|id| isr.contains(id));
-        let Some(leader) = successor(leader, &target, &isr).filter(|_| is_ready) else {
-            return change;
-        };
-        if !removing.is_empty() {
-            change.leader = Some(Some(leader));
-            (change.replicas, change.isr) = (Some(target), Some(isr));
-        }
-        change.reassignment = Some(None);
-        change
+        let target = self.target_replicas();
+        target.iter().any(is_ready) && target.iter().filter(is_awaited).all(is_ready)
     }
 
-    /// Starts a reassignment, or replaces the running one. A later cancellation returns to the
-    /// replicas from before both.
-    fn reassign(&self, target: Vec<NodeId>) -> PartitionChange {
-        let original = without(&self.replicas, self.adding());
+    /// Completes the reassignment. The caller elects a leader if that was among the old replicas.
+    pub(super) fn remove_old_replicas(&mut self) {
+        let target = self.target_replicas();
+        self.isr.retain(|id| target.contains(id));
+        self.eligibility.elr.retain(|id| target.contains(id));
+        self.eligibility.last_known_elr.retain(|known| target.contains(&known.broker));
+        self.eligibility.faults.retain(|(id, _)| target.contains(id));
+        (self.replicas, self.reassignment) = (target, None);
+    }
+
+    /// The replicas that the next leader would be chosen from.
+    fn best_replicas(&self) -> Vec<NodeId> {
+        let last_known = self.eligibility.last_known_elr.iter().map(|known| known.broker);
+        let ranks = [self.isr.clone(), self.eligibility.elr.clone(), last_known.collect()];
+        ranks.into_iter().find(|rank| !rank.is_empty()).unwrap_or_default()
+    }
+
+    /// The replicas during a new reassignment, which replaces any running one. A later
+    /// cancellation returns to the replicas from before both.
+    fn reassigned(&self, target: Vec<NodeId>) -> (Vec<NodeId>, Option<Box<Reassignment>>) {
+        let (original, best) = (without(&self.replicas, self.adding()), self.best_replicas());
         // A replica that only the replaced reassignment wanted is dropped at once, unless the
         // partition may depend on it.
         let mut removing = without(&self.replicas, &target);
-        removing.retain(|id| original.contains(id) || self.is_in_sync(*id));
+        removing.retain(|id| original.contains(id) || best.contains(id));
         removing.sort_unstable();
         let replicas = [target, removing.clone()].concat();
         let mut adding = without(&replicas, &original);
         adding.sort_unstable();
-        let is_same_set = replicas.len() == self.replicas.len()
-            && replicas.iter().all(|id| self.is_replica(*id));
         let is_running = !adding.is_empty() || !removing.is_empty();
-        let reassignment = is_running.then(|| Box::new(Reassignment { adding, removing }));
-        self.completing(PartitionChange {
-            leader: (!is_same_set).then_some(self.leader),
-            replicas: (replicas != self.replicas).then_some(replicas),
-            reassignment: (reassignment != self.reassignment).then_some(reassignment),
-            ..empty_change()
-        })
+        (replicas, is_running.then(|| Box::new(Reassignment { adding, removing })))
     }
 }
 
@@ -131,7 +127,7 @@ impl MetadataImage {
                     error_code: error.map_or(0, Error::code),
                     error_message: error.map(ToString::to_string),
                 };
-                let change = change.ok().filter(|change| !change.is_empty());
+                let change = change.ok().and_then(|wanted| self.settle(wanted, None));
                 records.extend(change.map(MetadataRecord::PartitionChange));
                 result
             });
@@ -167,8 +163,8 @@ impl MetadataImage {
             let reason = format!("Partition {partition} of topic '{name}' appears twice.");
             return Err(Error::InvalidRequest { reason });
         }
-        let change = match &requested.replicas {
-            None => self.cancel_reassignment(topic, partition, image)?,
+        let (replicas, reassignment) = match &requested.replicas {
+            None => (self.replicas_after_cancellation(topic, partition, image)?, None),
             Some(broker_ids) => {
                 let target = self.checked_replicas(broker_ids)?;
                 let (from, to) = (image.target_replicas().len(), target.len());
@@ -176,43 +172,35 @@ impl MetadataImage {
                     let reason = format!("The replication factor is changed from {from} to {to}");
                     return Err(Error::InvalidReplicationFactor { reason });
                 }
-                image.reassign(target)
+                image.reassigned(target)
             }
         };
-        Ok(PartitionChange { topic_id, partition, ..change })
+        let (replicas, reassignment) = (Some(replicas), Some(reassignment));
+        Ok(PartitionChange { replicas, reassignment, ..PartitionChange::new(topic_id, partition) })
     }
 
-    /// Removes the replicas that were being added, and keeps the others.
-    fn cancel_reassignment(
+    /// All replicas but those that were being added, unless records would be lost with them.
+    fn replicas_after_cancellation(
         &self,
         topic: &TopicImage,
         partition: PartitionIndex,
         image: &PartitionImage,
-    ) -> Result<PartitionChange, Error> {
+    ) -> Result<Vec<NodeId>, Error> {
         if image.reassignment.is_none() {
             return Err(Error::NoReassignment { topic: topic.name.clone(), partition });
         }
-        let change = PartitionChange { reassignment: Some(None), ..empty_change() };
-        if image.adding().is_empty() {
-            return Ok(change);
+        let best = image.best_replicas();
+        let is_unclean = !best.is_empty() && without(&best, image.adding()).is_empty();
+        if is_unclean && !self.is_unclean_allowed(topic) {
+            let reason = format!(
+                "Unable to revert partition assignment for {}:{partition} because it would \
+                 require an unclean leader election. Wait until one of the original replicas is \
+                 in sync, or reassign the partition to other brokers.",
+                topic.name
+            );
+            return Err(Error::InvalidReplicaAssignment { reason });
         }
-        let replicas = without(&image.replicas, image.adding());
-        let mut isr = without(&image.isr, image.adding());
-        let mut leader = image.leader.and_then(|leader| successor(leader, &replicas, &isr));
-        if isr.is_empty() {
-            let active = replicas.iter().copied().find(|id| self.cluster.is_active(*id));
-            leader = active.filter(|_| self.unclean_allowed(topic));
-            isr.push(leader.ok_or_else(|| Error::InvalidReplicaAssignment {
-                reason: format!(
-                    "Unable to revert partition assignment for {}:{partition} because it would \
-                     require an unclean leader election. Wait until one of the original replicas \
-                     is in sync, or reassign the partition to other brokers.",
-                    topic.name
-                ),
-            })?);
-        }
-        let (replicas, isr, leader) = (Some(replicas), Some(isr), Some(leader));
-        Ok(PartitionChange { replicas, isr, leader, ..change })
+        Ok(without(&image.replicas, image.adding()))
     }
 
     /// The running reassignments of the requested partitions, or of all. Unknown ones are omitted.
@@ -254,11 +242,6 @@ fn ongoing(index: PartitionIndex, image: &PartitionImage) -> Option<OngoingParti
         adding_replicas: numbers(&reassignment.adding),
         removing_replicas: numbers(&reassignment.removing),
     })
-}
-
-/// The leader if it stays in sync, or else the first replica that does.
-fn successor(leader: NodeId, replicas: &[NodeId], isr: &[NodeId]) -> Option<NodeId> {
-    [leader].iter().chain(replicas).copied().find(|id| isr.contains(id))
 }
 
 fn without(ids: &[NodeId], excluded: &[NodeId]) -> Vec<NodeId> {

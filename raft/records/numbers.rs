@@ -1,7 +1,7 @@
 //! The numbers under which records, and the enums in them, are stored. A number is never changed
 //! or reused.
 
-use super::{Listing, MetadataRecord, MirrorDesired, ResourceKind};
+use super::{Listing, MetadataRecord, MirrorDesired, ReplicaFault, ResourceKind};
 use crate::numbered::numbered;
 
 numbered!(MetadataRecord {
@@ -26,6 +26,7 @@ numbered!(MetadataRecord {
     18 => DeletedMirrorTopics(record),
     19 => MirrorPartitionHistory(record),
     20 => Scram(record),
+    21 => ClearElr,
     24 => ClientQuota(record),
     30 => Acl(record),
     31 => RemoveAcl(record),
@@ -44,6 +45,12 @@ numbered!(MirrorDesired {
     0 => Active,
     1 => Paused,
     2 => Stopped,
+});
+
+numbered!(ReplicaFault {
+    1 => Offline,
+    2 => Incomplete,
+    3 => Damaged,
 });
 
 numbered!(Listing {

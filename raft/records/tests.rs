@@ -36,6 +36,14 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             partition,
             replicas: vec![NodeId(1), NodeId(2)],
             isr: vec![NodeId(1)],
+            eligibility: Eligibility {
+                elr: vec![NodeId(2)],
+                last_known_elr: vec![LastKnownReplica {
+                    broker: NodeId(2),
+                    directory_id: DirectoryId(Uuid::from_u128(11)),
+                }],
+                faults: vec![(NodeId(2), ReplicaFault::Offline)],
+            },
             leader: Some(NodeId(1)),
             leader_epoch: LeaderEpoch(3),
             partition_epoch: PartitionEpoch(4),
@@ -51,6 +59,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             reassignment: Some(None),
             ..PartitionChange::new(topic_id, partition)
         }),
+        MetadataRecord::ClearElr,
         MetadataRecord::Config(ConfigRecord {
             resource: ResourceKind::Mirror,
             name: "m".to_owned(),

@@ -22,7 +22,9 @@ use crate::topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, TopicDefaults,
 };
 
-const KEYS: [&str; 27] = [
+const KEYS: [&str; 29] = [
+    "complete",
+    "report",
     "keep",
     "dir",
     "incarnation",
@@ -160,7 +162,13 @@ fn register(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let broker_epoch = args.get("epoch").expect("an epoch");
     let mut features = registration_features();
     features.retain(|feature| args.text("without") != Some(&feature.name));
+    let complete = args.text("complete").into_iter().flat_map(|names| names.split(','));
+    let complete = complete.map(|name| broker_registration_request::CompleteTopic {
+        topic_id: script.image.topics.id_of(name).unwrap_or(TopicId::ZERO).0,
+        partitions: vec![0, 1],
+    });
     let request = BrokerRegistrationRequest {
+        complete_replicas: complete.collect(),
         broker_id: args.number(0),
         cluster_id: args.text("cluster").unwrap_or("here").to_owned(),
         incarnation_id: Uuid::from_u128(args.get("incarnation").expect("an incarnation")),
@@ -180,21 +188,7 @@ fn register(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         session_alive: args.has("alive"),
     };
     let decision = script.image.decide_register_broker(&request, registration);
-    let topic = |script: &Script, id| script.image.topics.name_of(id).cloned();
-    let names = decision.as_ref().map(|d| {
-        let sole = d.response.sole_member_after_unclean_stop.iter();
-        sole.map(|at| {
-            let name = topic(script, at.topic_id).expect("it exists");
-            format!("= alone in the ISR of {name}-{} after an unclean stop", at.partition)
-        })
-        .collect::<Vec<_>>()
-    });
-    let alone = names.unwrap_or_default();
-    finish(script, decision, |registered| {
-        let mut lines = vec![format!("= epoch {}", registered.response.broker_epoch)];
-        lines.extend(alone);
-        lines
-    })
+    finish(script, decision, |response| vec![format!("= epoch {}", response.broker_epoch)])
 }
 
 /// `features upgrade|downgrade|unsafe|NUMBER [validate] NAME:LEVEL…`
@@ -216,17 +210,28 @@ fn features(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         validate_only: args.has("validate"),
         ..UpdateFeaturesRequest::default()
     };
-    let decision = script.image.decide_update_features(&request);
+    let decision = script.image.decide_update_features(&request, 2);
     finish(script, decision, |_| vec!["= ok".to_owned()])
 }
 
+/// `report=TOPIC:FAULT` is about the topic's first partition.
 fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
+    let reports =
+        args.text("report").and_then(|text| text.split_once(':')).map(|(name, fault)| {
+            let faults = ["healthy", "offline", "incomplete", "damaged"].into_iter().zip(0..);
+            broker_heartbeat_request::ReplicaReport {
+                topic_id: script.image.topics.id_of(name).unwrap_or(TopicId::ZERO).0,
+                partition_index: 0,
+                fault: BTreeMap::from_iter(faults)[fault],
+            }
+        });
     let id = args.number(0);
     let known = script.image.cluster.broker(NodeId(id)).map_or(-1, |broker| broker.epoch.0);
     let request = BrokerHeartbeatRequest {
         broker_id: id,
         broker_epoch: args.get("epoch").unwrap_or(known),
         current_metadata_offset: args.get("offset").unwrap_or(i64::MAX),
+        replica_reports: Vec::from_iter(reports),
         want_fence: args.has("fence"),
         want_shut_down: args.has("shutdown"),
         ..BrokerHeartbeatRequest::default()

@@ -3,7 +3,9 @@
 use protocol::ids::{NodeId, TopicId};
 
 use crate::image::{MetadataImage, MirrorRole, MirrorTopic, PartitionImage, TopicImage};
-use crate::records::{MetadataRecord, MirrorDesired, MirrorTopicState, PartitionChange};
+use crate::records::{
+    Eligibility, MetadataRecord, MirrorDesired, MirrorTopicState, PartitionChange,
+};
 
 /// One record as one line.
 #[expect(clippy::too_many_lines, reason = "one flat match over all records")]
@@ -37,7 +39,8 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::PartitionChange(r) => {
             format!("PartitionChange {}-{}{}", topic(r.topic_id), r.partition, change(r))
         }
-        MetadataRecord::Acl(_)
+        MetadataRecord::ClearElr
+        | MetadataRecord::Acl(_)
         | MetadataRecord::RemoveAcl(_)
         | MetadataRecord::MirrorAcl(_)
         | MetadataRecord::TopicAwaitsAcls(_) => format!("{record:?}"),
@@ -96,6 +99,10 @@ fn change(r: &PartitionChange) -> String {
     if let Some(isr) = &r.isr {
         text.push_str(&format!(" isr={}", ids(isr)));
     }
+    if let Some(new) = &r.eligibility {
+        let is_empty = *new == Eligibility::default();
+        text.push_str(&if is_empty { " elr=[]".to_owned() } else { eligibility(new) });
+    }
     if let Some(new) = r.leader {
         text.push_str(&format!(" leader={}", leader(new)));
     }
@@ -110,6 +117,15 @@ fn change(r: &PartitionChange) -> String {
         None => {}
     }
     text
+}
+
+/// The lists that are not empty.
+fn eligibility(eligibility: &Eligibility) -> String {
+    let last_known = Vec::from_iter(eligibility.last_known_elr.iter().map(|known| known.broker));
+    let lists = [("elr", &eligibility.elr), ("last_known", &last_known)].into_iter();
+    let lists = lists.filter(|(_, list)| !list.is_empty());
+    let faults = eligibility.faults.iter().map(|(id, fault)| format!(" {id}:{fault:?}"));
+    lists.map(|(name, list)| format!(" {name}={}", ids(list))).chain(faults).collect()
 }
 
 /// Small ids as numbers, others in Kafka's text form.
@@ -154,9 +170,10 @@ pub(super) fn topics(image: &MetadataImage) -> Vec<String> {
         lines.push(format!("{} id={}{}", topic.name, short(topic.id), mirror.unwrap_or_default()));
         for (index, partition) in &topic.partitions {
             lines.push(format!(
-                "  {index}: replicas={} isr={} leader={} epoch={}/{}{}",
+                "  {index}: replicas={} isr={}{} leader={} epoch={}/{}{}",
                 ids(&partition.replicas),
                 ids(&partition.isr),
+                eligibility(&partition.eligibility),
                 leader(partition.leader),
                 partition.leader_epoch,
                 partition.partition_epoch,

@@ -9,7 +9,7 @@ use crate::error::Error;
 /// The file that is locked while the directory is in use.
 const LOCK_FILE: &str = ".lock";
 
-/// Follows the boot id until the node has registered.
+/// Follows the boot id until the node has registered, and after a clean stop.
 const UNREGISTERED: &[u8] = b"unregistered\n";
 
 /// The end of the file once a sync has failed.
@@ -21,7 +21,7 @@ pub(crate) enum LastUse {
     /// Before the machine's current boot, or unknown: unsynced data may be missing.
     OtherBoot,
     /// Since the machine's boot, by a node that never registered: the controller does not know yet
-    /// that an earlier power cut may have taken records.
+    /// that an earlier power cut may have taken records. Or by one that stopped cleanly.
     Unregistered,
     /// Since the machine's boot.
     SameBoot,

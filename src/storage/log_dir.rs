@@ -107,7 +107,8 @@ struct Shared {
     was_killed: bool,
     found: Vec<LogId>,
     missing: Vec<TopicPartition>,
-    lost_records: bool,
+    /// The positions in `found` of the logs that lost records, or may have.
+    incomplete: Vec<usize>,
     on_queued: Option<Arc<dyn Fn() + Send + Sync>>,
     on_failed: Option<OnFailed>,
     writer: WriterHandle,
@@ -165,7 +166,16 @@ impl LogDir {
     /// Whether any log lost records that the kind of the last stop does not explain.
     #[must_use]
     pub fn lost_records(&self) -> bool {
-        self.shared.lost_records
+        !self.shared.missing.is_empty() || !self.shared.incomplete.is_empty()
+    }
+
+    /// Those of [`Self::found`] that lost no records, except what the kind of the last stop
+    /// explains.
+    pub fn found_whole(&self) -> impl Iterator<Item = &LogId> {
+        let Shared { found, incomplete, .. } = &*self.shared;
+        let whole =
+            found.iter().enumerate().filter(|(at, _)| incomplete.binary_search(at).is_err());
+        whole.map(|(_, log)| log)
     }
 
     /// Logs that had records but whose folders are missing. Those that are no longer replicas must

@@ -534,7 +534,12 @@ impl Writer {
         self.write_checkpoints()?;
         stopped?;
         let broker_epoch = BrokerEpoch(self.broker_epoch.load(Ordering::Acquire));
-        mark_clean_shutdown(&self.files.disk, &self.path, broker_epoch)
+        mark_clean_shutdown(&self.files.disk, &self.path, broker_epoch)?;
+        if broker_epoch == BrokerEpoch::NONE {
+            return Ok(());
+        }
+        // If the file is removed, the next start must not take this stop for a kill.
+        last_use::record(&self.files.disk, &self.path, false, false)
     }
 }
 

@@ -1,6 +1,5 @@
-//! A whole cluster restarts, and the node that starts last has a damaged folder. The last node to
-//! register could become the only one in sync, and the others would truncate their logs to match:
-//! it must not be the damaged one.
+//! A whole cluster restarts, and the node that starts last has a damaged folder. It must not lead:
+//! the others would truncate their logs to match.
 
 use std::path::{Path, PathBuf};
 
@@ -281,10 +280,16 @@ async fn a_broker_without_its_disk_leads_nothing_that_others_have() {
     for node in [other, LONE] {
         fixture.cluster.start_node(node).await.unwrap();
     }
-    eventually("node 4 is known to be away", async || fixture.seen(id).leader.is_none()).await;
-    // Long enough for a broker that may register to lead.
-    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
-    assert_eq!((fixture.seen(id).leader, &*fixture.seen(id).isr), (None, &[LONE][..]));
+    let directory_id = fixture.node(LONE).host.identity.directory_id;
+    eventually("node 4 is active with its new disk", async || {
+        let image = fixture.node(LONE).host.image();
+        let registered = image.cluster.broker(LONE);
+        registered.is_some_and(|it| it.directory_id == directory_id && it.is_active())
+            && image.cluster.is_active(other)
+    })
+    .await;
+    let partition = fixture.seen_by(LONE, id);
+    assert_eq!((partition.leader, &*partition.isr), (None, &[][..]));
 
     fixture.cluster.crash_node(LONE).await;
     std::fs::remove_dir_all(&folder).unwrap();

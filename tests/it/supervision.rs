@@ -277,7 +277,7 @@ async fn the_only_replica_that_ends_too_often_waits_for_its_node(links: LinkMode
     let only = fixture.leader(id).await;
     fixture.produce(id, "before").await;
     panic_until(&fixture, only, "partition/t-0", async || fixture.seen(id).leader.is_none()).await;
-    assert!(fixture.seen(id).is_in_sync(only), "it is the only complete replica");
+    assert_eq!(fixture.seen(id).eligibility.elr, [only], "it is the only complete replica");
     fixture.cluster.stop_node(only).await;
     fixture.cluster.start_node(only).await.unwrap();
     fixture.reconnect().await;

@@ -3,6 +3,7 @@
 //! the simulation itself: the same seed gives the same run.
 
 use actors::entropy::Entropy;
+use protocol::ids::NodeId;
 
 use crate::check::{self, History};
 use crate::client::Client;
@@ -16,9 +17,13 @@ const TOPIC: &str = "kept";
 const PARTITIONS: i32 = 2;
 const WRITERS: i32 = 3;
 
-/// Runs writers, and a reader per partition, while faults happen; then checks.
-async fn story(simulation: &mut Simulation, options: Options) {
-    let faults = async |simulation: &mut Simulation| nemesis::run(simulation, options).await;
+/// Runs writers, and a reader per partition, while faults happen; then checks. One of
+/// `may_lose_disk`, if there are any, loses its disk.
+async fn story(simulation: &mut Simulation, options: Options, may_lose_disk: &[NodeId]) {
+    let faults = async |simulation: &mut Simulation| match may_lose_disk {
+        [] => nemesis::run(simulation, options).await,
+        victims => nemesis::run_with_lost_disk(simulation, options, victims).await,
+    };
     Box::pin(story_with(simulation, options, faults)).await;
 }
 
@@ -62,8 +67,9 @@ async fn story_with(
 }
 
 fn run(seed: u64, options: Options) -> Trace {
-    let (trace, ()) =
-        simulation::run(seed, 3, async |simulation| Box::pin(story(simulation, options)).await);
+    let (trace, ()) = simulation::run(seed, 3, async |simulation| {
+        Box::pin(story(simulation, options, &[])).await
+    });
     println!("seed {seed}: {} events, hash {:016x}", trace.len(), trace.hash());
     trace
 }
@@ -100,7 +106,19 @@ fn power_cuts_lose_nothing_that_is_synced() {
 fn faults_lose_nothing_with_brokers_that_do_not_vote() {
     let options = Options { faults: 8, power_cuts: true };
     for seed in seeds(2) {
-        simulation::run(2_000 + seed, 5, async |cluster| Box::pin(story(cluster, options)).await);
+        simulation::run(2_000 + seed, 5, async |cluster| {
+            Box::pin(story(cluster, options, &[])).await
+        });
+    }
+}
+
+#[test]
+fn a_lost_disk_among_other_faults_loses_nothing() {
+    let (options, brokers) = (Options { faults: 6, power_cuts: true }, [NodeId(4), NodeId(5)]);
+    for seed in seeds(2) {
+        simulation::run(5_000 + seed, 5, async |cluster| {
+            Box::pin(story(cluster, options, &brokers)).await;
+        });
     }
 }
 

@@ -1,5 +1,5 @@
-//! Breaks things at random, by the seed: crashes nodes, cuts power, cuts and slows links, and
-//! repairs everything again. Never reads what is written.
+//! Breaks things at random, by the seed: crashes nodes, cuts power, takes disks, cuts and slows
+//! links, and repairs everything again. Never reads what is written.
 
 use std::time::Duration;
 
@@ -36,6 +36,26 @@ pub async fn run_with_reassignments(simulation: &mut Simulation, options: Option
         () = Box::pin(mover.move_at_random()) => {}
     }
     mover.move_everything(&simulation.nodes()).await;
+}
+
+/// Like [`run`], but one of `victims` also loses its disk between two faults. With a minimum ISR
+/// of 2, that may cost no acknowledged record, whatever else is broken.
+pub async fn run_with_lost_disk(
+    simulation: &mut Simulation,
+    options: Options,
+    victims: &[NodeId],
+) {
+    let before = pick(simulation, options.faults);
+    for _ in 0..before {
+        pause(simulation, 100, 1_500).await;
+        cause_fault(simulation, options).await;
+    }
+    pause(simulation, 0, 500).await;
+    let victim = victims[pick(simulation, victims.len())];
+    simulation.crash(&[victim], Crash::Kill).await;
+    simulation.replace_disk(victim);
+    simulation.restart(victim).await;
+    run(simulation, Options { faults: options.faults - before, ..options }).await;
 }
 
 async fn cause_fault(simulation: &mut Simulation, options: Options) {

@@ -223,6 +223,14 @@ impl Simulation {
         }
     }
 
+    /// Gives a node that is down an empty disk, without its logs and its metadata.
+    pub fn replace_disk(&self, node: NodeId) {
+        self.trace.note(&format!("node {node} gets a new disk"));
+        let (disk, root) = (Disk::Memory(self.disks[&node].clone()), PathBuf::from("/simulated"));
+        disk.remove_dir(&root.join(format!("node-{node}"))).unwrap();
+        disk.sync_dir(&root).unwrap();
+    }
+
     /// Kills the supervisor of a node's partitions, and the partitions with it.
     pub async fn kill_replicas(&self, node: NodeId) {
         let actors = format!("node/{node}/replicas");

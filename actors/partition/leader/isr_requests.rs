@@ -68,16 +68,17 @@ impl PartitionState {
             .into_iter()
             .flat_map(move |start| leader.replicas.candidates(log_start, high_watermark, start))
             .filter(move |follower| advances || leader.replicas.is_near_end(*follower))
-            .filter(|follower| self.is_the_broker_that_fetched(leader, *follower))
+            .filter(|follower| self.is_acceptable(leader, *follower))
     }
 
-    /// Whether a follower's broker is active and still the one whose log end is known: after a
-    /// restart, it may have lost what it had.
-    fn is_the_broker_that_fetched(&self, leader: &LeaderState, follower: NodeId) -> bool {
+    /// Whether a follower reports no fault, and its broker is active and still the one whose log
+    /// end is known: after a restart, it may have lost what it had.
+    fn is_acceptable(&self, leader: &LeaderState, follower: NodeId) -> bool {
         let image = self.host.image();
-        image.cluster.broker(follower).is_some_and(|broker| {
-            broker.is_active() && broker.epoch == leader.replicas.broker_epoch(follower)
-        })
+        image.topics.partition(self.shared.id()).is_some_and(|it| it.may_join_isr(follower))
+            && image.cluster.broker(follower).is_some_and(|broker| {
+                broker.is_active() && broker.epoch == leader.replicas.broker_epoch(follower)
+            })
     }
 
     /// Whether time alone can give this leader something to do.
@@ -102,13 +103,16 @@ impl PartitionState {
         // A follower that they waited for may be gone.
         self.complete_deletions();
         let log_end = self.lease.view.log_end();
+        if self.leading_epoch().is_some()
+            && self.lease.view.loss().is_some_and(|loss| loss.log_end <= log_end)
+        {
+            // The lost records were copied again from the mirror's source.
+            self.lease.view.clear_loss();
+            self.report_fault();
+        }
         let Role::Leader(leader) = &mut self.role else {
             return;
         };
-        if self.lease.view.loss().is_some_and(|loss| loss.log_end <= log_end) {
-            // The lost records were copied again from the mirror's source.
-            self.lease.view.clear_loss();
-        }
         leader.pending.drop_abandoned();
         leader.deletions.fail_overdue();
         if std::mem::take(&mut leader.request_again)
@@ -175,10 +179,7 @@ impl PartitionState {
         result: Result<(), IsrUnchanged>,
     ) {
         let Role::Leader(leader) = &mut self.role else {
-            return match result {
-                Ok(()) => {}
-                Err(why) => self.on_resignation_failed(registration, &why),
-            };
+            return;
         };
         if leader.isr_request != number || leader.partition_epoch != registration {
             // It is about an earlier request, perhaps one of an actor that died.

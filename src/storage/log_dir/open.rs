@@ -47,7 +47,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     let logs = open_logs(&files, path, &options, &checkpoints, stop, sync_failed)?;
     let found: Vec<_> = logs.iter().map(|log| log.id.clone()).collect();
     let missing = find_missing(path, checkpoints.log_ends(stop), &logs, &deleted);
-    let lost_records = !missing.is_empty() || logs.iter().any(PartitionLog::may_lack_records);
+    let incomplete = (0..logs.len()).filter(|at| logs[*at].may_lack_records()).collect();
     let missing_logs = missing.keys().cloned().collect();
     let queue = Arc::new(Queue::default());
     let broker_epoch = Arc::new(AtomicI64::new(BrokerEpoch::NONE.0));
@@ -72,6 +72,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         lock,
     });
     writer.flush();
+    let was_registered = previous_broker_epoch.is_some_and(|it| it != BrokerEpoch::NONE);
     match last_use {
         // What could not be synced has been written again.
         LastUse::SameBoot if sync_failed => writer.record_boot(true),
@@ -79,7 +80,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         LastUse::OtherBoot if previous_broker_epoch.is_some() || is_new => {
             writer.record_boot(true)
         }
-        LastUse::OtherBoot | LastUse::Unregistered => writer.record_boot(false),
+        LastUse::OtherBoot | LastUse::Unregistered => writer.record_boot(was_registered),
     }
     let writer = match options.driver {
         Driver::Inline => WriterHandle::Inline(Mutex::new(Some(Box::new(writer)))),
@@ -97,7 +98,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         was_killed: stop == Stop::Killed && last_use == LastUse::SameBoot,
         found,
         missing: missing_logs,
-        lost_records,
+        incomplete,
         on_failed: options.on_failed,
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),
         writer,

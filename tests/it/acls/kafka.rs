@@ -68,9 +68,7 @@ impl Kafka {
         );
         let file = dir.path().join("server.properties");
         std::fs::write(&file, settings).unwrap();
-        // With this feature, Kafka refuses to replace the brokers' default settings.
-        let feature = "--feature=eligible.leader.replicas.version=0";
-        let format = ["format", feature, "-t", "MkU3OEVBNTcwNTJENDM2Qk", "-c"];
+        let format = ["format", "-t", "MkU3OEVBNTcwNTJENDM2Qk", "-c"];
         let formatted = java("kafka.tools.StorageTool").args(format).arg(&file).status().unwrap();
         assert!(formatted.success(), "Kafka comes from `scripts/kafka.sh fetch`");
         let process = java("kafka.Kafka").arg(&file).spawn().unwrap();

@@ -76,7 +76,9 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 8] = [
+const OUR_FIELDS: [(&str, &str); 10] = [
+    ("BrokerHeartbeatRequest", "ReplicaReports"),
+    ("BrokerRegistrationRequest", "CompleteReplicas"),
     ("CreateTopicsRequest", "MirrorInfo"),
     ("FetchRequest", "CompareFrom"),
     ("FetchRequest", "MirrorLeaderEpoch"),

@@ -118,7 +118,8 @@ final class StandIns {
 
     /** Finds logs by their directories. */
     private static LogManager logManager(KafkaConfig config) {
-        return mock(LogManager.class, Map.of("getLog", call -> {
+        List<File> all = config.logDirs().stream().map(File::new).toList();
+        return mock(LogManager.class, Map.of("liveLogDirs", call -> all, "getLog", call -> {
             File directory = new File(config.logDirs().get(0), call.getArgument(0).toString());
             return Optional.of(directory.getAbsoluteFile()).filter(File::isDirectory)
                 .map(found -> mock(UnifiedLog.class, Map.of("dir", any -> found)));

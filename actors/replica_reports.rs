@@ -1,0 +1,63 @@
+//! What this broker has to tell the controller about its replicas. Every heartbeat repeats a
+//! report until the metadata image shows it, so a lost or late heartbeat needs no handling.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+use protocol::ids::{NodeId, TopicIdPartition};
+use protocol::messages::broker_heartbeat_request::ReplicaReport;
+use raft::{MetadataImage, ReplicaFault};
+use tokio::sync::Notify;
+
+/// The replicas whose faults the controller may not know, or may still believe in.
+#[derive(Debug)]
+pub struct ReplicaReports {
+    me: NodeId,
+    pending: Mutex<BTreeMap<TopicIdPartition, Option<ReplicaFault>>>,
+    added: Notify,
+}
+
+impl ReplicaReports {
+    /// The reports of the broker `me`.
+    pub fn new(me: NodeId) -> ReplicaReports {
+        ReplicaReports { me, pending: Mutex::default(), added: Notify::new() }
+    }
+
+    /// Notes the fault of a replica. Call it again whenever the partition changes in the image.
+    pub fn set(&self, image: &MetadataImage, id: TopicIdPartition, fault: Option<ReplicaFault>) {
+        let mut pending = self.pending.lock();
+        if !self.is_news(image, id, fault) {
+            pending.remove(&id);
+        } else if pending.insert(id, fault) != Some(fault) {
+            self.added.notify_one();
+        }
+    }
+
+    /// The reports for the next heartbeat.
+    pub fn pending(&self, image: &MetadataImage) -> Vec<ReplicaReport> {
+        let mut pending = self.pending.lock();
+        pending.retain(|id, fault| self.is_news(image, *id, *fault));
+        let reports = pending.iter().map(|(id, fault)| ReplicaReport {
+            topic_id: id.topic_id.0,
+            partition_index: id.partition.0,
+            fault: ReplicaFault::code(*fault),
+        });
+        reports.collect()
+    }
+
+    /// Waits for a new report, which should not wait for the next regular heartbeat.
+    pub async fn added(&self) {
+        self.added.notified().await;
+    }
+
+    fn is_news(
+        &self,
+        image: &MetadataImage,
+        id: TopicIdPartition,
+        fault: Option<ReplicaFault>,
+    ) -> bool {
+        let partition = image.topics.partition(id);
+        partition
+            .is_some_and(|known| known.is_replica(self.me) && known.fault_of(self.me) != fault)
+    }
+}

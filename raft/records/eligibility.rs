@@ -1,0 +1,55 @@
+//! The part of a partition's record that says which replicas may lead besides the ISR (KIP-966),
+//! and which may not.
+
+use protocol::ids::{DirectoryId, NodeId};
+use serde::{Deserialize, Serialize};
+
+/// Which replicas of a partition may lead. Empty while the partition is healthy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Eligibility {
+    /// The eligible leader replicas. They left the ISR while it was below its minimum, so the high
+    /// watermark has not moved since, and they have every committed record.
+    pub elr: Vec<NodeId>,
+    /// The last resort once the ISR and the ELR are empty, best first: the last leader, then the
+    /// replicas that would be eligible if they were known to have lost nothing.
+    pub last_known_elr: Vec<LastKnownReplica>,
+    /// What brokers report about their replicas.
+    pub faults: Vec<(NodeId, ReplicaFault)>,
+}
+
+/// A replica that once had every committed record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastKnownReplica {
+    /// Its broker.
+    pub broker: NodeId,
+    /// The log directory that had the records.
+    pub directory_id: DirectoryId,
+}
+
+/// What is wrong with a replica whose broker runs. The numbers are those in a heartbeat.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaFault {
+    /// It does not run, but has lost nothing: it leaves the ISR, and may stay eligible.
+    Offline = 1,
+    /// Its log lost records: it leaves the ISR and the ELR.
+    Incomplete = 2,
+    /// Its log has an unreadable batch: it leaves the ISR once a healthy member can lead.
+    Damaged = 3,
+}
+
+impl ReplicaFault {
+    /// The number of a fault in a heartbeat; 0 for none.
+    pub fn code(fault: Option<Self>) -> i8 {
+        fault.map_or(0, |fault| fault as i8)
+    }
+
+    /// The fault with this number. An unknown one keeps the replica from leading.
+    pub(crate) fn from_code(code: i8) -> Option<Self> {
+        match code {
+            0 => None,
+            2 => Some(Self::Incomplete),
+            3 => Some(Self::Damaged),
+            _ => Some(Self::Offline),
+        }
+    }
+}
