@@ -351,6 +351,9 @@ pub struct PartitionState {
     cuts: Arc<()>,
     /// Whether another actor served the partition before, and may have refused writes.
     is_successor: bool,
+    /// The leader's high watermark in its last response to this follower, with the leader epoch
+    /// and the number of this log's truncations at that time.
+    last_committed: Option<(LeaderEpoch, u64, Offset)>,
     /// Whether the log was found to have an unreadable batch.
     is_damaged: bool,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
@@ -387,6 +390,7 @@ impl Actor for Partition {
             role: Role::Idle,
             cuts: Arc::default(),
             is_successor,
+            last_committed: None,
             is_damaged: false,
             mirror: None,
             tick_at: None,

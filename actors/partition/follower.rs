@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
+use raft::{PartitionImage, ReplicaFault};
 use storage::epochs::EpochStart;
-use storage::{Follows, LogDir, Loss, Origin, ReadView, Reply, Truncated};
+use storage::{Follows, LogDir, Origin, ReadView, Reply, Truncated};
 
 use super::leader::tell;
 use super::{FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
@@ -71,6 +72,8 @@ impl PartitionState {
         }
         let incarnation = self.lease.incarnation;
         let leader_high_watermark = append.high_watermark;
+        self.last_committed =
+            Some((append.leader_epoch, view.truncations(), append.high_watermark));
         // A response that was full has no batches either, but then an epoch may begin above.
         let is_at_the_end = append.batches.is_empty()
             && append.newer_epochs.iter().all(|epoch| epoch.start <= append.fetched_from);
@@ -79,11 +82,11 @@ impl PartitionState {
         let finish = move |view: &ReadView| {
             let end = view.log_end();
             view.advance_high_watermark(incarnation, leader_high_watermark.min(end));
-            // A new leader's high watermark may lag behind what was acknowledged before.
-            let has_what_it_had = |loss: Loss| is_at_the_end || loss.log_end <= end;
-            if end >= leader_high_watermark && view.loss().is_some_and(has_what_it_had) {
-                view.clear_loss();
-                // Has the actor withdraw its report.
+            if let Some(loss) = view.loss().filter(|_| end >= leader_high_watermark) {
+                // A new leader's high watermark may lag behind what was acknowledged before.
+                if is_at_the_end || loss.log_end <= end {
+                    view.clear_loss();
+                }
                 tell(&myself, PartitionMsg::ImageChanged);
             }
             FollowerPosition::of(view)
@@ -120,6 +123,24 @@ impl PartitionState {
         );
         if rises {
             self.raise_log_start(&log_dir, append.log_start, reply);
+        }
+    }
+
+    /// Clears a loss that the controller knows about, once the log has what its leader committed.
+    /// The replica is outside the ISR by then, and the leader decides whether it has enough to
+    /// join. What else it had may never come back.
+    pub(super) fn clear_reported_loss(&self, registration: &PartitionImage) {
+        let view = &self.lease.view;
+        let has_committed = |(epoch, truncations, committed): (LeaderEpoch, u64, Offset)| {
+            epoch == registration.leader_epoch
+                && truncations == view.truncations()
+                && committed <= view.log_end()
+        };
+        if registration.fault_of(self.host.node_id()) == Some(ReplicaFault::Incomplete)
+            && self.last_committed.is_some_and(has_committed)
+            && !self.is_being_cut()
+        {
+            view.clear_loss();
         }
     }
 

@@ -17,13 +17,14 @@ impl PartitionState {
     /// Compares this replica with the image, and takes the role that the image assigns to it.
     pub(super) fn on_image_changed(&mut self) {
         self.configure_log();
-        self.report_fault();
         let image = self.host.image();
         let id = self.shared.id();
         let Some(registration) = image.topics.partition(id) else {
             self.become_idle();
             return;
         };
+        self.clear_reported_loss(registration);
+        self.report_fault();
         let me = self.host.node_id();
         if registration.leader.is_none()
             && let Some(loss) = self.lease.view.loss()

@@ -82,7 +82,7 @@ impl MirrorTopic {
 
 /// One partition.
 ///
-/// Invariants: the ISR and the ELR hold only replicas, and none is in both; a leader is in the ISR.
+/// Invariants: the ISR and the ELR are disjoint sets of replicas; a leader is in the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionImage {
     /// The brokers with a replica, the preferred leader first.
