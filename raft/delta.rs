@@ -79,6 +79,10 @@ impl MetadataDelta {
             MetadataRecord::RemoveTopic(r) => self.note_removed(before, r.topic_id),
             MetadataRecord::Partition(r) => self.note_partition(r.topic_id, r.partition),
             MetadataRecord::PartitionChange(r) => self.note_partition(r.topic_id, r.partition),
+            MetadataRecord::ClearElr => {
+                let tracking = before.topics.partitions().filter(|(_, image)| image.tracks_elr());
+                self.partitions.extend(tracking.map(|(at, _)| at));
+            }
             MetadataRecord::Config(r) => {
                 self.configs.insert(ConfigResource::new(r.resource, &r.name));
                 if r.resource == ResourceKind::Mirror {
@@ -86,7 +90,6 @@ impl MetadataDelta {
                 }
             }
             MetadataRecord::ProducerIds(_)
-            | MetadataRecord::ClearElr
             | MetadataRecord::Acl(_)
             | MetadataRecord::RemoveAcl(_)
             | MetadataRecord::MirrorAcl(_)

@@ -1,6 +1,5 @@
 //! Invariants of every image that decided records build. Owns the checks; repairs nothing.
 
-use super::min_isr::tracks_elr;
 use super::{MetadataImage, TopicImage};
 
 impl MetadataImage {
@@ -34,7 +33,7 @@ impl MetadataImage {
         for ((index, partition), expected) in topic.partitions.iter().zip(0..) {
             let at = format!("{}-{index}", topic.name);
             assert_eq!(index.0, expected, "{at} follows a gap");
-            let is_stale = tracks_elr(partition) && self.may_commit(topic, partition);
+            let is_stale = partition.tracks_elr() && self.may_commit(topic, partition);
             assert!(!is_stale, "{at} commits records that its eligible replicas miss");
             for id in &partition.eligibility.elr {
                 let is_outside = partition.is_replica(*id) && !partition.is_in_sync(*id);

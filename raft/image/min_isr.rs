@@ -53,13 +53,13 @@ impl MetadataImage {
     /// The record that must follow any change that may lower a minimum, in the same log entry.
     pub(crate) fn clear_elr(&self) -> Option<MetadataRecord> {
         let mut partitions = self.topics.partitions();
-        partitions.any(|(_, partition)| tracks_elr(partition)).then_some(MetadataRecord::ClearElr)
+        partitions.any(|(_, partition)| partition.tracks_elr()).then_some(MetadataRecord::ClearElr)
     }
 
     pub(super) fn replay_clear_elr(&mut self) -> Result<(), ReplayError> {
         for topic in self.topics.clone().iter() {
             for (index, partition) in &topic.partitions {
-                if tracks_elr(partition) && self.may_commit(topic, partition) {
+                if partition.tracks_elr() && self.may_commit(topic, partition) {
                     self.topics.edit_partition(topic.id, *index, |partition| {
                         partition.eligibility.elr.clear();
                         partition.eligibility.last_known_elr.clear();
@@ -71,6 +71,9 @@ impl MetadataImage {
     }
 }
 
-pub(super) fn tracks_elr(partition: &PartitionImage) -> bool {
-    !partition.eligibility.elr.is_empty() || !partition.eligibility.last_known_elr.is_empty()
+impl PartitionImage {
+    /// Whether it has eligible or last known replicas.
+    pub(crate) fn tracks_elr(&self) -> bool {
+        !self.eligibility.elr.is_empty() || !self.eligibility.last_known_elr.is_empty()
+    }
 }
