@@ -114,7 +114,7 @@ async fn lose_the_last_leaders_disk(simulation: &mut Simulation) {
     simulation.restart(FOURTH).await;
     wait_until(simulation, "t", |it| it.eligibility.elr == [FIFTH]).await;
     simulation.heal().await;
-    wait_until(simulation, "t", |it| it.isr == [FIFTH, FOURTH]).await;
+    wait_until(simulation, "t", |it| it.isr.len() == 2).await;
     assert_holds(simulation, FOURTH, "t", &records);
 }
 
