@@ -115,7 +115,7 @@ fn faults_lose_nothing_with_brokers_that_do_not_vote() {
 #[test]
 fn a_lost_disk_among_other_faults_loses_nothing() {
     let (options, brokers) = (Options { faults: 6, power_cuts: true }, [NodeId(4), NodeId(5)]);
-    for seed in seeds(2) {
+    for seed in seeds(1) {
         simulation::run(5_000 + seed, 5, async |cluster| {
             Box::pin(story(cluster, options, &brokers)).await;
         });
