@@ -176,7 +176,7 @@ impl ClusterHandle {
             !leaving.contains(id) && members.get(id).is_none_or(|node| node.broker().is_some())
         };
         let any_remains = self.brokers().values().any(|node| {
-            let voters = crate::controller_client::voters(&node.host);
+            let voters = node.host.voters();
             node.host.image().cluster.brokers.keys().chain(&voters).any(remains)
         });
         if any_remains { StopScope::Node } else { StopScope::Cluster }

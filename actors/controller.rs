@@ -7,10 +7,13 @@ pub mod catch_up;
 pub mod decide;
 pub mod formats;
 pub mod leader;
+pub mod membership;
 pub mod metadata_publisher;
 mod mutation_quotas;
+pub mod observer;
 pub mod sessions;
 pub mod transport;
+pub mod voter_changes;
 pub mod voters;
 
 use std::sync::Arc;
@@ -19,27 +22,29 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{DirectoryId, NodeId};
+use protocol::ids::NodeId;
+use protocol::messages::quorum_hello_response::ListedVoter;
 use protocol::messages::{
-    FetchMetadataRequest, FetchMetadataResponse, QuorumHelloRequest, QuorumHelloResponse,
-    RaftRpcResponse,
+    FetchMetadataRequest, FetchMetadataResponse, QuorumHelloResponse, RaftRpcResponse,
 };
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use raft::consensus::{
-    Consensus, ConsensusOptions, FetchError, Leadership, ProgressPath, QuorumTiming, RaftId, Store,
+    Consensus, ConsensusOptions, FetchError, Leadership, ProgressPath, QuorumTiming, Store,
 };
+use tokio::sync::Notify;
 
 use crate::children::{Change, ChildMsg, Children};
-use crate::controller_client::voters;
 use crate::error::{Error, Refusal};
 use crate::folder::Folder;
-use crate::host::Host;
+use crate::host::{Host, QuorumRole};
 use crate::part::Part;
 use crate::runtimes::AbortOnDrop;
 use crate::supervision::RestartPolicy;
 use leader::{ControllerLeader, ControllerLeaderArgs, ControllerLeaderHandle};
+use membership::Membership;
 use metadata_publisher::{MetadataPublisher, MetadataPublisherArgs};
 use transport::LinkTransport;
+use voter_changes::VoterChanges;
 
 /// How long a request may wait for the leader's commit.
 const COMMIT_DEADLINE: Duration = Duration::from_secs(30);
@@ -55,12 +60,18 @@ const PUBLISHER: &str = "metadata-publisher";
 pub struct ControllerHandle {
     host: Arc<Host>,
     leader: Arc<ArcSwapOption<ControllerLeaderHandle>>,
+    /// Changes the voters while this node leads.
+    pub voters: VoterChanges,
 }
 
 impl ControllerHandle {
     /// A handle to a controller part that has not started yet.
     pub fn new(host: Arc<Host>) -> ControllerHandle {
-        ControllerHandle { host, leader: Arc::default() }
+        ControllerHandle {
+            voters: VoterChanges::new(Arc::clone(&host)),
+            host,
+            leader: Arc::default(),
+        }
     }
 
     /// Handles a request that only the quorum leader may handle.
@@ -110,22 +121,35 @@ impl ControllerHandle {
         })
     }
 
-    /// Reports this voter's state. Until Raft has started here it reports "not empty", which
+    /// Reports this controller's state. Until Raft has started here it reports "not empty", which
     /// delays the first start of the cluster.
-    pub async fn on_quorum_hello(&self, request: QuorumHelloRequest) -> QuorumHelloResponse {
-        let host = &self.host;
-        let (is_new, members) = match host.consensus() {
-            Some(own) => (!own.is_initialised().await.unwrap_or(true), own.metrics().members),
-            None => Default::default(),
+    pub async fn on_quorum_hello(&self) -> QuorumHelloResponse {
+        let (host, own) = (&self.host, self.host.consensus());
+        let is_new = match &own {
+            Some(own) => !own.is_initialised().await.unwrap_or(true),
+            None => false,
         };
+        let metrics = own.map(|own| own.metrics());
+        let members = metrics.iter().flat_map(|metrics| metrics.voting_members());
+        let voters = members.map(|(id, member)| ListedVoter {
+            node_id: member.node_id.0,
+            raft_id: id.0.cast_signed(),
+            directory_id: member.directory_id.0,
+            host: member.address.host.clone(),
+            port: member.address.port,
+        });
+        let changed = metrics.as_ref().and_then(|metrics| metrics.members_index);
         QuorumHelloResponse {
-            directory_id: host.identity.voter_id.0,
             node_id: host.node_id().0,
+            raft_id: host.identity.raft_id().0.cast_signed(),
+            directory_id: host.identity.metadata_directory_id.0,
             cluster_id: host.identity.cluster_id.clone(),
-            voters: bootstrap::ids(&voters(host)),
-            empty: is_new && !host.identity.had_cluster,
-            stranger: !members.is_empty() && !members.contains_key(&raft_id(request.directory_id)),
+            instance_id: host.instance_id(),
+            founders: bootstrap::ids(host.founders()),
+            empty: is_new && host.instance_id().is_nil(),
             leads: self.leader.load().is_some(),
+            voters_index: changed.map_or(-1, |index| index.0.cast_signed()),
+            voters: voters.collect(),
         }
     }
 }
@@ -142,7 +166,7 @@ pub enum ControllerChild {
 /// Messages to the controller part.
 #[derive(Debug)]
 pub enum ControllerMsg {
-    /// Raft elected a leader, or this node's log caught up with its election.
+    /// Raft elected a leader, this node's log caught up with its election, or the members changed.
     LeadershipChanged(Leadership),
     /// A child's start has finished, or its restart is due.
     Child(ChildMsg<ControllerChild>),
@@ -180,6 +204,8 @@ pub struct ControllerState {
     leadership: Leadership,
     /// The term in which the leader actor decides or is about to.
     deciding: Option<u64>,
+    /// Wakes the task of [`Membership`].
+    changed: Arc<Notify>,
     _tasks: [AbortOnDrop; 2],
 }
 
@@ -204,13 +230,23 @@ impl Actor for Controller {
         host.set_consensus(Some(consensus.clone()));
         handle.leader.store(None);
         let follow = AbortOnDrop::new(tokio::spawn(follow(consensus.clone(), myself.clone())));
-        let (node, member, actor) = (Arc::clone(&host), consensus.clone(), myself.clone());
+        let (actor, changed) = (myself.clone(), Arc::<Notify>::default());
+        let membership = Membership {
+            host: Arc::clone(&host),
+            consensus: consensus.clone(),
+            folder: folder.clone(),
+            changes: handle.voters.clone(),
+            changed: Arc::clone(&changed),
+        };
         let join = tokio::spawn(async move {
+            let Membership { host, consensus, .. } = &membership;
             let joined = async {
-                catch_up::run(&member, &store_path, &progress_path).await?;
-                bootstrap::run(&node, &member).await
+                let has_leader = || host.has_quorum_leader();
+                catch_up::run(consensus, &store_path, &progress_path, has_leader).await?;
+                bootstrap::run(host, consensus).await;
+                Ok(())
             };
-            if let Err(why) = tokio::try_join!(joined, formats::watch(&node))
+            if let Err(why) = tokio::try_join!(joined, membership.run(), formats::watch(host))
                 && actor.cast(ControllerMsg::GiveUp(why)).is_err()
             {
                 tracing::debug!("the controller part is gone");
@@ -231,6 +267,7 @@ impl Actor for Controller {
             leadership: Leadership::default(),
             deciding: None,
             folder,
+            changed,
             _tasks: [follow, AbortOnDrop::new(join)],
         };
         let (publisher, args) = (ControllerChild::Publisher, state.publisher_args());
@@ -246,7 +283,12 @@ impl Actor for Controller {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             ControllerMsg::LeadershipChanged(leadership) => {
-                state.host.set_quorum_leader(leadership.leader);
+                // An observer's Raft log is empty or outdated.
+                if state.host.quorum_role() == QuorumRole::Voter {
+                    membership::publish_voters(&state.host, &state.consensus);
+                    state.host.set_quorum_leader(leadership.leader);
+                }
+                state.changed.notify_one();
                 state.leadership = leadership;
                 state.follow_leadership();
             }
@@ -275,10 +317,9 @@ async fn start_consensus(
     store: Store,
     progress: ProgressPath,
 ) -> Result<Consensus, raft::consensus::Error> {
-    let raft_id = RaftId::of_directory(host.identity.voter_id);
-    let mut options = ConsensusOptions::new(raft_id, host.node_id(), store);
+    let mut options = ConsensusOptions::new(host.identity.raft_id(), host.node_id(), store);
     options.progress = Some(progress);
-    options.only_voter = voters(host) == [host.node_id()];
+    options.only_voter = host.voters() == [host.node_id()];
     let timing = &host.config.timing;
     options.timing = QuorumTiming {
         heartbeat: timing.raft_heartbeat,
@@ -396,9 +437,4 @@ pub async fn resign(host: &Host, leaving: &[NodeId]) {
         Ok(()) => tracing::info!(%node, %successor, "handed over the leadership of the quorum"),
         Err(_) => tracing::info!(%node, %successor, "no successor was elected in time"),
     }
-}
-
-/// A voter's Raft id, derived from the id of its directory.
-pub fn raft_id(directory_id: uuid::Uuid) -> RaftId {
-    RaftId::of_directory(DirectoryId(directory_id))
 }

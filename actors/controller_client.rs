@@ -149,14 +149,6 @@ pub fn mirror_sizes(config: &config::BrokerConfig) -> Vec<SizeSetting> {
     explicit.map(|(name, value)| SizeSetting { name: name.to_owned(), value }).collect()
 }
 
-/// The voters as the settings list them.
-pub fn voters(host: &Host) -> Vec<NodeId> {
-    let mut voters: Vec<NodeId> =
-        host.config.voters.iter().map(|voter| NodeId(voter.node_id)).collect();
-    voters.sort_unstable();
-    voters
-}
-
 /// The error for a message that cannot be encoded or decoded.
 pub fn codec_error(error: protocol::Error) -> Error {
     Refusal::BadRequest(error.to_string()).into()

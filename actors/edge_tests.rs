@@ -35,7 +35,9 @@ fn broker(idle_ms: i64) -> Arc<Broker> {
     let settings = config::BrokerConfig::from_settings(properties, config::Profile::Dev).unwrap();
     let host = Host::new(HostParts {
         identity: Identity {
-            had_cluster: false,
+            instance_id: None,
+            initial_voters: None,
+            metadata_directory_id: DirectoryId(uuid::Uuid::from_u128(1)),
             initial_users: Default::default(),
             voter_id: DirectoryId(uuid::Uuid::from_u128(1)),
             cluster_id: None,

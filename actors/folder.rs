@@ -8,19 +8,23 @@
 //!
 //! A voter with a separate `metadata.log.dir` keeps a copy of the file there, so that it stays a
 //! member of the quorum if either disk is replaced.
+//!
+//! Kafka's tools name a voter by `directory.id`, which an operator may choose and so use twice. The
+//! Raft id comes from `voter.id` instead, which is always random.
 
 pub mod initial_users;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use config::BrokerConfig;
+use config::{BrokerConfig, Voter};
 use parking_lot::Mutex;
-use protocol::ids::DirectoryId;
+use protocol::ids::{DirectoryId, NodeId};
 use storage::disk::Disk;
 use uuid::Uuid;
 
 use crate::entropy::Entropy;
+use crate::host::Identity;
 
 const FILE: &str = "meta.properties";
 const WRITER: &str = "heliograph";
@@ -158,14 +162,31 @@ pub fn random_cluster_id(entropy: &Entropy) -> String {
 pub struct MetaProperties {
     /// `node.id`.
     pub node_id: i32,
-    /// Random, chosen when the directory is formatted.
+    /// Random, chosen when the directory is formatted. Stored as `log.directory.id` if it is not
+    /// the next one.
     pub directory_id: DirectoryId,
-    /// Identifies the node in the quorum: the id of the first directory that it had.
+    /// `directory.id`: that of the node's first directory, unless an operator chose it.
+    pub metadata_directory_id: DirectoryId,
+    /// Identifies the node in the quorum: the random id of the first directory that it had.
     pub voter_id: DirectoryId,
     /// Set by `kafka-storage format`, or when the node finds its cluster.
     pub cluster_id: Option<String>,
     /// The cluster's random id; `None` until the node has found its cluster.
     pub instance_id: Option<Uuid>,
+    /// The controllers to create a cluster with, if `kafka-storage format` named any or none.
+    pub initial_voters: Option<Vec<Voter>>,
+    /// The last known voters, so that the node finds them when those in its settings are gone.
+    /// Empty for as long as they are the first ones.
+    pub voters: Vec<Voter>,
+}
+
+/// What `kafka-storage format` says about the first quorum.
+#[derive(Debug, Clone, Default)]
+pub struct InitialQuorum {
+    /// See [`MetaProperties::initial_voters`].
+    pub voters: Option<Vec<Voter>>,
+    /// The id that this node's metadata directory is to have.
+    pub directory_id: Option<DirectoryId>,
 }
 
 impl MetaProperties {
@@ -213,6 +234,7 @@ impl MetaProperties {
         disk: &Disk,
         config: &BrokerConfig,
         cluster_id: Option<&str>,
+        quorum: InitialQuorum,
         entropy: &Entropy,
     ) -> Result<MetaProperties, Error> {
         let directory_id = DirectoryId(entropy.next_uuid());
@@ -221,9 +243,12 @@ impl MetaProperties {
             None => MetaProperties {
                 node_id: config.node_id,
                 directory_id,
+                metadata_directory_id: quorum.directory_id.unwrap_or(directory_id),
                 voter_id: directory_id,
                 cluster_id: cluster_id.map(str::to_owned),
                 instance_id: None,
+                initial_voters: quorum.voters,
+                voters: Vec::new(),
             },
         };
         let path = path_of(config);
@@ -232,16 +257,35 @@ impl MetaProperties {
         Ok(meta)
     }
 
+    /// The identity of the node whose file this is.
+    pub fn identity(&self, initial_users: raft::ScramImage) -> Identity {
+        Identity {
+            cluster_id: self.cluster_id.clone(),
+            node_id: NodeId(self.node_id),
+            directory_id: self.directory_id,
+            metadata_directory_id: self.metadata_directory_id,
+            voter_id: self.voter_id,
+            instance_id: self.instance_id,
+            initial_voters: self.initial_voters.clone(),
+            initial_users,
+        }
+    }
+
     /// The file's keys and values.
     pub fn entries(&self) -> Vec<(&'static str, String)> {
+        let list = |all: &[Voter]| Vec::from_iter(all.iter().map(Voter::to_string)).join(",");
+        let of_logs = Some(self.directory_id).filter(|id| *id != self.metadata_directory_id);
         let entries = [
             ("cluster.id", self.cluster_id.clone()),
             ("directory.format", Some(FORMAT.to_owned())),
-            ("directory.id", Some(self.directory_id.to_string())),
+            ("directory.id", Some(self.metadata_directory_id.to_string())),
+            ("initial.voters", self.initial_voters.as_deref().map(list)),
             ("instance.id", self.instance_id.map(|id| id.to_string())),
+            ("log.directory.id", of_logs.map(|id| id.to_string())),
             ("node.id", Some(self.node_id.to_string())),
             ("version", Some("1".to_owned())),
             ("voter.id", Some(self.voter_id.to_string())),
+            ("voters", Some(list(&self.voters)).filter(|listed| !listed.is_empty())),
             ("written.by", Some(WRITER.to_owned())),
         ];
         entries.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
@@ -259,7 +303,11 @@ impl MetaProperties {
 pub struct Folder {
     disk: Disk,
     file: PathBuf,
+    /// The file in a separate `metadata.log.dir`.
+    copy: Option<PathBuf>,
     stored: Arc<Mutex<MetaProperties>>,
+    /// Held while the files are written, so that readers of `stored` do not wait for the disk.
+    writing: Arc<Mutex<()>>,
     /// Stored only once the cluster has it, so that a typo can be corrected.
     given_cluster_id: Option<String>,
 }
@@ -277,20 +325,20 @@ impl Folder {
     ) -> Result<Folder, Error> {
         let stored = match MetaProperties::for_start(disk, config, cluster_id)? {
             Some(found) => found,
-            None => MetaProperties::format(disk, config, None, entropy)?,
+            None => MetaProperties::format(disk, config, None, InitialQuorum::default(), entropy)?,
         };
         let separate = &config.metadata_log_dir;
-        if config.roles.controller
-            && separate != path_of(config)
-            && copy_beside_store(disk, config)?.is_none()
-        {
+        let has_copy = config.roles.controller && separate != path_of(config);
+        if has_copy && copy_beside_store(disk, config)?.is_none() {
             create_durably(disk, separate).map_err(|source| io_error(separate, source))?;
             stored.write(disk, &separate.join(FILE))?;
         }
         Ok(Folder {
             disk: disk.clone(),
             file: path_of(config).join(FILE),
+            copy: has_copy.then(|| separate.join(FILE)),
             stored: Arc::new(Mutex::new(stored)),
+            writing: Arc::default(),
             given_cluster_id: cluster_id.map(str::to_owned),
         })
     }
@@ -314,23 +362,52 @@ impl Folder {
     /// # Errors
     /// It belongs to another cluster, or cannot be written.
     pub async fn bind(&self, cluster_id: &str, instance_id: Uuid) -> Result<(), Error> {
-        let stored = self.stored.lock().clone();
-        if stored.instance_id == Some(instance_id) {
+        if self.stored.lock().instance_id == Some(instance_id) {
             return Ok(());
         }
+        let stored = self.stored.lock().clone();
         let (path, cluster_id) = (self.file.display().to_string(), cluster_id.to_owned());
         if let Some(found) = stored.cluster_id.filter(|found| *found != cluster_id) {
             return Err(Error::OtherCluster { path, found, expected: cluster_id });
         }
-        if stored.instance_id.is_some() {
+        if stored.instance_id.is_some_and(|bound| bound != instance_id) {
             return Err(Error::OtherInstance { path, cluster_id });
         }
         check_cluster_id(self.given_cluster_id.as_deref(), &cluster_id)?;
         let (cluster_id, instance_id) = (Some(cluster_id), Some(instance_id));
-        let (bound, folder) = (MetaProperties { cluster_id, instance_id, ..stored }, self.clone());
+        self.update(move |stored| MetaProperties { cluster_id, instance_id, ..stored }).await
+    }
+
+    /// Stores the voters if they have changed, once the directory is bound to their cluster. A
+    /// failure is only logged: the next start has the settings to go by.
+    pub async fn remember_voters(&self, voters: Vec<Voter>, founders: &[Voter]) {
+        {
+            let mut stored = self.stored.lock();
+            let known = if stored.voters.is_empty() { founders } else { stored.voters.as_slice() };
+            let is_known =
+                known.len() == voters.len() && known.iter().all(|it| voters.contains(it));
+            if is_known || stored.instance_id.is_none() {
+                return;
+            }
+            stored.voters.clone_from(&voters);
+        }
+        if let Err(error) = self.update(move |stored| MetaProperties { voters, ..stored }).await {
+            tracing::warn!(%error, "the addresses of the voters were not stored");
+        }
+    }
+
+    async fn update(
+        &self,
+        change: impl FnOnce(MetaProperties) -> MetaProperties + Send + 'static,
+    ) -> Result<(), Error> {
+        let folder = self.clone();
         let write = move || {
-            bound.write(&folder.disk, &folder.file)?;
-            *folder.stored.lock() = bound;
+            let _turn = folder.writing.lock();
+            let changed = change(folder.stored.lock().clone());
+            for file in folder.copy.iter().chain([&folder.file]) {
+                changed.write(&folder.disk, file)?;
+            }
+            *folder.stored.lock() = changed;
             Ok(())
         };
         if !self.may_block() {
@@ -420,8 +497,22 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error
     let id = |key: &str| -> Result<DirectoryId, Error> {
         entry(key)?.parse().map_err(|_| invalid(format!("{key} is not a 22-character id")))
     };
-    let (directory_id, voter_id) = (id("directory.id")?, id("voter.id")?);
-    Ok(MetaProperties { node_id, directory_id, voter_id, cluster_id, instance_id })
+    let voters = |key: &str| -> Result<Option<Vec<Voter>>, Error> {
+        let Some(list) = entries.get(key) else { return Ok(None) };
+        let parsed: Result<_, String> = list.split_terminator(',').map(str::parse).collect();
+        parsed.map(Some).map_err(|why| invalid(format!("{key}: {why}")))
+    };
+    let has_own = entries.contains_key("log.directory.id");
+    Ok(MetaProperties {
+        node_id,
+        directory_id: id(if has_own { "log.directory.id" } else { "directory.id" })?,
+        metadata_directory_id: id("directory.id")?,
+        voter_id: id("voter.id")?,
+        cluster_id,
+        instance_id,
+        initial_voters: voters("initial.voters")?,
+        voters: voters("voters")?.unwrap_or_default(),
+    })
 }
 
 #[cfg(test)]

@@ -9,13 +9,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use parking_lot::RwLock;
+use config::{HostPort, Voter};
+use parking_lot::{Mutex, RwLock};
 use protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
-use raft::consensus::Consensus;
+use raft::consensus::{Consensus, Published, RaftId};
 use raft::{MetadataDelta, MetadataImage};
 use storage::LogDir;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::admission::MirrorPermits;
 use crate::clock::{Clock, SharedMoment};
@@ -40,13 +42,36 @@ pub struct Identity {
     pub node_id: NodeId,
     /// Id of its log directory, generated once.
     pub directory_id: DirectoryId,
-    /// Identifies it in the quorum. Differs from `directory_id` once only its logs were lost.
+    /// The id under which Kafka's tools know its metadata directory.
+    pub metadata_directory_id: DirectoryId,
+    /// The source of its Raft id. Differs from `directory_id` once only its logs were lost.
     pub voter_id: DirectoryId,
-    /// Whether its folder belonged to a cluster at startup. If so, the node is not new, whatever
-    /// its metadata store says.
-    pub had_cluster: bool,
+    /// The random id of the cluster that its folder belonged to at startup. With one, the node is
+    /// not new, whatever its metadata store says.
+    pub instance_id: Option<Uuid>,
+    /// The first voters that its directory was formatted with, if it was.
+    pub initial_voters: Option<Vec<Voter>>,
     /// The SCRAM users that its directory was formatted with.
     pub initial_users: raft::ScramImage,
+}
+
+impl Identity {
+    /// Its id in the Raft group, whether or not it is a member.
+    pub fn raft_id(&self) -> RaftId {
+        RaftId::of_directory(self.voter_id)
+    }
+}
+
+/// A controller's place in the quorum.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum QuorumRole {
+    /// It votes, as far as it knows.
+    #[default]
+    Voter,
+    /// It fetches the metadata from the leader, as brokers do.
+    Observer,
+    /// It is an observer that has asked to vote.
+    Joining,
 }
 
 /// Called with every change, after the host has the new image.
@@ -88,12 +113,17 @@ pub struct Host {
     pub replica_reports: ReplicaReports,
     settings: ArcSwap<Settings>,
     image: ArcSwap<MetadataImage>,
+    /// Orders the images of different sources.
+    publishing: Mutex<()>,
     image_version: AtomicU64,
     names_version: AtomicU64,
     /// Not a watch channel: that wakes its waiters in random order, so no simulation would repeat.
     image_changed: Notify,
     subscribers: RwLock<BTreeMap<Part, Subscriber>>,
     consensus: ArcSwapOption<Consensus>,
+    /// The voters and their addresses, by node id.
+    voters: RwLock<Vec<Voter>>,
+    quorum_role: RwLock<QuorumRole>,
     quorum_leader: RwLock<Option<NodeId>>,
     quorum_leader_changed: Notify,
     log_dir: ArcSwapOption<LogDir>,
@@ -135,7 +165,7 @@ impl Host {
         let security = NodeSecurity::new(Arc::clone(&parts.config));
         let to_controllers = security.link(&parts.config.security.to_controllers);
         let to_brokers = security.link(&parts.config.security.to_brokers);
-        Host {
+        let host = Host {
             replica_reports: ReplicaReports::new(parts.identity.node_id),
             identity: parts.identity,
             config: parts.config,
@@ -154,17 +184,22 @@ impl Host {
             heartbeat_answered: SharedMoment::default(),
             settings: ArcSwap::from_pointee(settings),
             image: ArcSwap::from_pointee(MetadataImage::default()),
+            publishing: Mutex::default(),
             image_version: AtomicU64::new(0),
             names_version: AtomicU64::new(0),
             image_changed: Notify::new(),
             subscribers: RwLock::default(),
             consensus: ArcSwapOption::empty(),
+            voters: RwLock::default(),
+            quorum_role: RwLock::default(),
             quorum_leader: RwLock::default(),
             quorum_leader_changed: Notify::new(),
             log_dir: ArcSwapOption::empty(),
             broker_epoch: AtomicI64::new(-1),
             advertised: ArcSwap::default(),
-        }
+        };
+        host.set_voters(host.founders().to_vec());
+        host
     }
 
     /// Records why the whole node has to end, and returns the reason. The calling part fails with
@@ -215,6 +250,22 @@ impl Host {
         self.notify_subscribers(delta);
     }
 
+    /// Publishes the image that follows `previous` in its source, unless the node has a newer one.
+    /// If the node's image is not `previous`, the new one replaces it like a snapshot.
+    pub fn publish_unless_older(&self, previous: Option<&Arc<MetadataImage>>, next: Published) {
+        let Published { image, mut delta, index } = next;
+        let (_turn, version) = (self.publishing.lock(), u64::try_from(index).unwrap_or(0));
+        if version < self.image_version() {
+            return;
+        }
+        let known = self.image();
+        if previous.is_none_or(|previous| !Arc::ptr_eq(previous, &known)) {
+            delta =
+                MetadataDelta { from_snapshot: true, ..MetadataDelta::between(&known, &image) };
+        }
+        self.publish(image, &Arc::new(delta), version);
+    }
+
     /// Passes a broker's registered address on to the links.
     fn update_address(&self, image: &MetadataImage, broker: NodeId) {
         let Some(own) = self.config.inter_broker() else { return };
@@ -229,7 +280,7 @@ impl Host {
             );
         }
         registered.into_iter().for_each(|broker| warn_of_shared_address(image, broker));
-        let address = listener.map(|at| config::HostPort::new(at.host.clone(), at.port));
+        let address = listener.map(|at| HostPort::new(at.host.clone(), at.port));
         self.peers.set_broker_address(broker, address);
     }
 
@@ -269,7 +320,7 @@ impl Host {
         tokio::time::timeout(deadline, wait).await.is_ok()
     }
 
-    /// This node's member of the quorum; `None` before it has started, and if it does not vote.
+    /// This node's member of the quorum; `None` before it has started, and on a mere broker.
     pub fn consensus(&self) -> Option<Arc<Consensus>> {
         self.consensus.load_full()
     }
@@ -277,6 +328,87 @@ impl Host {
     /// Sets or clears the member of the quorum.
     pub fn set_consensus(&self, consensus: Option<Consensus>) {
         self.consensus.store(consensus.map(Arc::new));
+    }
+
+    /// The image of the Raft store, which is ahead of the node's right after a start; the node's
+    /// if that is newer, as on an observer.
+    pub fn newest_image(&self) -> Arc<MetadataImage> {
+        let is_current = |own: &Arc<Consensus>| {
+            own.metrics().applied.map_or(0, |index| index.0) >= self.image_version()
+        };
+        self.consensus().filter(is_current).map_or_else(|| self.image(), |own| own.image())
+    }
+
+    /// The random id of this node's cluster; zero until it has found one.
+    pub fn instance_id(&self) -> Uuid {
+        self.identity.instance_id.unwrap_or_else(|| self.image().cluster.instance_id)
+    }
+
+    /// The controllers that a new cluster is created with; none if this node only joins one.
+    pub fn founders(&self) -> &[Voter] {
+        match (self.config.voters.as_slice(), &self.identity.initial_voters) {
+            ([], Some(formatted)) => formatted,
+            ([], None) => self.config.discovery.sole_voter.as_slice(),
+            (listed, _) => listed,
+        }
+    }
+
+    /// The voters as far as this node knows them, by id; at first the founders.
+    pub fn voters(&self) -> Vec<NodeId> {
+        self.voters.read().iter().map(|voter| NodeId(voter.node_id)).collect()
+    }
+
+    /// [`Host::voters`] with their addresses.
+    pub fn voter_addresses(&self) -> Vec<Voter> {
+        self.voters.read().clone()
+    }
+
+    /// Sets the voters, unless the list is empty. Links follow the addresses that have changed.
+    pub fn set_voters(&self, mut voters: Vec<Voter>) {
+        if voters.is_empty() {
+            return;
+        }
+        voters.sort_by_key(|voter| voter.node_id);
+        let mut known = self.voters.write();
+        for voter in &mut voters {
+            match self.config.voters.iter().find(|fixed| fixed.node_id == voter.node_id) {
+                Some(fixed) => voter.clone_from(fixed),
+                None if known.contains(voter) => {}
+                None => {
+                    self.peers
+                        .set_controller_address(NodeId(voter.node_id), voter.address.clone());
+                }
+            }
+        }
+        *known = voters;
+    }
+
+    /// Whether `controller.quorum.voters` lists a node, which fixes its address.
+    pub fn is_static_voter(&self, node: NodeId) -> bool {
+        self.config.voters.iter().any(|voter| voter.node_id == node.0)
+    }
+
+    /// Directs the link to a controller at an address, unless the settings fix another.
+    pub fn set_controller_address(&self, node: NodeId, address: HostPort) {
+        if !self.is_static_voter(node) {
+            self.peers.set_controller_address(node, address);
+        }
+    }
+
+    /// This controller's place in the quorum.
+    pub fn quorum_role(&self) -> QuorumRole {
+        *self.quorum_role.read()
+    }
+
+    /// Sets this controller's place in the quorum.
+    pub fn set_quorum_role(&self, role: QuorumRole) {
+        *self.quorum_role.write() = role;
+    }
+
+    /// Whether this controller is in contact with a leader of the quorum, or is that itself.
+    pub fn has_quorum_leader(&self) -> bool {
+        self.consensus().is_some_and(|own| own.has_leader())
+            || self.quorum_role() != QuorumRole::Voter && self.quorum_leader().is_some()
     }
 
     /// The node that leads the quorum, as far as this one knows.
@@ -328,8 +460,8 @@ impl Host {
     }
 
     /// The first advertised address; `None` on a node that is only a controller.
-    pub fn client_address(&self) -> Option<config::HostPort> {
-        self.advertised().first().map(|first| config::HostPort::new(&first.host, first.port))
+    pub fn client_address(&self) -> Option<HostPort> {
+        self.advertised().first().map(|first| HostPort::new(&first.host, first.port))
     }
 
     /// Sets the advertised addresses. Listeners start before the broker registers, so they are
@@ -346,9 +478,12 @@ impl Host {
     /// Why clients cannot use this node now; `None` if they can.
     pub fn why_not_ready(&self) -> Option<String> {
         let image = self.image();
+        // Whoever replaces machines goes on to the next when this one is ready.
+        if self.quorum_role() == QuorumRole::Joining {
+            return Some("not ready: this node is not a voter yet".to_owned());
+        }
         if !self.config.roles.broker {
-            let has_leader = self.consensus().is_some_and(|own| own.has_leader());
-            let is_ready = has_leader && image.cluster.id().is_some();
+            let is_ready = self.has_quorum_leader() && image.cluster.id().is_some();
             return (!is_ready).then(|| "not ready: the quorum has no leader".to_owned());
         }
         // The image may still have the registration from before a restart.

@@ -21,7 +21,7 @@ use crate::clock::Clock;
 use crate::connection::broker::Broker;
 use crate::entropy::Entropy;
 use crate::folder::Folder;
-use crate::host::{Host, HostParts, Identity};
+use crate::host::{Host, HostParts};
 use crate::mailbox::{self, respond};
 use crate::part::{CONTROLLER_PARTS, Part, PartRuntime, STOP_ORDER};
 use crate::peers::{LinkMode, Neighbours, PeerService, Peers};
@@ -179,14 +179,7 @@ impl Actor for Node {
             None => NodeRuntimes::shared_current(),
         });
         let host = Arc::new(Host::new(HostParts {
-            identity: Identity {
-                cluster_id: meta.cluster_id,
-                node_id,
-                directory_id: meta.directory_id,
-                voter_id: meta.voter_id,
-                had_cluster: meta.instance_id.is_some(),
-                initial_users,
-            },
+            identity: meta.identity(initial_users),
             config: Arc::clone(&args.config),
             clock: args.clock.clone(),
             entropy: args.entropy.clone(),
@@ -198,6 +191,7 @@ impl Actor for Node {
                 Arc::clone(&args.neighbours),
             ),
         }));
+        host.set_voters(meta.voters);
         let wiring = Wiring::new(&host);
         let broker = Arc::clone(&wiring.broker);
         let children = Children::new(

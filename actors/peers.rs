@@ -11,7 +11,8 @@ use std::time::Duration;
 use config::HostPort;
 use net::route::Route;
 use net::{
-    AddressBook, BoxFuture, Faults, FaultyLink, LinkError, PeerLink, TcpLink, TcpLinkOptions,
+    AddressBook, BoxFuture, Faults, FaultyLink, LinkError, PeerLink, Reconnecting, TcpLink,
+    TcpLinkOptions,
 };
 use parking_lot::Mutex;
 use protocol::api::{ApiKey, Request, Response};
@@ -160,7 +161,7 @@ impl Neighbours {
 /// Where nodes are reached from other processes. Names are resolved at every dial.
 #[derive(Default)]
 struct PublicAddresses {
-    /// From `controller.quorum.voters`.
+    /// From `controller.quorum.voters`, and from the lists of voters that this node has seen.
     controllers: BTreeMap<NodeId, HostPort>,
     /// The inter-broker listeners, from the brokers' registrations.
     brokers: BTreeMap<NodeId, HostPort>,
@@ -241,6 +242,22 @@ impl Peers {
             address.port = self.neighbours.addresses(voter).control?.port();
         }
         Some(address)
+    }
+
+    /// The controllers whose addresses are known, former voters included.
+    pub fn controllers(&self) -> Vec<NodeId> {
+        self.addresses.lock().controllers.keys().copied().collect()
+    }
+
+    /// A connection to whichever controller listens at `address`, opened when it is first used.
+    pub fn connection_to(&self, address: &HostPort) -> Reconnecting {
+        let client_id = format!("{LINK_CLIENT_PREFIX}{}", self.from);
+        let seed = fault_seed(self.from, NodeId::NONE);
+        let mut options = TcpLinkOptions::new(client_id, self.connect_timeout, seed);
+        self.to_controllers.secure(&mut options.connector, &mut options.connection);
+        let address = address.to_string();
+        let book: AddressBook = Arc::new(move || Some(address.clone()));
+        Reconnecting::new(options.connector, book, options.connection, options.backoff, seed)
     }
 
     /// Sets the address of a voter's controller listener.

@@ -6,11 +6,8 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::{BrokerConfig, HostPort, Voter};
-use net::{Connection, ConnectionOptions, TcpConnector};
+use config::BrokerConfig;
 use protocol::ids::NodeId;
-use protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use raft::consensus::Store;
 use storage::Driver;
 use storage::disk::Disk;
@@ -20,15 +17,13 @@ use crate::chaos::Chaos;
 use crate::clock::Clock;
 use crate::cluster::{self, ClusterHandle};
 use crate::connection::broker::Broker;
-use crate::connection::describe_cluster::CONTROLLERS;
 use crate::controller::voters;
-use crate::controller_client::retry_pauses;
 use crate::entropy::Entropy;
 use crate::folder::STORE_DIRECTORY;
-use crate::host::Host;
+use crate::host::{Host, QuorumRole};
 use crate::http::{BuildConsole, HttpPorts};
 use crate::node::NodeArgs;
-use crate::node_security::{self, LinkSecurity, NodeSecurity};
+use crate::node_security::{self, NodeSecurity};
 use crate::peers::LinkMode;
 use crate::process::ProcessHandle;
 
@@ -43,9 +38,6 @@ const REPORT_POLL: Duration = Duration::from_secs(1);
 
 /// Interval for logging the same obstacle again.
 const REPORT_REPEAT: Duration = Duration::from_secs(30);
-
-/// Deadline for connecting to a controller and learning the voters from it.
-const DESCRIBE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The running nodes of this process.
 #[derive(Debug)]
@@ -155,6 +147,9 @@ impl Server {
 /// What keeps a node from being ready; `None` if it is.
 async fn waiting_for(host: &Host) -> Option<String> {
     host.why_not_ready()?;
+    if host.voters().is_empty() {
+        return Some(missing_cluster(host).await);
+    }
     let states = voters::survey(host).await;
     host.why_not_ready()?;
     let up = states.values().flatten();
@@ -162,7 +157,10 @@ async fn waiting_for(host: &Host) -> Option<String> {
         let leader = leader.node_id;
         let own_address = host.peers.controller_address(host.node_id());
         return Some(match (host.consensus(), own_address) {
-            (Some(own), Some(address)) if !own.has_leader() => {
+            _ if host.quorum_role() == QuorumRole::Joining => {
+                format!("controller {leader} to make this node a voter")
+            }
+            (Some(_), Some(address)) if !host.has_quorum_leader() => {
                 format!("controller {leader} to reach this node at {address}")
             }
             (None, _) if host.quorum_leader().is_none() => format!(
@@ -175,7 +173,10 @@ async fn waiting_for(host: &Host) -> Option<String> {
             ),
         });
     }
-    let is_new = up.clone().any(|state| state.empty);
+    if let Some(lost) = voters::lost_metadata(&states) {
+        return Some(lost);
+    }
+    let is_new = up.clone().any(|it| it.empty) && up.clone().all(|it| it.voters.is_empty());
     Some(match voters::missing(host, &states) {
         Some(missing) if is_new => format!("{missing}: a new cluster needs all its controllers"),
         Some(missing) if up.count() * 2 <= states.len() => {
@@ -185,6 +186,20 @@ async fn waiting_for(host: &Host) -> Option<String> {
     })
 }
 
+/// Whom a node waits for that knows only its bootstrap servers.
+async fn missing_cluster(host: &Host) -> String {
+    let states = voters::survey_bootstrap_servers(host).await;
+    let described = states.iter().map(|(address, state)| match state {
+        Ok(_) => format!("the controller at {address} (it is not in a cluster yet)"),
+        Err(why) => format!("the controller at {address} ({})", why.trim_end_matches('.')),
+    });
+    format!(
+        "{}. Controllers create a new cluster only after 'heliograph kafka-storage format' with \
+         --standalone or --initial-controllers, or with 'controller.quorum.voters'",
+        described.collect::<Vec<_>>().join(" or ")
+    )
+}
+
 /// Reads the keystores and truststores of a node without starting it.
 ///
 /// # Errors
@@ -192,68 +207,4 @@ async fn waiting_for(host: &Host) -> Option<String> {
 pub async fn check_stores(config: &Arc<BrokerConfig>) -> Result<(), node_security::Error> {
     NodeSecurity::new(Arc::clone(config)).check().await?;
     node_security::http_tls(config).await.map(drop)
-}
-
-/// Fills in the voters of brokers that only know the address of a controller: from another node of
-/// this process, or from that controller, however long it takes to respond.
-///
-/// # Errors
-/// A broker has the id of a controller.
-pub async fn find_voters(configs: &mut [Arc<BrokerConfig>]) -> Result<(), cluster::Error> {
-    let known = configs.iter().map(|config| config.voters.clone()).find(|all| !all.is_empty());
-    for config in configs {
-        let Some(address) = &config.bootstrap_controller else { continue };
-        let voters = match &known {
-            Some(known) => known.clone(),
-            None => wait_for_voters(config, address).await,
-        };
-        if voters.iter().any(|voter| voter.node_id == config.node_id) {
-            let why = format!("'node.id' is {}, as on a controller: change it", config.node_id);
-            return Err(cluster::Error::Failed(why));
-        }
-        Arc::make_mut(config).voters = voters;
-    }
-    Ok(())
-}
-
-async fn wait_for_voters(config: &Arc<BrokerConfig>, address: &HostPort) -> Vec<Voter> {
-    let node = config.node_id;
-    let security = NodeSecurity::new(Arc::clone(config)).link(&config.security.to_controllers);
-    let (mut pauses, mut next_report) = (retry_pauses(), Instant::now() + REPORT_POLL);
-    loop {
-        let described =
-            tokio::time::timeout(DESCRIBE_DEADLINE, describe_voters(address, &security)).await;
-        match described.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            Ok(voters) => return voters,
-            Err(error) if Instant::now() >= next_report => {
-                next_report = Instant::now() + REPORT_REPEAT;
-                tracing::warn!(node, "waiting for the controller at {address} ({error})");
-            }
-            Err(_reported_recently) => {}
-        }
-        tokio::time::sleep(pauses()).await;
-    }
-}
-
-async fn describe_voters(
-    address: &HostPort,
-    security: &LinkSecurity,
-) -> Result<Vec<Voter>, Box<dyn std::error::Error + Send + Sync>> {
-    let peer = address.to_string();
-    let (mut connector, mut options) = (TcpConnector::shared(), ConnectionOptions::default());
-    security.secure(&mut connector, &mut options);
-    let stream = connector.connect(&peer).await?;
-    let connection = Connection::open(stream, &peer, &options).await?;
-    let request = DescribeClusterRequest { endpoint_type: CONTROLLERS, ..Default::default() };
-    let response = connection.call(&request.into(), DESCRIBE_DEADLINE).await?;
-    let voter = |one: &DescribeClusterBroker| {
-        let address = HostPort::new(&one.host, one.port.try_into()?);
-        Ok(Voter { node_id: one.broker_id, address })
-    };
-    match DescribeClusterResponse::try_from(response)?.brokers.as_slice() {
-        [] => Err("that is not a controller listener".into()),
-        // The only controller may know itself as localhost.
-        [only] => Ok(vec![Voter { node_id: only.broker_id, address: address.clone() }]),
-        several => several.iter().map(voter).collect(),
-    }
 }

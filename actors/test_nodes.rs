@@ -72,7 +72,9 @@ impl TestNodes {
             let peers = Peers::new(id, LinkMode::Local, PATIENCE, Arc::clone(&neighbours));
             let host = Arc::new(Host::new(HostParts {
                 identity: Identity {
-                    had_cluster: false,
+                    instance_id: None,
+                    initial_voters: None,
+                    metadata_directory_id: DirectoryId(Uuid::from_u128(1)),
                     initial_users: Default::default(),
                     voter_id: DirectoryId(uuid::Uuid::from_u128(1)),
                     cluster_id: None,

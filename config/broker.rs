@@ -82,12 +82,11 @@ pub struct BrokerConfig {
     pub chaos: ChaosConfig,
     /// `console.token`.
     pub console: ConsoleConfig,
-    /// `controller.quorum.voters`, or this node if `controller.quorum.bootstrap.servers` names
-    /// only it. Never empty.
+    /// `controller.quorum.voters`: the voters of a new cluster, and where to reach them. Empty if
+    /// there are bootstrap servers instead.
     pub voters: Vec<Voter>,
-    /// The only entry of `controller.quorum.bootstrap.servers` on a broker without voters. It must
-    /// request `voters` from there before it starts.
-    pub bootstrap_controller: Option<HostPort>,
+    /// The other settings that lead to the quorum.
+    pub discovery: quorum::QuorumDiscovery,
     /// `log.dirs`, or `log.dir`.
     pub log_dir: PathBuf,
     /// `metadata.log.dir`, or the log directory.
@@ -155,8 +154,8 @@ impl BrokerConfig {
             node_id: values.int("node.id"),
             roles,
             sasl: sasl::read(&layers, &listeners.bound, &mut faults),
-            voters: quorum::voters(&values, &listeners.bound, &mut faults),
-            bootstrap_controller: quorum::bootstrap_controller(&values),
+            voters: quorum::voters(&values, &mut faults),
+            discovery: quorum::discovery(&values, &listeners.bound, &mut faults),
             security: security::read(&layers, &listeners, &mut faults),
             inter_broker_listener: listeners.inter_broker,
             listeners: listeners.bound,

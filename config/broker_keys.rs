@@ -79,11 +79,18 @@ const NODE: &[Key] = &[
         "Names of the listeners the quorum uses. They never serve clients.",
     ),
     Key::new(
+        "controller.quorum.auto.join.enable",
+        Boolean,
+        Some("false"),
+        "Whether a controller makes itself a voter when it starts, in place of an earlier one \
+         with its node id if there is one.",
+    ),
+    Key::new(
         "controller.quorum.bootstrap.servers",
         List,
         Some(""),
-        "The only controller of a cluster may be named here, as host:port, instead of in \
-         controller.quorum.voters.",
+        "Controllers to ask for the quorum, as host:port each; instead of \
+         controller.quorum.voters. A controller that names only itself creates a cluster.",
     ),
     Key::new(
         "controller.quorum.election.timeout.ms",
@@ -97,7 +104,7 @@ const NODE: &[Key] = &[
         "controller.quorum.voters",
         List,
         Some(""),
-        "The controllers that vote, as id@host:port each.",
+        "The controllers that create the cluster and vote, as id@host:port each.",
     ),
     Key::new(
         "http.listener",

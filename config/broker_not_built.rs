@@ -35,7 +35,6 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("controller.performance.always.log.threshold.ms", Long, Some("2000")),
     key("controller.performance.sample.period.ms", Long, Some("60000")),
     key("controller.quorum.append.linger.ms", Int, Some("25")),
-    key("controller.quorum.auto.join.enable", Boolean, Some("false")),
     key("controller.quorum.election.backoff.max.ms", Int, Some("1000")),
     key("controller.quorum.fetch.max.bytes", Int, Some("1048576")),
     key("controller.quorum.fetch.snapshot.max.bytes", Int, Some("1048576")),

@@ -46,7 +46,7 @@ pub use broker::fetch::FetchConfig;
 pub use broker::groups::GroupConfig;
 pub use broker::mirror::MirrorBrokerConfig;
 pub use broker::network::NetworkConfig;
-pub use broker::quorum::{Roles, Voter};
+pub use broker::quorum::{QuorumDiscovery, Roles, Voter};
 pub use broker::quotas::{AddressLimits, QuotaWindows};
 pub use broker::sasl::{
     EnabledMechanism, JwksLocation, JwtConfig, LoginCheck, SaslListenerConfig,

@@ -1,6 +1,6 @@
 //! The metadata quorum: elections, the replicated log, and the image it builds, behind one handle.
-//! The only code that uses openraft and sled. Decides nothing about metadata and knows no
-//! addresses.
+//! The only code that uses openraft and sled. Decides nothing about metadata. It stores the
+//! members' addresses, but never connects to one.
 //!
 //! ```text
 //! propose ──► proposer ──► openraft ──► log_storage ──► store (sled thread | in place)
@@ -36,6 +36,7 @@ mod transport;
 mod feed;
 mod followers;
 mod leadership;
+mod membership;
 mod metrics;
 mod observer;
 mod progress;
@@ -57,6 +58,7 @@ pub use error::{Error, ProposeError};
 pub use feed::{FetchError, ObserverProgress};
 pub use followers::FollowerProgress;
 pub use leadership::Leadership;
+pub use membership::QuorumMember;
 pub use metrics::Metrics;
 pub use observer::Observer;
 pub use options::{ConsensusOptions, QuorumTiming, Store};
@@ -234,7 +236,10 @@ impl Consensus {
         if !self.shared.leadership.borrow().ready {
             return Err(FetchError::NotLeader);
         }
-        self.shared.feed.fetch(request).await
+        let response = self.shared.feed.fetch(request).await?;
+        let changed = self.shared.leadership.borrow().members_index;
+        let voters_index = changed.map_or(-1, |index| feed::signed(index.0));
+        Ok(FetchMetadataResponse { voters_index, ..response })
     }
 
     /// The observers that have fetched from this member in the last five minutes.
@@ -249,8 +254,7 @@ impl Consensus {
         let Shared { raft, election_max, .. } = &*self.shared;
         let metrics = raft.metrics().borrow_watched().clone();
         let (member, node) = leadership::successor(&metrics, leaving, *election_max)?;
-        let asked = self.unless_crashed(raft.trigger().transfer_leader(member)).await;
-        matches!(asked, Ok(Ok(()))).then_some(node)
+        self.hand_over(member).await.ok().map(|()| node)
     }
 
     /// Forms the cluster of `members`, which include this node, and stands for election at once.
@@ -258,7 +262,7 @@ impl Consensus {
     ///
     /// # Errors
     /// [`Error::AlreadyInitialised`], [`Error::NotAMember`], [`Error::Stopped`].
-    pub async fn initialise(&self, members: BTreeMap<RaftId, NodeId>) -> Result<(), Error> {
+    pub async fn initialise(&self, members: BTreeMap<RaftId, QuorumMember>) -> Result<(), Error> {
         if self.is_outdated() {
             return Err(Error::AlreadyInitialised);
         }
@@ -325,7 +329,7 @@ impl Consensus {
 
     /// The other voters' progress while this node leads; empty otherwise.
     #[must_use]
-    pub fn followers(&self) -> BTreeMap<NodeId, FollowerProgress> {
+    pub fn followers(&self) -> BTreeMap<RaftId, FollowerProgress> {
         self.shared.followers.borrow().clone()
     }
 
@@ -352,35 +356,6 @@ impl Consensus {
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         Metrics::from_raft(&self.shared.raft.metrics().borrow_watched())
-    }
-
-    /// Adds a member that gets the log but has no vote; does nothing if it is a member already.
-    /// Leader only. Returns when the change is committed, not when the member has caught up: see
-    /// [`Metrics::matched`].
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::Membership`], [`Error::Stopped`].
-    #[cfg(test)]
-    pub async fn add_learner(&self, member: RaftId, node: NodeId) -> Result<(), Error> {
-        let added = self.unless_crashed(self.shared.raft.add_learner(member, node, false));
-        Box::pin(added).await?.map(|_response| ()).map_err(membership_error)
-    }
-
-    /// Replaces the voters by `voters`, each of which must be a member already. Former voters stay
-    /// as learners if `keep_removed`, and leave otherwise. Leader only. Returns when the change is
-    /// committed.
-    ///
-    /// # Errors
-    /// [`Error::NotLeader`], [`Error::Membership`], [`Error::Stopped`].
-    #[cfg(test)]
-    pub async fn change_membership(
-        &self,
-        voters: std::collections::BTreeSet<RaftId>,
-        keep_removed: bool,
-    ) -> Result<(), Error> {
-        let change = self.shared.raft.change_membership(voters, keep_removed);
-        let changed = Box::pin(self.unless_crashed(change)).await?;
-        changed.map(|_response| ()).map_err(membership_error)
     }
 
     /// Answers a call from another member: the bytes its [`Transport`] was given.
@@ -451,26 +426,6 @@ async fn elect_when_complete(
 
 fn stopped(fatal: &openraft::errors::Fatal<TypeConfig>) -> Error {
     Error::Stopped { reason: fatal.to_string() }
-}
-
-#[cfg(test)]
-fn membership_error(
-    error: RaftError<TypeConfig, openraft::errors::ClientWriteError<TypeConfig>>,
-) -> Error {
-    use openraft::errors::ClientWriteError;
-    match error {
-        RaftError::APIError(
-            ClientWriteError::ForwardToLeader(forward)
-            | ClientWriteError::LogEntryDiscarded(forward),
-        ) => Error::NotLeader { leader: forward.leader_node },
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(refused)) => {
-            Error::Membership { reason: refused.to_string() }
-        }
-        RaftError::APIError(ClientWriteError::PreconditionFailed(refused)) => {
-            Error::Membership { reason: refused.to_string() }
-        }
-        RaftError::Fatal(fatal) => stopped(&fatal),
-    }
 }
 
 #[cfg(test)]

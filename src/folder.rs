@@ -94,9 +94,8 @@ impl Folder {
             let found: Vec<String> = ids.iter().map(|id| format!("node-{id}")).collect();
             let (path, found) = (path.display(), found.join(", "));
             bail!(
-                "folder {path} holds {found}, but not node-{missing}: a node cannot rejoin its \
-                 cluster with an empty folder yet, so restore node-{missing}'s folder, or choose \
-                 an empty folder with --dir{}",
+                "folder {path} holds {found}, but not node-{missing}: restore \
+                 node-{missing}'s folder, or choose an empty folder with --dir{}",
                 // The folder does not say which node was the first.
                 match ids.first() {
                     Some(lowest) if missing == first => format!(

@@ -143,9 +143,13 @@ impl Nodes {
     async fn wait_until_registered(&self, id: NodeId) {
         let members = self.cluster.members();
         let (config, node) = (&members[&id].config, members[&id].broker());
-        let voters = config.voters.iter().filter_map(|voter| members.get(&NodeId(voter.node_id)));
-        let absent = voters.filter(|voter| state_of(voter) != NodeState::Running).count();
-        if config.roles.broker && absent * 2 < config.voters.len() {
+        let voters = node.as_ref().map(|node| node.host.voters()).unwrap_or_default();
+        let absent = voters
+            .iter()
+            .filter_map(|voter| members.get(voter))
+            .filter(|voter| state_of(voter) != NodeState::Running)
+            .count();
+        if config.roles.broker && absent * 2 < voters.len() {
             let deadline = config.timing.broker_session + REGISTRATION_WAIT;
             cluster::wait_until_ready(node.as_slice(), deadline).await;
         }

@@ -60,9 +60,9 @@ pub fn newest_image(cluster: &ClusterHandle) -> Option<Arc<MetadataImage>> {
 
 fn all(cluster: &ClusterHandle) -> BTreeSet<NodeId> {
     let (members, image) = (cluster.members(), newest_image(cluster).unwrap_or_default());
-    let voters = members.values().flat_map(|node| &node.config.voters);
+    let voters = cluster.brokers().into_values().flat_map(|node| node.host.voters());
     let others = members.keys().chain(image.cluster.brokers.keys()).copied();
-    voters.map(|voter| NodeId(voter.node_id)).chain(others).collect()
+    voters.chain(others).collect()
 }
 
 fn by_id(cluster: &ClusterHandle, id: NodeId) -> Result<Vec<NodeId>, Error> {

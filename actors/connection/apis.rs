@@ -163,6 +163,8 @@ apis! {
         ElectLeaders, Everybody, Cluster(Alter): admin::elect_leaders(context, request).await;
         UnregisterBroker, Everybody, Cluster(Alter):
             admin::unregister_broker(context, request).await;
+        AddRaftVoter, Everybody, Cluster(Alter): quorum::add_voter(&context, request).await;
+        RemoveRaftVoter, Everybody, Cluster(Alter): quorum::remove_voter(&context, request).await;
         UpdateFeatures, Everybody, Cluster(Alter): admin::update_features(context, request).await;
         AlterConfigs, Everybody, Resources(AlterConfigs):
             admin::alter_configs(context, request).await;
@@ -250,7 +252,8 @@ apis! {
             served_states::write(&context.broker.shards, request).await;
 
         QuorumHello, Nodes, Cluster(ClusterAction):
-            context.broker.controller.on_quorum_hello(request).await;
+            context.broker.controller.on_quorum_hello().await;
+        JoinQuorum, Nodes, Cluster(ClusterAction): quorum::join(&context, &request).await;
         FetchMetadata, Nodes, Cluster(ClusterAction):
             context.broker.controller.on_fetch_metadata(request).await;
         RaftRpc, Nodes, Cluster(ClusterAction):

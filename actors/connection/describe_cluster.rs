@@ -15,7 +15,7 @@ use crate::host::Host;
 /// The endpoint type of brokers.
 const BROKERS: i8 = 1;
 /// The endpoint type of controllers.
-pub const CONTROLLERS: i8 = 2;
+const CONTROLLERS: i8 = 2;
 
 /// First version with endpoint types and their error codes.
 const ENDPOINT_TYPES_FROM: i16 = 1;

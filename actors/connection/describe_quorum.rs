@@ -7,6 +7,7 @@ use std::sync::Arc;
 use config::ListenerKind;
 use protocol::Message;
 use protocol::error_code::ErrorCode;
+use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
@@ -43,8 +44,10 @@ pub async fn describe_quorum(
     if context.version < NODES_FROM {
         response.nodes.clear();
         let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-        for observer in partitions.flat_map(|partition| &mut partition.observers) {
-            observer.replica_directory_id = Uuid::nil();
+        for replica in
+            partitions.flat_map(|log| log.current_voters.iter_mut().chain(&mut log.observers))
+        {
+            replica.replica_directory_id = Uuid::nil();
         }
     }
     response
@@ -59,13 +62,15 @@ pub async fn is_caught_up(host: &Arc<Host>) -> Option<bool> {
     Some(own.any(|replica| replica.log_end_offset >= log.high_watermark))
 }
 
-/// Waits until this voter has applied all that is committed now. False if no leader responds.
+/// Waits until this controller has applied all that is committed now. False if no leader responds.
 pub(super) async fn wait_until_applied(host: &Arc<Host>) -> bool {
     let (Some(log), Some(own)) = (leaders_view(host).await, host.consensus()) else {
         return false;
     };
     let mut pauses = controller_client::retry_pauses();
-    while offset_after(own.metrics().applied) < log.high_watermark {
+    // A controller that does not vote has fetched its image.
+    let applied = || own.metrics().applied.max(Some(LogIndex(host.image_version())));
+    while offset_after(applied()) < log.high_watermark {
         tokio::time::sleep(pauses()).await;
     }
     true
@@ -126,22 +131,39 @@ fn metadata_log(host: &Host, consensus: &Consensus) -> PartitionData {
     let metrics = consensus.metrics();
     let (now, wall_time) = (Instant::now(), host.clock.wall_time().0);
     let timestamp = |at: Option<Instant>| at.map_or(-1, |at| wall_time - millis(now - at));
-    // As in Kafka, the voters of a static quorum are shown without a directory id.
-    let replica = |replica_id, last, contact, caught_up| ReplicaState {
-        replica_id,
-        replica_directory_id: Uuid::nil(),
+    let replica = |node: NodeId, directory: DirectoryId, last, contact, caught_up| ReplicaState {
+        replica_id: node.0,
+        replica_directory_id: directory.0,
         log_end_offset: offset_after(last),
         last_fetch_timestamp: timestamp(contact),
         last_caught_up_timestamp: timestamp(caught_up),
     };
-    let mut current_voters = vec![replica(host.node_id().0, metrics.last, Some(now), Some(now))];
-    current_voters.extend(followers.iter().map(|(node, progress)| {
-        replica(node.0, progress.matched, progress.last_contact, progress.last_caught_up)
-    }));
+    // As in Kafka, a static quorum is shown without directory ids, until its members change.
+    let is_static = !host.config.voters.is_empty() && metrics.members_index == Some(LogIndex(0));
+    let voters = metrics.voting_members().map(|(id, voter)| {
+        let (last, contact, caught_up) = match followers.get(&id) {
+            Some(one) => (one.matched, one.last_contact, one.last_caught_up),
+            None if id == consensus.raft_id() => (metrics.last, Some(now), Some(now)),
+            None => (None, None, None),
+        };
+        let directory = if is_static { DirectoryId(Uuid::nil()) } else { voter.directory_id };
+        replica(voter.node_id, directory, last, contact, caught_up)
+    });
+    let mut current_voters: Vec<ReplicaState> = voters.collect();
     current_voters.sort_by_key(|voter| voter.replica_id);
-    let observers = observers.iter().map(|one| ReplicaState {
-        replica_directory_id: one.directory_id.0,
-        ..replica(one.node_id.0, one.applied, Some(one.last_fetch), one.last_caught_up)
+    // An observer that has become a voter has fetched not long ago.
+    let observers = observers.iter().filter(|one| {
+        let key = (one.node_id, one.directory_id);
+        metrics.voting_members().all(|(_, voter)| (voter.node_id, voter.directory_id) != key)
+    });
+    let observers = observers.map(|one| {
+        replica(
+            one.node_id,
+            one.directory_id,
+            one.applied,
+            Some(one.last_fetch),
+            one.last_caught_up,
+        )
     });
     PartitionData {
         leader_id: host.node_id().0,

@@ -9,12 +9,11 @@ use protocol::ids::{NodeId, PartitionIndex};
 use raft::{AdvertisedListener, BrokerRegistration, MetadataImage, PartitionImage};
 
 use super::context::RequestContext;
-use crate::controller_client::voters;
 use crate::host::Host;
 
 /// The voters and the addresses of their controller listeners, by id.
 pub fn controller_endpoints(host: &Host) -> impl Iterator<Item = (NodeId, HostPort)> {
-    voters(host).into_iter().filter_map(|node| Some((node, host.peers.controller_address(node)?)))
+    host.voters().into_iter().filter_map(|node| Some((node, host.peers.controller_address(node)?)))
 }
 
 /// The endpoints of the reachable ones among `leaders`, each once; −1 stands for none. They spare

@@ -50,9 +50,8 @@ pub(super) fn credential_of(
     mechanism: ScramMechanism,
 ) -> ScramCredential {
     // Right after a restart, only the store knows that the initial users no longer apply.
-    let stored = host.consensus().map(|consensus| consensus.image());
-    let is_new = stored.as_ref().is_some_and(|image| image.cluster.id().is_none());
-    let image = stored.unwrap_or_else(|| host.image());
+    let image = host.newest_image();
+    let is_new = host.consensus().is_some() && image.cluster.id().is_none();
     let users = if is_new { &host.identity.initial_users } else { &image.scram };
     let decoy = ScramCredential::decoy(user, mechanism, image.cluster.instance_id.as_bytes());
     users.get(user, mechanism).cloned().unwrap_or(decoy)

@@ -1,45 +1,46 @@
-//! Makes a voter a member of its quorum. At the first start of a cluster, the voter with the
-//! lowest id initialises the quorum once all voters are up, empty, and agree on their settings.
-//! The members never change after that.
+//! Creates the first quorum of a cluster. Of the founders, the one with the lowest id initialises
+//! it once all are up, empty, and agree on their settings. So a controller that lost its disk never
+//! creates a second cluster while another founder has its own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::ids::NodeId;
+use config::Voter;
+use futures_util::future::join_all;
+use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::QuorumHelloResponse;
-use raft::consensus::{self, Consensus, RaftId};
+use raft::consensus::{self, Consensus, QuorumMember};
 use tokio::time::Instant;
 
-use super::raft_id;
-use super::voters::survey;
-use crate::controller_client::{retry_pauses, voters};
+use super::membership::own_member;
+use super::voters::{hello, raft_id, survey_bootstrap_servers};
+use crate::controller_client::retry_pauses;
 use crate::host::Host;
 
 /// How long an obstacle to the first start must last to be logged, and logged again. The voter
 /// that creates the cluster briefly looks like one.
 const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Runs until this node is a member of an initialised quorum.
-///
-/// # Errors
-/// It can never become one, or its settings list other voters than the quorum has. The message
-/// tells the operator what to do.
-pub async fn run(host: &Host, consensus: &Consensus) -> Result<(), String> {
-    let is_first = voters(host).first() == Some(&host.node_id());
+/// Runs until this node has found a cluster or created one. Does nothing unless it is a founder.
+pub async fn run(host: &Host, consensus: &Consensus) {
+    let founders = ids(host.founders());
+    let is_first = founders.first() == Some(&host.node_id().0);
     let (mut pauses, mut next_warning) = (retry_pauses(), Instant::now() + WARNING_INTERVAL);
-    while let Ok(false) = consensus.is_initialised().await {
-        let states = survey(host).await;
-        let up: Vec<_> = states.values().flatten().collect();
-        if let Some(state) = up.iter().find(|state| state.stranger) {
-            return Err(not_a_member(host.node_id(), state.node_id));
-        }
+    while founders.contains(&host.node_id().0)
+        && host.image().cluster.id().is_none()
+        && let Ok(false) = consensus.is_initialised().await
+    {
+        let states = join_all(founders.iter().map(|id| hello(host, NodeId(*id)))).await;
+        let up: Vec<_> = states.iter().flatten().collect();
         let obstacle = up.iter().find_map(|state| obstacle(host, state));
-        if obstacle.is_none() {
+        // If a founder knows voters, there is a cluster to join: that is no fault.
+        if obstacle.is_none() || up.iter().any(|state| !state.voters.is_empty()) {
             next_warning = Instant::now() + WARNING_INTERVAL;
         }
         if is_first && obstacle.is_none() && up.len() == states.len() {
-            let members = up.iter().map(|one| (raft_id(one.directory_id), NodeId(one.node_id)));
-            initialise(consensus, members.collect()).await;
+            if !finds_cluster(host).await {
+                initialise(host, consensus, &up).await;
+            }
         } else if let Some(why) = obstacle
             && Instant::now() >= next_warning
         {
@@ -48,46 +49,36 @@ pub async fn run(host: &Host, consensus: &Consensus) -> Result<(), String> {
         }
         tokio::time::sleep(pauses()).await;
     }
-    // A member that has only voted so far does not know the others yet.
-    while consensus.metrics().members.is_empty() {
-        tokio::time::sleep(pauses()).await;
-    }
-    let mut members: Vec<NodeId> = consensus.metrics().members.into_values().collect();
-    members.sort_unstable();
-    if members == voters(host) {
-        return Ok(());
-    }
-    Err(format!(
-        "'controller.quorum.voters' lists the nodes {:?}, but the cluster was created with {:?}, \
-         and its voters cannot change yet: list those again. Further nodes can join with \
-         'process.roles=broker'",
-        ids(&voters(host)),
-        ids(&members)
-    ))
 }
 
-/// Node ids as the wire format and messages have them.
-pub fn ids(nodes: &[NodeId]) -> Vec<i32> {
-    nodes.iter().map(|node| node.0).collect()
+/// The node ids of voters, in ascending order.
+pub fn ids(voters: &[Voter]) -> Vec<i32> {
+    let mut ids: Vec<i32> = voters.iter().map(|voter| voter.node_id).collect();
+    ids.sort_unstable();
+    ids
 }
 
-fn not_a_member(me: NodeId, voter: i32) -> String {
-    format!(
-        "controller {voter} belongs to a cluster that was created without this directory of node \
-         {me}, and a controller cannot be added or replaced yet. Restore the node's directory, or \
-         run it as a broker only: in its file, set 'process.roles=broker', and remove its \
-         controller listener and its entry in 'controller.quorum.voters'"
-    )
+/// Whether a bootstrap server belongs to a cluster. Then a script has formatted this node's new
+/// disk as it did the first one.
+async fn finds_cluster(host: &Host) -> bool {
+    host.config.discovery.sole_voter.is_none()
+        && survey_bootstrap_servers(host).await.iter().any(|(_, state)| {
+            state.as_ref().is_ok_and(|it| !it.instance_id.is_nil() || !it.voters.is_empty())
+        })
 }
 
-/// Why no new cluster may be created with this voter.
+/// Why no new cluster may be created with this founder.
 fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
-    let (voter, own_voters) = (state.node_id, ids(&voters(host)));
-    if state.voters != own_voters {
+    let (voter, own_founders) = (state.node_id, ids(host.founders()));
+    if state.founders != own_founders {
+        let source = match host.config.voters.is_empty() {
+            true => "--initial-controllers",
+            false => "'controller.quorum.voters'",
+        };
         return Some(format!(
-            "'controller.quorum.voters' lists the nodes {:?} on controller {voter}, and \
-             {own_voters:?} here: make it the same on all nodes",
-            state.voters
+            "{source} lists the nodes {:?} on controller {voter}, and {own_founders:?} here: make \
+             it the same on all nodes",
+            state.founders
         ));
     }
     if !state.empty {
@@ -107,7 +98,17 @@ fn obstacle(host: &Host, state: &QuorumHelloResponse) -> Option<String> {
 }
 
 /// Initialises the quorum, whose first leader creates the cluster.
-async fn initialise(consensus: &Consensus, members: BTreeMap<RaftId, NodeId>) {
+async fn initialise(host: &Host, consensus: &Consensus, states: &[&QuorumHelloResponse]) {
+    let mut members = BTreeMap::new();
+    for Voter { node_id, address } in host.founders() {
+        let Some(state) = states.iter().find(|state| state.node_id == *node_id) else { return };
+        let (node_id, directory_id) = (NodeId(*node_id), DirectoryId(state.directory_id));
+        let member = match node_id == host.node_id() {
+            true => own_member(host, Some(address)).await,
+            false => QuorumMember { node_id, directory_id, address: address.clone() },
+        };
+        members.insert(raft_id(state.raft_id), member);
+    }
     match consensus.initialise(members).await {
         Ok(()) => {}
         // The node has stopped, and logs the reason itself.

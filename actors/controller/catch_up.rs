@@ -13,11 +13,16 @@ const DEADLINE: Duration = Duration::from_secs(30);
 /// How often to check whether the store has caught up.
 const POLL: Duration = Duration::from_millis(200);
 
-/// Returns once nothing is missing.
+/// Returns once nothing is missing. `has_leader` says whether the node is in contact with one.
 ///
 /// # Errors
 /// No leader has called for 30 s. The message tells the operator what to do.
-pub async fn run(consensus: &Consensus, store: &str, progress: &Path) -> Result<(), String> {
+pub async fn run(
+    consensus: &Consensus,
+    store: &str,
+    progress: &Path,
+    has_leader: impl Fn() -> bool,
+) -> Result<(), String> {
     let mut last_call = Instant::now();
     while consensus.is_outdated() {
         if last_call.elapsed() >= DEADLINE {
@@ -32,7 +37,7 @@ pub async fn run(consensus: &Consensus, store: &str, progress: &Path) -> Result<
             ));
         }
         tokio::time::sleep(POLL).await;
-        if consensus.has_leader() {
+        if has_leader() {
             last_call = Instant::now();
         }
     }
@@ -44,10 +49,10 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
-    use protocol::ids::NodeId;
+    use protocol::ids::{DirectoryId, NodeId};
     use raft::consensus::{
-        BoxFuture, ConsensusOptions, MemoryStore, ProgressPath, RaftId, Store, Transport,
-        TransportError,
+        BoxFuture, ConsensusOptions, MemoryStore, ProgressPath, QuorumMember, RaftId, Store,
+        Transport, TransportError,
     };
     use storage::disk::Disk;
 
@@ -81,11 +86,16 @@ mod tests {
         let store = MemoryStore::new();
         let older = store.backup();
         let consensus = start(&store, &progress).await;
-        consensus.initialise(BTreeMap::from([(RaftId(1), NodeId(1))])).await.unwrap();
+        let member = QuorumMember {
+            node_id: NodeId(1),
+            directory_id: DirectoryId(uuid::Uuid::max()),
+            address: config::HostPort::new("localhost", 9093),
+        };
+        consensus.initialise(BTreeMap::from([(RaftId(1), member)])).await.unwrap();
         consensus.propose(Vec::new()).await.unwrap();
         consensus.shutdown().await;
         let consensus = start(&older, &progress).await;
-        let why = run(&consensus, "/metadata", Path::new(PROGRESS)).await.unwrap_err();
+        let why = run(&consensus, "/metadata", Path::new(PROGRESS), || false).await.unwrap_err();
         assert!(why.contains("remove /metadata-progress here"), "{why}");
     }
 }

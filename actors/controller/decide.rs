@@ -29,6 +29,8 @@ use crate::error::{Error, Refusal};
 pub struct Inputs {
     /// The deciding node's settings.
     pub config: Arc<BrokerConfig>,
+    /// The nodes that vote.
+    pub voters: Vec<NodeId>,
     /// New ids, one for each topic of the request and one for an internal topic.
     pub topic_ids: Vec<TopicId>,
     /// The seed for replica placement.
@@ -130,7 +132,6 @@ fn decide_request(
 ) -> Result<Decision<Response>, Error> {
     let key = request.api_key();
     let authority = if forward.for_mirror { Authority::Mirror } else { Authority::Client };
-    let voters = || Vec::from_iter(inputs.config.voters.iter().map(|voter| NodeId(voter.node_id)));
     Ok(match request {
         Request::BrokerRegistration(request) => answer(key, register(image, request, inputs)),
         Request::BrokerHeartbeat(request) => answer(key, image.decide_heartbeat(request)),
@@ -174,12 +175,12 @@ fn decide_request(
         Request::CreatePartitions(request) => image
             .decide_create_partitions(request, authority, inputs.seed, inputs.mutations)
             .map(Response::from),
-        Request::IncrementalAlterConfigs(request) => {
-            image.decide_incremental_alter_configs(request, authority, &voters()).map(Into::into)
-        }
+        Request::IncrementalAlterConfigs(request) => image
+            .decide_incremental_alter_configs(request, authority, &inputs.voters)
+            .map(Into::into),
         Request::AlterClientQuotas(request) => image.quotas.decide_alter(request).map(Into::into),
         Request::AlterConfigs(request) => {
-            image.decide_alter_configs(request, &voters()).map(Response::from)
+            image.decide_alter_configs(request, &inputs.voters).map(Response::from)
         }
         Request::ElectLeaders(request) => answer(key, image.decide_elect_leaders(request)),
         Request::AlterPartitionReassignments(request) => {
@@ -336,7 +337,8 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
 /// How many brokers the cluster will have at least, judging by the settings.
 fn brokers_expected(config: &BrokerConfig, forward: &ForwardRequest) -> i16 {
     let offsets = explicit_size(config, forward, "offsets.topic.replication.factor").map(factor);
-    let voters = i16::try_from(config.voters.len()).unwrap_or(i16::MAX);
+    let controllers = config.voters.len().max(config.discovery.bootstrap_servers.len());
+    let voters = i16::try_from(controllers).unwrap_or(i16::MAX);
     offsets.unwrap_or(voters).max(configured_factor(config, forward).unwrap_or(1))
 }
 
@@ -424,6 +426,7 @@ mod tests {
             self.ids += 10;
             let inputs = Inputs {
                 config: Arc::new(config),
+                voters: vec![NodeId(1)],
                 topic_ids: (0..10).map(|n| TopicId(Uuid::from_u128(self.ids + n))).collect(),
                 seed: 0,
                 now: TimestampMs(0),

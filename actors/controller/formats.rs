@@ -8,7 +8,6 @@ use std::time::Duration;
 use protocol::ids::NodeId;
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
-use crate::controller_client::voters;
 use crate::host::Host;
 use crate::peers::Plane;
 
@@ -27,7 +26,7 @@ pub async fn watch(host: &Host) -> Result<Infallible, String> {
     let mut pause = PAUSE_MIN;
     loop {
         tokio::time::sleep(pause).await;
-        for voter in voters(host).into_iter().filter(|voter| *voter != host.node_id()) {
+        for voter in host.voters().into_iter().filter(|voter| *voter != host.node_id()) {
             if let Some(Err(unreadable)) = level_at(host, voter).await.map(raft::check_formats) {
                 return Err(unreadable.to_string());
             }

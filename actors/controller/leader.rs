@@ -251,6 +251,7 @@ impl ControllerLeaderState {
         let entropy = &self.host.entropy;
         let mut inputs = Inputs {
             config: Arc::clone(&self.host.config),
+            voters: self.host.voters(),
             topic_ids: (0..incoming.topic_ids()).map(|_| TopicId(entropy.next_uuid())).collect(),
             seed: entropy.next_u64(),
             now: self.host.clock.wall_time(),

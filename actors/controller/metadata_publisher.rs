@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ractor::{Actor, ActorProcessingErr, ActorRef};
-use raft::MetadataDelta;
+use raft::MetadataImage;
 use raft::consensus::{Consensus, Published};
 
 use crate::folder::Folder;
@@ -39,6 +39,7 @@ pub struct MetadataPublisher;
 pub struct MetadataPublisherState {
     host: Arc<Host>,
     folder: Folder,
+    source: ImageSource,
     _receiver: AbortOnDrop,
 }
 
@@ -53,15 +54,8 @@ impl Actor for MetadataPublisher {
         args: Self::Arguments,
     ) -> Result<Self::State, ActorProcessingErr> {
         let mut published = args.consensus.published();
-        // A subscription begins with the whole image, which does not say what was removed while no
-        // publisher ran. So compare it with the node's image, like a snapshot.
-        let mut known = Some(args.host.image());
         let receive = async move {
-            while let Some(mut next) = published.recv().await {
-                if let Some(known) = known.take() {
-                    let missed = MetadataDelta::between(&known, &next.image);
-                    next.delta = MetadataDelta { from_snapshot: true, ..missed };
-                }
+            while let Some(next) = published.recv().await {
                 if myself.cast(MetadataPublisherMsg::Published(Box::new(next))).is_err() {
                     return;
                 }
@@ -71,7 +65,15 @@ impl Actor for MetadataPublisher {
             }
         };
         let receiver = AbortOnDrop::new(tokio::spawn(receive));
-        Ok(MetadataPublisherState { host: args.host, folder: args.folder, _receiver: receiver })
+        // A subscription begins with the whole image, which does not say what was removed while no
+        // publisher ran.
+        let source = ImageSource { last: None };
+        Ok(MetadataPublisherState {
+            host: args.host,
+            folder: args.folder,
+            source,
+            _receiver: receiver,
+        })
     }
 
     async fn handle(
@@ -82,7 +84,7 @@ impl Actor for MetadataPublisher {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             MetadataPublisherMsg::Published(published) => {
-                let result = publish(&state.host, &state.folder, *published).await;
+                let result = state.source.publish(&state.host, &state.folder, *published).await;
                 result.map_err(|why| state.host.fail(why).into())
             }
             MetadataPublisherMsg::Ended => Err("the Raft core is gone".into()),
@@ -90,18 +92,39 @@ impl Actor for MetadataPublisher {
     }
 }
 
-/// Publishes an image to the node. Every image passes here, whatever the node's roles.
-///
-/// # Errors
-/// The node must not act on the image, and has to end for the reason given.
-pub async fn publish(host: &Host, folder: &Folder, published: Published) -> Result<(), String> {
-    let Published { image, delta, index } = published;
-    let level = image.feature_level(raft::HELIOGRAPH_VERSION);
-    raft::check_formats(level).map_err(|error| error.to_string())?;
-    if let Some(cluster_id) = image.cluster.id() {
-        let bound = folder.bind(cluster_id, image.cluster.instance_id).await;
-        bound.map_err(|error| error.to_string())?;
+/// A sequence of images: Raft's, or an observer's. A controller that joins or leaves the quorum has
+/// both for a while.
+#[derive(Debug)]
+pub struct ImageSource {
+    /// The image that the next delta is relative to.
+    last: Option<Arc<MetadataImage>>,
+}
+
+impl ImageSource {
+    /// A source whose first delta is relative to `image`.
+    pub fn after(image: Arc<MetadataImage>) -> ImageSource {
+        ImageSource { last: Some(image) }
     }
-    host.publish(image, &Arc::new(delta), u64::try_from(index).unwrap_or(0));
-    Ok(())
+
+    /// Publishes an image to the node. Every image passes here, whatever the node's roles.
+    ///
+    /// # Errors
+    /// The node must not act on the image, and has to end for the reason given.
+    pub async fn publish(
+        &mut self,
+        host: &Host,
+        folder: &Folder,
+        published: Published,
+    ) -> Result<(), String> {
+        let image = &published.image;
+        let level = image.feature_level(raft::HELIOGRAPH_VERSION);
+        raft::check_formats(level).map_err(|error| error.to_string())?;
+        if let Some(cluster_id) = image.cluster.id() {
+            let bound = folder.bind(cluster_id, image.cluster.instance_id).await;
+            bound.map_err(|error| error.to_string())?;
+        }
+        let previous = self.last.replace(Arc::clone(image));
+        host.publish_unless_older(previous.as_ref(), published);
+        Ok(())
+    }
 }

@@ -1,40 +1,175 @@
-//! Queries the voters directly, which works without a quorum: which of them are up, and which one
-//! leads.
+//! Queries the controllers directly, which works without a quorum: which voters are up, which one
+//! leads, and where they are. Changes nothing but the addresses that this node knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join_all, select_all};
+use config::{HostPort, Voter};
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use net::{LinkError, Reconnecting};
 use protocol::api::{Request, Response};
-use protocol::ids::NodeId;
+use protocol::ids::{DirectoryId, NodeId};
+use protocol::messages::quorum_hello_response::ListedVoter;
 use protocol::messages::{QuorumHelloRequest, QuorumHelloResponse};
+use raft::consensus::RaftId;
 
-use crate::controller_client::{retry_pauses, voters};
+use crate::controller_client::retry_pauses;
 use crate::host::Host;
 use crate::peers::{Plane, unexpected};
 
-/// Deadline for a voter's response.
+/// Deadline for a controller's response.
 const DEADLINE: Duration = Duration::from_secs(1);
+
+/// Maximum number of nodes and addresses that one search queries.
+const TARGETS_MAX: usize = 256;
 
 /// Each voter's state, or why it is unknown.
 pub type VoterStates = BTreeMap<NodeId, Result<QuorumHelloResponse, String>>;
 
+/// Whom a search queries.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Target {
+    /// A controller, over the link to it.
+    Node(NodeId),
+    /// Whichever controller listens there.
+    Address(HostPort),
+}
+
 /// Queries all voters at once.
 pub async fn survey(host: &Host) -> VoterStates {
-    let queries = voters(host).into_iter().map(|id| async move { (id, hello(host, id).await) });
+    let queries = host.voters().into_iter().map(|id| async move { (id, hello(host, id).await) });
     join_all(queries).await.into_iter().collect()
 }
 
-/// Waits until a voter reports that it leads. A silent voter does not delay the others.
-pub async fn find_leader(host: &Host) -> NodeId {
-    let leads = |voter| async move {
-        let mut pauses = retry_pauses();
-        while !hello(host, voter).await.is_ok_and(|state| state.leads) {
-            tokio::time::sleep(pauses()).await;
+/// Queries all bootstrap servers at once.
+pub async fn survey_bootstrap_servers(
+    host: &Host,
+) -> Vec<(&HostPort, Result<QuorumHelloResponse, String>)> {
+    let servers = host.config.discovery.bootstrap_servers.iter();
+    let query = |at| async move { (at, hello_at(&host.peers.connection_to(at)).await) };
+    join_all(servers.map(query)).await
+}
+
+/// Waits until a controller reports that it leads, and returns its state. Queries the known
+/// controllers, the bootstrap servers, and the voters that any of those list. A silent one does not
+/// delay the others.
+pub async fn find_leader(host: &Host) -> QuorumHelloResponse {
+    let known = host.peers.controllers().into_iter().map(Target::Node);
+    let servers = host.config.discovery.bootstrap_servers.iter().cloned().map(Target::Address);
+    let mut targets: Vec<Target> = known.chain(servers).collect();
+    let (mut asked, mut queries) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut pauses = retry_pauses();
+    loop {
+        for target in targets.drain(..) {
+            if asked.len() < TARGETS_MAX && asked.insert(target.clone()) {
+                let route = match target {
+                    Target::Node(node) => Route::Link(node),
+                    Target::Address(at) => Route::Direct(host.peers.connection_to(&at), at),
+                };
+                queries.push(query(host, Arc::new(route), Duration::ZERO));
+            }
         }
-        voter
+        let next = queries.next().await;
+        let (route, state) = next.expect("the settings name a voter or a bootstrap server");
+        match state {
+            Some(state) if state.leads => return state,
+            Some(state) => targets = learn_addresses(host, &state),
+            None => {}
+        }
+        queries.push(query(host, route, pauses()));
+    }
+}
+
+/// How a [`Target`] is reached.
+enum Route {
+    Link(NodeId),
+    Direct(Reconnecting, HostPort),
+}
+
+/// Queries one controller after a pause. Its state is `None` unless this node may act on it.
+async fn query(
+    host: &Host,
+    route: Arc<Route>,
+    pause: Duration,
+) -> (Arc<Route>, Option<QuorumHelloResponse>) {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    let state = match &*route {
+        Route::Link(node) => hello(host, *node).await,
+        Route::Direct(connection, _) => hello_at(connection).await,
     };
-    select_all(voters(host).into_iter().map(|voter| Box::pin(leads(voter)))).await.0
+    let Ok(state) = state else { return (route, None) };
+    // A controller has no link to another one with its id.
+    let is_namesake = host.config.roles.controller
+        && state.node_id == host.node_id().0
+        && raft_id(state.raft_id) != host.identity.raft_id();
+    // The leader of another cluster ends this node, but only if nothing is left of its own.
+    if is_namesake || is_foreign(host, &state) && (!state.leads || own_cluster_is_up(host).await) {
+        return (route, None);
+    }
+    if state.leads || host.voters().is_empty() {
+        host.set_voters(listed(&state));
+    }
+    if let Route::Direct(_, address) = &*route {
+        correct_address(host, &state, address).await;
+    }
+    (route, Some(state))
+}
+
+fn is_foreign(host: &Host, state: &QuorumHelloResponse) -> bool {
+    let own = host.instance_id();
+    !own.is_nil() && !state.instance_id.is_nil() && own != state.instance_id
+}
+
+async fn own_cluster_is_up(host: &Host) -> bool {
+    let (states, me) = (survey(host).await, host.node_id().0);
+    states.values().flatten().any(|it| it.node_id != me && it.instance_id == host.instance_id())
+}
+
+/// Uses the address at which a voter has responded, if it does not at the one that is known for
+/// it: it may have moved, or know itself as localhost.
+async fn correct_address(host: &Host, state: &QuorumHelloResponse, address: &HostPort) {
+    let (node, id) = (NodeId(state.node_id), raft_id(state.raft_id));
+    let is_member = || host.consensus().is_some_and(|own| own.metrics().members.contains_key(&id));
+    if (state.leads || is_member())
+        && host.peers.controller_address(node).as_ref() != Some(address)
+        && !hello(host, node).await.is_ok_and(|linked| linked.raft_id == state.raft_id)
+    {
+        host.set_controller_address(node, address.clone());
+    }
+}
+
+/// Whom else to query, by the voters that a controller lists. Its list may be outdated, so it
+/// replaces no known address.
+fn learn_addresses(host: &Host, state: &QuorumHelloResponse) -> Vec<Target> {
+    let target = |Voter { node_id, address }| {
+        let node = NodeId(node_id);
+        match host.peers.controller_address(node) {
+            None => host.set_controller_address(node, address),
+            Some(known) if known == address || host.is_static_voter(node) => {}
+            Some(_) => return Target::Address(address),
+        }
+        Target::Node(node)
+    };
+    listed(state).into_iter().map(target).collect()
+}
+
+/// The voters that a controller lists.
+pub fn listed(state: &QuorumHelloResponse) -> Vec<Voter> {
+    let voter = |one: &ListedVoter| Voter {
+        node_id: one.node_id,
+        address: HostPort::new(&one.host, one.port),
+    };
+    state.voters.iter().map(voter).collect()
+}
+
+/// A Raft id as the wire format has it.
+pub fn raft_id(on_the_wire: i64) -> RaftId {
+    RaftId(on_the_wire.cast_unsigned())
 }
 
 /// Returns once too few voters respond for a quorum.
@@ -61,19 +196,56 @@ pub fn missing(host: &Host, states: &VoterStates) -> Option<String> {
     described.reduce(|all, next| format!("{all}, {next}"))
 }
 
-async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, String> {
-    let request = QuorumHelloRequest { directory_id: host.identity.voter_id.0 };
+/// Says what to restore if so many voters run with new directories that no majority is left.
+pub fn lost_metadata(states: &VoterStates) -> Option<String> {
+    let newest = states.values().flatten().max_by_key(|state| state.voters_index)?;
+    let is_lost = |voter: &&ListedVoter| {
+        let state = states.get(&NodeId(voter.node_id));
+        matches!(state, Some(Ok(state)) if state.raft_id != voter.raft_id)
+    };
+    let named = |voter: &ListedVoter| {
+        format!("controller {} (directory.id={})", voter.node_id, DirectoryId(voter.directory_id))
+    };
+    let lost: Vec<String> = newest.voters.iter().filter(is_lost).map(named).collect();
+    let needed = (lost.len() + newest.voters.len() / 2 + 1).saturating_sub(newest.voters.len());
+    (needed > 0 && !lost.is_empty()).then(|| {
+        format!(
+            "the metadata directories of {}: these run with new ones, which leaves no majority of \
+             the voters. Stop at least {needed} of them and restore its 'metadata.log.dir' (by \
+             default 'log.dirs'). Keep the directory of controller {}. No log is deleted meanwhile",
+            lost.join(" and "),
+            newest.node_id
+        )
+    })
+}
+
+/// Queries one controller over the link to it.
+///
+/// # Errors
+/// Why its state is unknown.
+pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, String> {
     let link = host.peers.link(voter, Plane::Control);
-    match link.call(Request::from(request), DEADLINE).await {
-        Ok(Response::QuorumHello(state)) if state.node_id == voter.0 => Ok(state),
-        Ok(Response::QuorumHello(state)) => {
+    match state_in(link.call(Request::from(QuorumHelloRequest {}), DEADLINE).await)? {
+        state if state.node_id == voter.0 => Ok(state),
+        state => {
             Err(format!("node {} responds there: check 'controller.quorum.voters'", state.node_id))
         }
+    }
+}
+
+async fn hello_at(connection: &Reconnecting) -> Result<QuorumHelloResponse, String> {
+    let response = connection.call(&Request::from(QuorumHelloRequest {}), DEADLINE).await;
+    state_in(response.map_err(LinkError::from))
+}
+
+fn state_in(response: Result<Response, LinkError>) -> Result<QuorumHelloResponse, String> {
+    match response {
+        Ok(Response::QuorumHello(state)) => Ok(state),
         Ok(other) => Err(unexpected(&other).to_string()),
-        Err(net::LinkError::Unsupported { .. }) => {
+        Err(LinkError::Unsupported { .. }) => {
             Err("that is not a controller listener of Heliograph".to_owned())
         }
-        Err(net::LinkError::Unreachable { reason }) => Err(reason),
+        Err(LinkError::Unreachable { reason }) => Err(reason),
         Err(error) => Err(error.to_string()),
     }
 }

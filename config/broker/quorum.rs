@@ -1,6 +1,8 @@
 //! A node's roles, and the controllers that vote on metadata.
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
 
 use crate::error::Fault;
 use crate::host_port::HostPort;
@@ -9,6 +11,7 @@ use crate::listener::{ListenerConfig, ListenerKind};
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 
 /// The roles of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,22 +31,49 @@ pub struct Voter {
     pub address: HostPort,
 }
 
+impl FromStr for Voter {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Voter, String> {
+        let malformed = || "a voter is written id@host:port".to_owned();
+        let (id, address) = text.split_once('@').ok_or_else(malformed)?;
+        let node_id = id.parse().ok().filter(|id| *id >= 0).ok_or_else(malformed)?;
+        Ok(Voter { node_id, address: address.parse()? })
+    }
+}
+
+impl fmt::Display for Voter {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}@{}", self.node_id, self.address)
+    }
+}
+
+/// How a node finds a quorum whose voters it is not given.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QuorumDiscovery {
+    /// `controller.quorum.bootstrap.servers`.
+    pub bootstrap_servers: Vec<HostPort>,
+    /// This node, if it is the only bootstrap server: then it may create a cluster by itself.
+    pub sole_voter: Option<Voter>,
+    /// `controller.quorum.auto.join.enable`.
+    pub auto_join: bool,
+}
+
 pub(super) fn roles(values: &Resolved) -> Roles {
     let has = |role| values.entries("process.roles").iter().any(|given| given == role);
     Roles { broker: has("broker"), controller: has("controller") }
 }
 
 /// The voters, checked against this node's id and roles. Adds every problem to `faults`.
-pub(super) fn voters(
-    values: &Resolved,
-    listeners: &[ListenerConfig],
-    faults: &mut Vec<Fault>,
-) -> Vec<Voter> {
+pub(super) fn voters(values: &Resolved, faults: &mut Vec<Fault>) -> Vec<Voter> {
     let node_id = values.int("node.id");
     let voters = match values.entries(VOTERS) {
-        [] if bootstrap_controller(values).is_some() => Ok(Vec::new()),
-        [] => sole_voter(node_id, values.entries(BOOTSTRAP_SERVERS), listeners).map(|v| vec![v]),
-        entries => entries.iter().map(|entry| parse_voter(entry)).collect(),
+        [] if values.entries(BOOTSTRAP_SERVERS).is_empty() => Err(Fault::missing(
+            VOTERS,
+            "list the controllers of the cluster, id@host:port each, or set \
+             'controller.quorum.bootstrap.servers'",
+        )),
+        _ => parse_list::<Voter>(values, VOTERS),
     };
     let voters = voters.map_err(|fault| faults.push(fault)).unwrap_or_default();
     let ids: BTreeSet<i32> = voters.iter().map(|voter| voter.node_id).collect();
@@ -63,47 +93,34 @@ pub(super) fn voters(
     voters
 }
 
-/// The one controller that a broker names instead of the voters.
-pub(super) fn bootstrap_controller(values: &Resolved) -> Option<HostPort> {
-    match (values.entries(VOTERS), values.entries(BOOTSTRAP_SERVERS)) {
-        ([], [address]) if !roles(values).controller => address.parse().ok(),
-        _ => None,
-    }
-}
-
-fn parse_voter(entry: &str) -> Result<Voter, Fault> {
-    let malformed = || Fault::invalid(VOTERS, entry, "a voter is written id@host:port");
-    let (id, address) = entry.split_once('@').ok_or_else(malformed)?;
-    let node_id = id.parse().ok().filter(|id| *id >= 0).ok_or_else(malformed)?;
-    let address = address.parse().map_err(|reason| Fault::invalid(VOTERS, entry, reason))?;
-    Ok(Voter { node_id, address })
-}
-
-/// Bootstrap servers have no ids, so they define a quorum only if they name just this node.
-fn sole_voter(
-    node_id: i32,
-    servers: &[String],
+pub(super) fn discovery(
+    values: &Resolved,
     listeners: &[ListenerConfig],
-) -> Result<Voter, Fault> {
-    let parse = |entry: &String| {
-        entry.parse().map_err(|reason| Fault::invalid(BOOTSTRAP_SERVERS, entry, reason))
+    faults: &mut Vec<Fault>,
+) -> QuorumDiscovery {
+    let servers = parse_list::<HostPort>(values, BOOTSTRAP_SERVERS);
+    let bootstrap_servers = servers.map_err(|fault| faults.push(fault)).unwrap_or_default();
+    let sole_voter = match bootstrap_servers.as_slice() {
+        [address] if is_own(address, listeners) => {
+            Some(Voter { node_id: values.int("node.id"), address: address.clone() })
+        }
+        _ => None,
     };
-    let servers: Vec<HostPort> = servers.iter().map(parse).collect::<Result<_, _>>()?;
-    match servers.as_slice() {
-        [] => {
-            Err(Fault::missing(VOTERS, "list the controllers of the cluster, id@host:port each"))
-        }
-        [address] if is_own(address, listeners) => Ok(Voter { node_id, address: address.clone() }),
-        _ => {
-            let line: Vec<_> =
-                servers.iter().zip(1..).map(|(at, id)| format!("{id}@{at}")).collect();
-            Err(Fault::conflict(format!(
-                "Finding controllers through '{BOOTSTRAP_SERVERS}' is not built yet: write \
-                 {VOTERS}={} instead, with each controller's node.id before its @",
-                line.join(",")
-            )))
-        }
+    let auto_join = values.boolean(AUTO_JOIN);
+    if auto_join && !roles(values).controller {
+        faults.push(Fault::conflict(format!(
+            "'{AUTO_JOIN}' is for controllers: remove it, or add controller to 'process.roles'"
+        )));
     }
+    QuorumDiscovery { bootstrap_servers, sole_voter, auto_join }
+}
+
+fn parse_list<T: FromStr<Err = String>>(
+    values: &Resolved,
+    key: &'static str,
+) -> Result<Vec<T>, Fault> {
+    let parse = |entry: &String| entry.parse().map_err(|why| Fault::invalid(key, entry, why));
+    values.entries(key).iter().map(parse).collect()
 }
 
 /// Whether the settings show that `address` is this node's controller listener. The port alone

@@ -32,7 +32,7 @@ fn each_role_has_its_own_listeners() {
     assert_eq!(combined.check_strict(), Ok(()));
     let controller = read(CONTROLLER, "inter.broker.listener.name=PLAINTEXT").unwrap();
     assert_eq!(controller.inter_broker_listener, None);
-    assert_eq!(controller.voters, [Voter { node_id: 1, address: HostPort::new("c1", 9093) }]);
+    assert_eq!(controller.discovery.sole_voter.unwrap().to_string(), "1@c1:9093");
     let broker = read(BROKER, "").unwrap();
     assert_eq!((broker.node_id, broker.voters[0].node_id), (2, 100_000));
     assert_refused(CONTROLLER, "listeners=CONTROLLER://:1,PLAINTEXT://:2", "remove PLAINTEXT");
@@ -43,14 +43,15 @@ fn each_role_has_its_own_listeners() {
 }
 
 #[test]
-fn bootstrap_servers_that_name_another_node_are_refused_with_the_line_to_write() {
-    let several = "controller.quorum.bootstrap.servers=c1:9093,c2:9093";
-    assert_refused(CONTROLLER, several, "controller.quorum.voters=1@c1:9093,2@c2:9093 ");
-    for other in ["c2:9093", "localhost:9094"] {
-        let line = format!("controller.quorum.bootstrap.servers={other}");
-        assert_refused(CONTROLLER, &line, "write controller.quorum.voters=");
+fn controller_whose_bootstrap_servers_name_another_node_is_not_the_sole_voter() {
+    for servers in ["c1:9093,c2:9093", "c2:9093", "localhost:9094"] {
+        let line = format!("controller.quorum.bootstrap.servers={servers}");
+        let config = read(CONTROLLER, &line).unwrap();
+        assert!(config.voters.is_empty() && config.discovery.sole_voter.is_none(), "{servers}");
+        assert_eq!(read(BROKER, &line).unwrap().voters.len(), 1);
     }
-    assert_eq!(read(BROKER, several).unwrap().voters.len(), 1);
+    assert_refused(CONTROLLER, "controller.quorum.bootstrap.servers=c1", "write host:port");
+    assert_refused(BROKER, "controller.quorum.auto.join.enable=true", "is for controllers");
 }
 
 #[test]

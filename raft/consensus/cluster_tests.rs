@@ -300,21 +300,23 @@ async fn emptied_directory_joins_as_a_new_member() {
     let new_id = cluster.raft_id(victim);
     let joined = cluster.start(victim).await;
     assert!(!joined.is_initialised().await.unwrap());
-    leader.add_learner(new_id, victim).await.unwrap();
+    leader.add_learner(new_id, member(victim)).await.unwrap();
     until(&joined, "kept = 1", |image| level(image, "kept") == Some(1)).await;
     let mut voters: BTreeSet<RaftId> = leader.metrics().voters;
     voters.remove(&old_id);
     voters.insert(new_id);
-    leader.change_membership(voters.clone(), false).await.unwrap();
+    leader.set_voters(voters.clone()).await.unwrap();
     assert_eq!(leader.metrics().voters, voters);
     assert!(!leader.metrics().members.contains_key(&old_id));
     propose(&leader, "kept", 2).await;
     until(&joined, "kept = 2", |image| level(image, "kept") == Some(2)).await;
     let follower = nodes.values().find(|n| n.node_id() != leader.node_id()).unwrap();
-    let refused = follower.add_learner(RaftId(5), node(9)).await;
+    let refused = follower.add_learner(RaftId(5), member(node(9))).await;
     assert!(matches!(refused, Err(Error::NotLeader { leader: Some(_) })), "{refused:?}");
-    leader.add_learner(RaftId(5), node(9)).await.unwrap();
+    leader.add_learner(RaftId(5), member(node(9))).await.unwrap();
     assert!(leader.metrics().members.contains_key(&RaftId(5)));
+    leader.settle_members().await.unwrap();
+    assert!(leader.metrics().members.keys().eq(&voters) && !leader.metrics().is_changing);
 }
 
 #[tokio::test]
@@ -380,7 +382,7 @@ async fn a_leader_without_others_rests_until_there_is_one() {
     let mut cluster = TestCluster::new(On::Memory, 2);
     let second = cluster.stores.pop_last().unwrap();
     let leader = cluster.start(node(1)).await;
-    leader.initialise([(cluster.raft_id(node(1)), node(1))].into()).await.unwrap();
+    leader.initialise([(cluster.raft_id(node(1)), member(node(1)))].into()).await.unwrap();
     let nodes = BTreeMap::from([(node(1), leader)]);
     let leader = cluster.leader(&nodes).await;
     // With the clock paused, time only passes while nothing runs: each park is one timer.
@@ -393,7 +395,7 @@ async fn a_leader_without_others_rests_until_there_is_one() {
 
     cluster.stores.extend([second]);
     let joined = cluster.start(node(2)).await;
-    leader.add_learner(cluster.raft_id(node(2)), node(2)).await.unwrap();
+    leader.add_learner(cluster.raft_id(node(2)), member(node(2))).await.unwrap();
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert!(joined.has_leader(), "the leader sends no heartbeats");
 }

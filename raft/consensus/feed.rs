@@ -13,8 +13,10 @@ use protocol::messages::{FetchMetadataRequest, FetchMetadataResponse};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::membership::QuorumMember;
 use super::options::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
 use super::proposer::LogIndex;
+use super::raft_id::RaftId;
 use super::snapshot::off_thread;
 use super::type_config::LogId;
 use crate::envelope::{self, Kind};
@@ -157,6 +159,12 @@ impl Feed {
         let mut state = self.state.lock();
         state.observers.retain(|_, one| one.last_fetch.elapsed() < OBSERVER_EXPIRY);
         state.observers.values().copied().collect()
+    }
+
+    /// Forgets the fetches of nodes from before they became members.
+    pub(super) fn forget_observers(&self, members: &BTreeMap<RaftId, QuorumMember>) {
+        let is_member = |node: &NodeId| members.values().any(|member| member.node_id == *node);
+        self.state.lock().observers.retain(|node, _| !is_member(node));
     }
 
     /// Responds with what the observer lacks, after waiting for an entry if it lacks nothing.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
-use protocol::ids::NodeId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::proposer::LogIndex;
+use super::raft_id::RaftId;
 use super::type_config::{Raft, TypeConfig};
 
 /// A voter as the leader sees it. A field is `None` until this leader knows it.
@@ -23,7 +23,7 @@ pub struct FollowerProgress {
     pub last_caught_up: Option<Instant>,
 }
 
-pub(crate) type Followers = BTreeMap<NodeId, FollowerProgress>;
+pub(crate) type Followers = BTreeMap<RaftId, FollowerProgress>;
 
 /// Starts a task that keeps the returned value up to date until openraft's core ends.
 pub(crate) fn track(raft: &Raft) -> watch::Receiver<Followers> {
@@ -40,18 +40,17 @@ pub(crate) fn track(raft: &Raft) -> watch::Receiver<Followers> {
 fn updated(known: &Followers, metrics: &openraft::RaftMetrics<TypeConfig>) -> Followers {
     let membership = metrics.membership_config.membership();
     let committed = metrics.local_committed.map(|id| id.index);
-    let progress = |member| {
-        let node = *membership.get_node(&member)?;
+    let progress = |member: RaftId| {
         let matched = metrics.replication.as_ref()?.get(&member)?.map(|id| id.index);
         let acknowledged = metrics.heartbeat.as_ref()?.get(&member).and_then(Option::as_ref);
         let last_contact = acknowledged.map(|at| Instant::now() - at.elapsed());
         let last_caught_up = if matched >= committed {
             last_contact
         } else {
-            known.get(&node).and_then(|known| known.last_caught_up)
+            known.get(&member).and_then(|known| known.last_caught_up)
         };
         let matched = matched.map(LogIndex);
-        Some((node, FollowerProgress { matched, last_contact, last_caught_up }))
+        Some((member, FollowerProgress { matched, last_contact, last_caught_up }))
     };
     membership.voter_ids().filter(|member| *member != metrics.id).filter_map(progress).collect()
 }

@@ -7,17 +7,17 @@ mod calls;
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::EntryPayload;
-use protocol::ids::NodeId;
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::membership::QuorumMember;
 use super::raft_id::RaftId;
 use super::type_config::{
     CommittedLeader, Entry, LogId, MetadataBatch, SnapshotMeta, StoredMembership, Vote,
 };
 use crate::numbered::numbered;
 
-type Membership = openraft::Membership<RaftId, NodeId>;
+type Membership = openraft::Membership<RaftId, QuorumMember>;
 
 /// A value that converts to and from a layout of ours.
 pub(crate) trait Freeze: Sized {
@@ -107,14 +107,14 @@ impl Freeze for Vote {
 pub(crate) struct MembershipLayout {
     /// One set, or two while the voters change. None before the quorum is formed.
     voters: Vec<BTreeSet<RaftId>>,
-    nodes: BTreeMap<RaftId, NodeId>,
+    nodes: BTreeMap<RaftId, QuorumMember>,
 }
 
 impl Freeze for Membership {
     type Layout = MembershipLayout;
 
     fn freeze(&self) -> MembershipLayout {
-        let nodes = self.nodes().map(|(member, node)| (*member, *node)).collect();
+        let nodes = self.nodes().map(|(member, node)| (*member, node.clone())).collect();
         MembershipLayout { voters: self.get_joint_config().clone(), nodes }
     }
 

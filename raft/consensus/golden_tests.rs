@@ -12,10 +12,14 @@ use openraft::{EntryPayload, Membership};
 use super::frozen::{Freeze, Frozen};
 use super::log_storage::encode_value;
 use super::rpc::{Call, Request, Response, SnapshotChunk};
+use super::test_cluster::member;
 use super::type_config::{CommittedLeader, Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 use super::*;
 use crate::envelope::{self, HEADER_BYTES, Kind};
 use crate::{FeatureLevel, MetadataRecord};
+
+/// The directory and address of every test member.
+const MEMBER: &str = "1000000000000000000000000000000007016309";
 
 fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeader::new(term), index)
@@ -28,9 +32,9 @@ fn entries() -> [Entry; 3] {
     })];
     let voters = BTreeSet::from([RaftId(11), RaftId(22)]);
     let nodes = BTreeMap::from([
-        (RaftId(11), NodeId(1)),
-        (RaftId(22), NodeId(2)),
-        (RaftId(33), NodeId(300)),
+        (RaftId(11), member(NodeId(1))),
+        (RaftId(22), member(NodeId(2))),
+        (RaftId(33), member(NodeId(300))),
     ]);
     let membership = Membership::new(vec![voters], nodes).unwrap();
     [
@@ -60,7 +64,7 @@ fn entries_and_small_values_keep_their_bytes() {
     lines.push(format!("log id {}", payload(&encode_value(Kind::LogId, &last.freeze()).unwrap())));
     lines.push(format!("member {}", payload(&encode_value(Kind::Identity, &RaftId(9)).unwrap())));
     let expected = [
-        "entry 00000201020b16030b02160421fb5802",
+        &*format!("entry 00000201020b16030b02{MEMBER}1604{MEMBER}21fb5802{MEMBER}"),
         "entry 010100",
         "entry 01fb2c01010101106d657461646174612e76657273696f6e32",
         "vote 030b01",
@@ -79,18 +83,19 @@ fn calls_keep_their_bytes() {
         entries: vec![Entry::new(log_id(3, 41), EntryPayload::Blank)],
         leader_commit: None,
     };
-    let nodes = BTreeMap::from([(RaftId(11), NodeId(1))]);
+    let nodes = BTreeMap::from([(RaftId(11), member(NodeId(1)))]);
     let membership = Membership::new(vec![BTreeSet::from([RaftId(11)])], nodes).unwrap();
     let last_membership = StoredMembership::new(Some(log_id(1, 5)), membership);
     let meta = SnapshotMeta { last_log_id: last, last_membership };
     let chunk = SnapshotChunk { vote, meta, offset: 6, total: 7, data: vec![9] };
     let after_transfer = VoteRequest { vote, last_log_id: last, leadership_transfer: true };
     let transfer = TransferLeaderRequest::new(vote, RaftId(22), last);
+    let snapshot = format!("03 030b00 010228 010105 01010b 010b02 {MEMBER} 06 07 0109");
     for (call, expected) in [
         (Call::Vote(Frozen(after_transfer)), "00 030b00 010228 01"),
         (Call::PreVote(Frozen(VoteRequest::new(vote, None))), "01 030b00 00 00"),
         (Call::Append(Frozen(append)), "02 030b01 010228 01032900 00"),
-        (Call::Snapshot(chunk), "03 030b00 010228 010105 01010b 010b02 06 07 0109"),
+        (Call::Snapshot(chunk), &*snapshot),
         (Call::TransferLeader(Frozen(transfer)), "04 030b00 16 010228"),
     ] {
         let bytes = Request { from: RaftId(11), to: RaftId(22), call }.encode().unwrap();

@@ -8,6 +8,7 @@ use openraft::{Instant, ServerState};
 use protocol::ids::NodeId;
 use tokio::sync::watch;
 
+use super::proposer::LogIndex;
 use super::raft_id::RaftId;
 use super::type_config::{Raft, TypeConfig};
 
@@ -28,6 +29,8 @@ pub struct Leadership {
     /// holds everything committed before: only then may it decide. After the quorum was lost and
     /// regained, it turns true again once the whole log is applied.
     pub ready: bool,
+    /// The entry that last changed the members.
+    pub members_index: Option<LogIndex>,
     /// Set for good once consensus has stopped: shut down, crashed, or the store failed.
     pub stopped: Option<String>,
 }
@@ -43,10 +46,11 @@ impl Leadership {
             .last_applied
             .is_some_and(|applied| applied.leader_id.term == metrics.current_term);
         Leadership {
-            leader: leader.and_then(|id| membership.get_node(&id).copied()),
+            leader: leader.and_then(|id| Some(membership.get_node(&id)?.node_id)),
             term: metrics.current_term,
             am_leader,
             ready: am_leader && applied_own,
+            members_index: metrics.membership_config.log_id().map(|id| LogIndex(id.index)),
             stopped: metrics.running_state.as_ref().err().map(ToString::to_string),
         }
     }
@@ -65,16 +69,26 @@ pub(crate) fn successor(
     leaving: &[NodeId],
     election_max: Duration,
 ) -> Option<(RaftId, NodeId)> {
-    let (heartbeats, matched) = (metrics.heartbeat.as_ref()?, metrics.replication.as_ref()?);
-    let membership = metrics.membership_config.membership();
-    let remaining = membership.voter_ids().filter_map(|member| {
-        let node = *membership.get_node(&member)?;
-        let is_live = heartbeats.get(&member)?.as_ref()?.elapsed() <= election_max;
-        (is_live && member != metrics.id && !leaving.contains(&node)).then_some((member, node))
-    });
-    let remaining: Vec<_> = remaining.collect();
-    let is_majority = remaining.len() * 2 > membership.voter_ids().count();
+    let matched = metrics.replication.as_ref()?;
+    let mut remaining = live_followers(metrics, election_max);
+    remaining.retain(|(_, node)| !leaving.contains(node));
+    let voters = metrics.membership_config.membership().voter_ids().count();
+    let is_majority = remaining.len() * 2 > voters;
     remaining.into_iter().max_by_key(|(member, _)| matched.get(member)).filter(|_| is_majority)
+}
+
+/// The other voters that have responded to this leader within `election_max`.
+pub(crate) fn live_followers(
+    metrics: &RaftMetrics,
+    election_max: Duration,
+) -> Vec<(RaftId, NodeId)> {
+    let membership = metrics.membership_config.membership();
+    let live = membership.voter_ids().filter_map(|member| {
+        let node = membership.get_node(&member)?.node_id;
+        let silence = metrics.heartbeat.as_ref()?.get(&member)?.as_ref()?.elapsed();
+        (silence <= election_max && member != metrics.id).then_some((member, node))
+    });
+    live.collect()
 }
 
 /// Whether this member leads and there are no others.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::NodeId;
 
+use super::membership::QuorumMember;
 use super::proposer::LogIndex;
 use super::raft_id::RaftId;
 use super::type_config::TypeConfig;
@@ -27,29 +28,41 @@ pub struct Metrics {
     pub snapshot: Option<LogIndex>,
     /// The last entry purged from the log.
     pub purged: Option<LogIndex>,
-    /// Members that vote.
+    /// Members that vote; during a change, those that vote after it.
     pub voters: BTreeSet<RaftId>,
-    /// Every member and its node.
-    pub members: BTreeMap<RaftId, NodeId>,
+    /// Every member. All are voters, except during a change.
+    pub members: BTreeMap<RaftId, QuorumMember>,
+    /// The entry that last changed the members.
+    pub members_index: Option<LogIndex>,
+    /// Whether a change of the members has begun and not ended.
+    pub is_changing: bool,
     /// On the leader: the last entry each member is known to hold. Empty elsewhere.
     pub matched: BTreeMap<RaftId, Option<LogIndex>>,
 }
 
 impl Metrics {
+    /// The members in [`Metrics::voters`]. No two have the same node.
+    pub fn voting_members(&self) -> impl Iterator<Item = (RaftId, &QuorumMember)> {
+        self.voters.iter().filter_map(|id| Some((*id, self.members.get(id)?)))
+    }
+
     pub(crate) fn from_raft(metrics: &openraft::RaftMetrics<TypeConfig>) -> Metrics {
         let membership = metrics.membership_config.membership();
+        let sets = membership.get_joint_config();
         let replication = metrics.replication.iter().flatten();
         Metrics {
             term: metrics.current_term,
-            leader: metrics.current_leader.and_then(|id| membership.get_node(&id).copied()),
+            leader: metrics.current_leader.and_then(|id| Some(membership.get_node(&id)?.node_id)),
             leader_member: metrics.current_leader,
             last: metrics.last_log_index.map(LogIndex),
             committed: metrics.local_committed.map(|id| LogIndex(id.index)),
             applied: metrics.last_applied.map(|id| LogIndex(id.index)),
             snapshot: metrics.snapshot.map(|id| LogIndex(id.index)),
             purged: metrics.purged.map(|id| LogIndex(id.index)),
-            voters: membership.voter_ids().collect(),
-            members: membership.nodes().map(|(id, node)| (*id, *node)).collect(),
+            voters: sets.last().cloned().unwrap_or_default(),
+            members: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),
+            members_index: metrics.membership_config.log_id().map(|id| LogIndex(id.index)),
+            is_changing: sets.len() > 1 || membership.learner_ids().next().is_some(),
             matched: replication
                 .map(|(id, last)| (*id, last.map(|l| LogIndex(l.index))))
                 .collect(),

@@ -16,6 +16,7 @@ use openraft::raft::{
 use protocol::ids::NodeId;
 
 use super::frozen::Frozen;
+use super::membership::QuorumMember;
 use super::options::SNAPSHOT_CHUNK_BYTES;
 use super::raft_id::RaftId;
 use super::rpc::{Call, Request, Response, SnapshotChunk};
@@ -43,11 +44,11 @@ pub(crate) struct Peer {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: RaftId, node: &NodeId) -> Peer {
+    async fn new_client(&mut self, target: RaftId, member: &QuorumMember) -> Peer {
         Peer {
             own: self.own,
             target,
-            node: *node,
+            node: member.node_id,
             transport: Arc::clone(&self.transport),
             call_timeout: self.call_timeout,
         }

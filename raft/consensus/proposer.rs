@@ -9,10 +9,10 @@ use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
 use openraft::type_config::alias::OneshotReceiverOf;
-use protocol::ids::NodeId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::error::ProposeError;
+use super::membership::QuorumMember;
 use super::options::ENTRY_BYTES_MAX;
 use super::type_config::{CommittedLeader, MetadataBatch, Raft, TypeConfig};
 use crate::MetadataRecord;
@@ -149,7 +149,7 @@ fn stopped(reason: &str) -> ProposeError {
 }
 
 fn refused(error: ClientWriteError<TypeConfig>) -> ProposeError {
-    let leader = |node: Option<NodeId>| node;
+    let leader = |member: Option<QuorumMember>| member.map(|member| member.node_id);
     match error {
         ClientWriteError::ForwardToLeader(forward) => {
             ProposeError::NotLeader { leader: leader(forward.leader_node) }

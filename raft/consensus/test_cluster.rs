@@ -77,6 +77,11 @@ pub(super) fn node(id: i32) -> NodeId {
     NodeId(id)
 }
 
+pub(super) fn member(node_id: NodeId) -> QuorumMember {
+    let directory_id = protocol::ids::DirectoryId(Uuid::from_u128(7));
+    QuorumMember { node_id, directory_id, address: config::HostPort::new("c", 9) }
+}
+
 pub(super) fn record(name: &str, level: i16) -> MetadataRecord {
     MetadataRecord::FeatureLevel(FeatureLevel { name: name.to_owned(), level })
 }
@@ -106,8 +111,8 @@ impl TestCluster {
         }
     }
 
-    pub(super) fn members(&self) -> BTreeMap<RaftId, NodeId> {
-        self.raft_ids.iter().map(|(node, id)| (*id, *node)).collect()
+    pub(super) fn members(&self) -> BTreeMap<RaftId, QuorumMember> {
+        self.raft_ids.iter().map(|(node, id)| (*id, member(*node))).collect()
     }
 
     pub(super) fn raft_id(&self, node: NodeId) -> RaftId {

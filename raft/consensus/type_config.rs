@@ -6,9 +6,9 @@ use std::sync::Arc;
 use openraft::impls::leader_id_std;
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft::type_config::alias;
-use protocol::ids::NodeId;
 use serde::{Deserialize, Serialize};
 
+use super::membership::QuorumMember;
 use super::raft_id::RaftId;
 use super::runtime::OrderedRuntime;
 use super::state_machine::StateMachine;
@@ -49,7 +49,7 @@ openraft::declare_raft_types!(
         D = MetadataBatch,
         R = (),
         NodeId = RaftId,
-        Node = NodeId,
+        Node = QuorumMember,
         LeaderId = leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         AsyncRuntime = DeterministicRng<OrderedRuntime>,
 );

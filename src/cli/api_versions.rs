@@ -26,15 +26,13 @@ Exit codes:
   1  invalid usage, or no response";
 
 /// The APIs of Kafka 4.4's brokers that Heliograph has no messages for.
-const OTHER_APIS: [(i16, &str); 20] = [
+const OTHER_APIS: [(i16, &str); 18] = [
     (71, "GetTelemetrySubscriptions"),
     (72, "PushTelemetry"),
     (76, "ShareGroupHeartbeat"),
     (77, "ShareGroupDescribe"),
     (78, "ShareFetch"),
     (79, "ShareAcknowledge"),
-    (80, "AddRaftVoter"),
-    (81, "RemoveRaftVoter"),
     (83, "InitializeShareGroupState"),
     (84, "ReadShareGroupState"),
     (85, "WriteShareGroupState"),

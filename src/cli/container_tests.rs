@@ -56,7 +56,7 @@ fn values_are_read_as_in_a_properties_file_but_may_have_several_lines() {
 #[test]
 fn no_variables_give_a_single_node_without_warnings() {
     let config = config_of(&[]).unwrap();
-    assert_eq!((config.node_id, config.voters.len()), (1, 1));
+    assert_eq!((config.node_id, config.discovery.sole_voter.is_some()), (1, true));
     assert_eq!(config.listeners[0].advertised.to_string(), "localhost:9092");
     assert_eq!(config.log_dir, Path::new(DATA_DIRECTORY));
     assert_eq!(config.ignored_warning(), None);
@@ -66,7 +66,7 @@ fn no_variables_give_a_single_node_without_warnings() {
 fn a_single_node_keeps_the_defaults_that_are_not_overridden() {
     let advertised = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://kafka:19092");
     let config = config_of(&[("KAFKA_BROKER_ID", "7"), advertised]).unwrap();
-    assert_eq!((config.node_id, config.voters[0].node_id), (7, 7));
+    assert_eq!((config.node_id, config.discovery.sole_voter.as_ref().unwrap().node_id), (7, 7));
     assert_eq!(
         (config.listeners[0].bind.port, config.listeners[0].advertised.port),
         (9092, 19092)
@@ -98,7 +98,7 @@ fn a_single_node_listens_on_all_that_it_advertises() {
             settings_of(&variables)["listeners"],
             format!("PLAINTEXT://:29092,HOST://:{port},CONTROLLER://127.0.0.1:{controller}")
         );
-        assert_eq!(config_of(&variables).unwrap().voters.len(), 1);
+        assert!(config_of(&variables).unwrap().discovery.sole_voter.is_some());
     }
     let renamed = [
         ("KAFKA_ADVERTISED_LISTENERS", "HOST://localhost:19092"),

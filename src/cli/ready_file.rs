@@ -74,8 +74,9 @@ impl Ready {
     pub fn of(nodes: &BTreeMap<NodeId, Arc<Broker>>, elapsed: Duration) -> Ready {
         let hosts = || nodes.values().map(|node| &*node.host);
         let describe = |host: &Host| {
-            let address =
-                host.client_address().or(host.peers.controller_address(host.node_id()))?;
+            let listener = || Some(host.config.listeners.first()?.advertised.clone());
+            let as_voter = || host.peers.controller_address(host.node_id());
+            let address = host.client_address().or_else(as_voter).or_else(listener)?;
             let http = host.http_url();
             Some(ReadyNode { id: host.node_id().0, address: address.to_string(), http })
         };

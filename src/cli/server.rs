@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use actors::folder::{self, MetaProperties};
 use actors::process::ProcessHandle;
-use actors::server::{Server, check_stores, find_voters};
+use actors::server::{Server, check_stores};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use config::{BrokerConfig, Properties};
 use storage::disk::Disk;
@@ -114,7 +114,7 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
 
 async fn serve(
     arguments: &Arguments,
-    mut configs: Vec<Arc<BrokerConfig>>,
+    configs: Vec<Arc<BrokerConfig>>,
     cluster_id: Option<&str>,
     started: Instant,
 ) -> Result<()> {
@@ -124,10 +124,6 @@ async fn serve(
         let (version, directory) = (env!("CARGO_PKG_VERSION"), folder::path_of(config).display());
         tracing::info!(version, %directory, "starting {}", describe(config));
         warn_of_open_listeners(config);
-    }
-    tokio::select! {
-        found = find_voters(&mut configs) => found?,
-        () = interrupt.received() => return Ok(()),
     }
     let threads = super::data_threads(configs.iter().filter(|one| one.roles.broker).count());
     let console = crate::console::new(None);
@@ -249,12 +245,12 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
     ensure!(id != other.node_id, "both describe node {id}: give each its own 'node.id'");
     let controllers = |config: &BrokerConfig| -> BTreeSet<_> {
         let voters = config.voters.iter().map(|voter| voter.address.clone());
-        voters.chain(config.bootstrap_controller.clone()).collect()
+        voters.chain(config.discovery.bootstrap_servers.clone()).collect()
     };
     ensure!(
         controllers(one) == controllers(other),
         "name different controllers, but a process serves one cluster: give both the same \
-         'controller.quorum.voters'"
+         'controller.quorum.voters' or 'controller.quorum.bootstrap.servers'"
     );
     ensure!(
         one.chaos == other.chaos,

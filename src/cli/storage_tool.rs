@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use actors::entropy::Entropy;
-use actors::folder::{self, MetaProperties, initial_users};
+use actors::folder::{self, InitialQuorum, MetaProperties, initial_users};
 use anyhow::{Context, Result, bail, ensure};
-use config::{Properties, SaltedPassword};
+use config::{BrokerConfig, ListenerKind, Properties, SaltedPassword, Voter};
+use protocol::ids::DirectoryId;
 use storage::disk::Disk;
 
 use super::{node_settings, say};
@@ -18,9 +19,11 @@ Examples:
   heliograph kafka-storage format -t \"$id\" -c server.properties
   heliograph kafka-storage format -t \"$id\" -c server.properties \\
       --add-scram 'SCRAM-SHA-512=[name=admin,password=secret]'
+  heliograph kafka-storage format -t \"$id\" -c server.properties --standalone
   heliograph kafka-storage info -c server.properties
 
-Formatting is optional: 'heliograph server' does it at the first start.
+Formatting is optional: 'heliograph server' does it at the first start. Only the
+first controllers of a cluster without 'controller.quorum.voters' need it.
 
 Exit codes:
   0  success; also --help
@@ -61,16 +64,18 @@ struct FormatArguments {
     /// Succeed if the directory is already formatted for this node and cluster
     #[arg(short = 'g', long)]
     ignore_formatted: bool,
-    /// Check that this node is the cluster's only controller
+    /// Let this controller create the cluster as its only voter
     #[arg(short, long)]
     standalone: bool,
-    /// Accepted for existing scripts: the controllers are always those of the file
+    /// Let this node join a cluster that others create, or those in controller.quorum.voters
     #[arg(short = 'N', long, conflicts_with = "standalone")]
     no_initial_controllers: bool,
     /// Ignored with a warning: Heliograph has formats of its own
     #[arg(short, long, value_name = "VERSION")]
     release_version: Option<String>,
-    #[arg(short = 'I', long, hide = true)]
+    /// The voters that create the cluster, the same on each: id@host:port:directory-id,...
+    #[arg(short = 'I', long, value_name = "LIST")]
+    #[arg(conflicts_with_all = ["standalone", "no_initial_controllers"])]
     initial_controllers: Option<String>,
     /// A user that the new cluster begins with; repeatable. Give all controllers the same users
     #[arg(short = 'S', long, value_name = "CREDENTIAL")]
@@ -99,25 +104,18 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 fn format(arguments: &FormatArguments) -> Result<String> {
-    ensure!(
-        arguments.initial_controllers.is_none(),
-        "--initial-controllers is not built yet: list them in 'controller.quorum.voters'"
-    );
     let parse = |text: &String| SaltedPassword::parse_user(text, net::scram_salt());
     let users: Result<Vec<_>, _> = arguments.add_scram.iter().map(parse).collect();
     let users = users.context("--add-scram")?;
     ensure!(
-        arguments.feature.is_empty(),
+        arguments.feature.iter().all(|feature| feature == "kraft.version=1"),
         "--feature is not built: set features with 'kafka-features' once the cluster runs"
     );
     if arguments.release_version.is_some() {
         eprintln!("Warning: --release-version is ignored: Heliograph has formats of its own.");
     }
     let config = node_settings::read(&arguments.config, &Properties::new())?;
-    ensure!(
-        !arguments.standalone || config.roles.controller && config.voters.len() == 1,
-        "--standalone is for the only controller of a cluster, but the file names others"
-    );
+    let quorum = initial_quorum(arguments, &config)?;
     let (disk, path, id) = (Disk::os(), folder::path_of(&config), &arguments.cluster_id);
     let shown = path.display();
     let found = MetaProperties::of_node(&disk, &config, Some(id))?;
@@ -136,8 +134,51 @@ fn format(arguments: &FormatArguments) -> Result<String> {
         ensure!(arguments.ignore_formatted, "{done}: add --ignore-formatted to accept that");
         return Ok(format!("{done}.\n"));
     }
-    MetaProperties::format(&disk, &config, Some(id), &Entropy::System)?;
+    MetaProperties::format(&disk, &config, Some(id), quorum, &Entropy::System)?;
     Ok(format!("Formatted {shown} for node {} of cluster {id}.\n", config.node_id))
+}
+
+fn initial_quorum(arguments: &FormatArguments, config: &BrokerConfig) -> Result<InitialQuorum> {
+    let node_id = config.node_id;
+    let own = config.listeners.iter().find(|at| at.kind == ListenerKind::Controller);
+    if arguments.standalone {
+        let own = own.filter(|_| config.voters.len() <= 1).context(
+            "--standalone is for the only controller of a cluster, but the file names others",
+        )?;
+        let listening = || Voter { node_id, address: own.advertised.clone() };
+        let voter = config.discovery.sole_voter.clone().unwrap_or_else(listening);
+        return Ok(InitialQuorum { voters: Some(vec![voter]), directory_id: None });
+    }
+    let Some(list) = &arguments.initial_controllers else {
+        let voters = arguments.no_initial_controllers.then(Vec::new);
+        return Ok(InitialQuorum { voters, directory_id: None });
+    };
+    ensure!(
+        config.voters.is_empty(),
+        "--initial-controllers replaces 'controller.quorum.voters': remove one of them"
+    );
+    let (mut voters, mut directory_id) = (Vec::<Voter>::new(), None);
+    for entry in list.split(',').map(str::trim) {
+        let (voter, directory) = initial_controller(entry).with_context(|| {
+            format!("--initial-controllers: write id@host:port:directory-id, not '{entry}'")
+        })?;
+        let is_twice = |it: &Voter| it.node_id == voter.node_id || it.address == voter.address;
+        ensure!(!voters.iter().any(is_twice), "--initial-controllers lists {voter} twice");
+        directory_id = directory_id.or((voter.node_id == node_id).then_some(directory));
+        voters.push(voter);
+    }
+    ensure!(
+        own.is_some() == directory_id.is_some(),
+        "node {node_id} must be in --initial-controllers exactly if 'process.roles' has \
+         controller: format a controller that joins later with --no-initial-controllers"
+    );
+    Ok(InitialQuorum { voters: Some(voters), directory_id })
+}
+
+fn initial_controller(entry: &str) -> Option<(Voter, DirectoryId)> {
+    let (voter, directory) = entry.rsplit_once(':')?;
+    let voter = voter.parse().ok().filter(|voter: &Voter| !voter.address.is_wildcard())?;
+    Some((voter, directory.parse().ok().filter(|id: &DirectoryId| !id.0.is_nil())?))
 }
 
 fn info(file: &Path) -> Result<String> {

@@ -146,7 +146,9 @@ fn chaos_access(chaos: &Chaos, headers: &HeaderMap) -> ChaosAccess {
 async fn nodes(chaos: &Chaos, image: &MetadataImage) -> Vec<NodeOverview> {
     let (local, members) = (chaos.status().await.nodes, chaos.cluster().members());
     let mut nodes: BTreeMap<i32, NodeOverview> = BTreeMap::new();
-    for voter in members.values().flat_map(|member| &member.config.voters) {
+    let newest = chaos.cluster().brokers().into_values().max_by_key(|it| it.host.image_version());
+    let listed = || members.values().flat_map(|member| member.config.voters.clone()).collect();
+    for voter in newest.map_or_else(listed, |node| node.host.voter_addresses()) {
         nodes.entry(voter.node_id).or_default().voter = true;
     }
     for broker in image.cluster.brokers.values() {

@@ -3,6 +3,7 @@
     with Cluster() as cluster:                                  # three combined nodes
     with Cluster([CONTROLLER, BROKER, BROKER]) as cluster:      # node ids count from 1
     with Cluster(together=[(1, 2)]) as cluster:                 # nodes 1 and 2 share a process
+    with Cluster(dynamic=True) as cluster:                      # bootstrap servers, no voters
 
 A node's file is written from `cluster.nodes[id].settings` at every start, so a test may change
 them in between. Knows nothing about pytest.
@@ -11,6 +12,7 @@ them in between. Knows nothing about pytest.
 import http.client
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -23,6 +25,10 @@ import harness
 import wire
 
 COMBINED, BROKER, CONTROLLER = "broker,controller", "broker", "controller"
+
+VOTERS, BOOTSTRAP_SERVERS = "controller.quorum.voters", "controller.quorum.bootstrap.servers"
+# What Kafka's tools show for the voters of a static quorum.
+NO_DIRECTORY_ID = "A" * 22
 
 # Failures are detected within seconds, but a busy machine does not look like one.
 SHORT_TIMEOUTS = {
@@ -50,6 +56,10 @@ def run(*arguments, environment=None, timeout=60):
     """Runs `heliograph` to its end."""
     return subprocess.run([harness.heliograph_binary(), *map(str, arguments)], text=True,
                           capture_output=True, timeout=timeout, env=environment_with(environment))
+
+
+def random_id():
+    return run("kafka-storage", "random-uuid").stdout.strip()
 
 
 def metadata(address):
@@ -135,7 +145,8 @@ class Cluster:
     name = "heliograph-server"
 
     def __init__(self, roles=(COMBINED,) * 3, overrides=None, timeouts=SHORT_TIMEOUTS, together=(),
-                 hosts=None, environment=None, arguments=(), binary=None, start=True):
+                 hosts=None, environment=None, arguments=(), binary=None, start=True,
+                 dynamic=False):
         self.folder = Path(tempfile.mkdtemp(prefix="interop-servers-"))
         self.together, self.environment, self.arguments = together, environment, arguments
         self.binary = binary or harness.heliograph_binary()
@@ -145,7 +156,7 @@ class Cluster:
         # The current process of each running node, and every process there ever was.
         self.processes, self.history = {}, []
         self.shared_settings = {
-            "controller.quorum.voters": ",".join(
+            VOTERS: ",".join(
                 f"{at}@{self.nodes[at].controller_address}" for at in self.having(CONTROLLER)),
             "offsets.topic.replication.factor": self.replication,
             "offsets.topic.num.partitions": 5,
@@ -155,6 +166,22 @@ class Cluster:
             **timeouts, **(overrides or {})}
         for node in self.nodes.values():
             node.settings.update(self.shared_settings)
+        if dynamic:
+            self._format_dynamic_quorum()
+
+    def _format_dynamic_quorum(self):
+        controllers = [self.nodes[at] for at in self.having(CONTROLLER)]
+        found_by = {VOTERS: None,
+                    BOOTSTRAP_SERVERS: ",".join(node.controller_address for node in controllers)}
+        for settings in (self.shared_settings, *(node.settings for node in self.nodes.values())):
+            settings.update(found_by)
+        first = ",".join(f"{node.id}@{node.controller_address}:{random_id()}"
+                         for node in controllers)
+        cluster_id = random_id()
+        for node in controllers:
+            done = run("kafka-storage", "format", "-t", cluster_id, "-c", node.file(),
+                       "--initial-controllers", first)
+            assert done.returncode == 0, done
 
     def having(self, role):
         return [node.id for node in self.nodes.values() if role in node.roles]
@@ -165,7 +192,7 @@ class Cluster:
 
     @property
     def replication(self):
-        return min(3, len(self.having(BROKER)))
+        return max(1, min(3, len(self.having(BROKER))))
 
     @property
     def cluster_id(self):
@@ -183,6 +210,48 @@ class Cluster:
         node.settings.update(self.shared_settings)
         self.nodes[node.id] = node
         return node
+
+    def add_node(self, roles=COMBINED, node_id=None):
+        """Configures a node with new ports and an empty directory, without starting it. It finds
+        the cluster through the controllers that run now, and may take the id of a stopped node."""
+        node_id = node_id or max(self.nodes) + 1
+        assert node_id not in self.processes, f"node {node_id} still runs"
+        running = [self.nodes[at] for at in self.having(CONTROLLER) if at in self.processes]
+        node = Node(node_id, roles, Path(tempfile.mkdtemp(dir=self.folder)), "127.0.0.1")
+        node.settings.update({
+            **self.shared_settings, VOTERS: None,
+            BOOTSTRAP_SERVERS: ",".join(other.controller_address for other in running)})
+        self.nodes[node_id] = node
+        self.nodes = dict(sorted(self.nodes.items()))
+        return node
+
+    def forget(self, node):
+        """Drops a stopped node for good."""
+        assert node not in self.processes, f"node {node} still runs"
+        del self.nodes[node]
+
+    def lose_disk(self, node):
+        assert node not in self.processes, f"node {node} still runs"
+        shutil.rmtree(self.data(node))
+
+    def quorum_tool(self, *arguments, **options):
+        """Runs Apache Kafka's kafka-metadata-quorum against the running brokers."""
+        running = [self.address(node) for node in self.having(BROKER) if node in self.processes]
+        return harness.tool("MetadataQuorumCommand", "--bootstrap-server", ",".join(running),
+                            *map(str, arguments), **options)
+
+    def voters(self):
+        """The directory id of each voter, as kafka-metadata-quorum shows it."""
+        listed = re.search(r"CurrentVoters: +(.*)", self.quorum_tool("describe", "--status"))
+        return {voter["id"]: voter.get("directoryId", NO_DIRECTORY_ID)
+                for voter in json.loads(listed[1])}
+
+    def add_controller(self, node):
+        self.quorum_tool("--command-config", self.nodes[node].file(), "add-controller")
+
+    def remove_controller(self, node, directory_id=None):
+        self.quorum_tool("remove-controller", "--controller-id", node, "--controller-directory-id",
+                         directory_id or self.voters()[node])
 
     def start(self, *nodes, wait=True):
         """Starts those of the nodes that are not running."""

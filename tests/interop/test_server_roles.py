@@ -78,33 +78,28 @@ def test_broker_joins_a_running_cluster_and_returns_on_another_port():
 
 
 @pytest.mark.promise_acknowledged_is_kept
-def test_voter_that_lost_its_disk_is_refused_and_returns_as_a_broker():
+def test_static_voter_that_lost_its_disk_votes_again():
     with Cluster() as cluster:
         assert_serves_clients(cluster, "kept")
         cluster_id = cluster.cluster_id
         cluster.kill(1)
-        shutil.rmtree(cluster.data(1))
-        node = cluster.nodes[1]
-        done = servers.run("server", node.file())
-        assert done.returncode == 1 and "'process.roles=broker'" in done.stderr, done
-        node.settings.update({"process.roles": BROKER, "listeners": f"PLAINTEXT://{node.address}",
-                              VOTERS: node.settings[VOTERS].split(",", 1)[1]})
+        cluster.lose_disk(1)
         cluster.start().wait_in_sync()
         assert servers.metadata(cluster.address(1)).cluster_id == cluster_id
         for partition in range(3):
             assert (segments.replicas(cluster.data(1), "kept", partition)
                     == segments.replicas(cluster.data(2), "kept", partition))
+        cluster.stop(2)
+        cluster.controller(among=[1, 3])
         assert len(load.read_all(cluster.bootstrap, "kept", 3)) == 30
 
 
-def test_changed_voters_are_refused():
+def test_adding_a_voter_to_the_settings_does_not_change_the_quorum():
     with Cluster([COMBINED]) as cluster:
         cluster.stop()
-        node = cluster.nodes[1]
-        voters = f"{node.settings[VOTERS]},2@127.0.0.1:{harness.free_ports(1)[0]}"
-        done = servers.run("server", node.file(), "--override", f"{VOTERS}={voters}")
-        assert done.returncode == 1 and "voters cannot change" in done.stderr, done
+        cluster.nodes[1].settings[VOTERS] += f",2@127.0.0.1:{harness.free_ports(1)[0]}"
         assert_serves_clients(cluster.start(), "unchanged")
+        assert "but the voters are [1]" in cluster.processes[1].logged()
 
 
 def test_each_listener_advertises_its_own_addresses_and_brokers_use_the_named_one():
@@ -226,12 +221,11 @@ def test_broker_finds_the_only_controller_by_bootstrap_servers():
         assert_serves_clients(cluster.start(), "found")
 
 
-def test_several_controllers_known_only_by_bootstrap_servers_are_refused_with_the_line_to_write():
-    with Cluster(start=False) as cluster:
-        addresses = [node.controller_address for node in cluster.nodes.values()]
-        cluster.nodes[1].settings.update({
-            VOTERS: None,
-            "controller.quorum.bootstrap.servers": ",".join(addresses)})
-        done = servers.run("server", cluster.nodes[1].file())
-        assert done.returncode == 1 and "controller.quorum.voters=" in done.stderr, done
-        assert all(f"@{address}" in done.stderr for address in addresses), done
+def test_unformatted_controllers_with_bootstrap_servers_wait_and_say_how_to_create_a_cluster():
+    with Cluster([COMBINED] * 2, start=False) as cluster:
+        addresses = ",".join(node.controller_address for node in cluster.nodes.values())
+        for node in cluster.nodes.values():
+            node.settings.update({VOTERS: None, "controller.quorum.bootstrap.servers": addresses})
+        for process in cluster.start(wait=False).processes.values():
+            harness.eventually(lambda: "--initial-controllers" in process.logged())
+            assert not process.ready_file.exists()

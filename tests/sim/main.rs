@@ -41,3 +41,4 @@ mod settings;
 mod silent_broker;
 mod throttles;
 mod transactions;
+mod voter_changes;

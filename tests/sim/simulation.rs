@@ -229,6 +229,7 @@ impl Simulation {
         let (disk, root) = (Disk::Memory(self.disks[&node].clone()), PathBuf::from("/simulated"));
         disk.remove_dir(&root.join(format!("node-{node}"))).unwrap();
         disk.sync_dir(&root).unwrap();
+        self.stores[&node].wipe();
     }
 
     /// Kills the supervisor of a node's partitions, and the partitions with it.

@@ -43,6 +43,12 @@ impl MemoryStore {
         MemoryStore::default()
     }
 
+    /// Loses everything, like a disk that was replaced. No member may have the store open.
+    pub fn wipe(&self) {
+        let mut directory = self.directory.lock();
+        (directory.live, directory.durable) = Default::default();
+    }
+
     /// A backup: a new directory with what is durable in this one now.
     #[must_use]
     pub fn backup(&self) -> MemoryStore {

@@ -380,6 +380,11 @@ fn cluster(of: &Inputs) -> Vec<Case> {
         case(&alter, log_dir_move()),
         case(&alter, features),
         case(&alter, UnregisterBrokerRequest { broker_id: 99 }),
+        case(&alter, AddRaftVoterRequest { cluster_id: None, voter_id: -1, ..Default::default() }),
+        case(
+            &alter,
+            RemoveRaftVoterRequest { cluster_id: None, voter_id: -1, ..Default::default() },
+        ),
         case(&[], nodes(1)),
         listing("cluster_authorized_operations: 256", &describe, nodes(1)),
     ];
@@ -428,7 +433,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest
-        BrokerRegistrationRequest RecordMirrorAclsRequest
+        BrokerRegistrationRequest RecordMirrorAclsRequest JoinQuorumRequest
         RecordMirrorEventsRequest RecordMirrorStopsRequest RecordSourceClusterIdRequest
     };
     let (broker_id, topics) = (1, vec![Default::default()]);

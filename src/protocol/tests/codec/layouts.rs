@@ -24,6 +24,8 @@ pub const ONLY_OURS: &[&str] = &[
     "FetchMetadataResponse",
     "ForwardRequest",
     "ForwardResponse",
+    "JoinQuorumRequest",
+    "JoinQuorumResponse",
     "LastMirrorEpochsKey",
     "LastMirrorEpochsValue",
     "ListMirrorsRequest",

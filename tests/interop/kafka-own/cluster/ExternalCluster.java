@@ -63,7 +63,8 @@ public final class ExternalCluster implements ClusterInstance {
             Nodes.Listener quorum = new Nodes.Listener(
                 controllerListenerName().value(), config.controllerSecurityProtocol());
             nodes = new Nodes(quorum,
-                IntStream.range(first, first + config.numControllers()).boxed().toList());
+                IntStream.range(first, first + config.numControllers()).boxed().toList(),
+                config.standalone());
             IntStream.range(0, config.numBrokers()).forEach(id -> nodes.addBroker(id, clients));
             nodes.controllerIds().forEach(this::configure);
             nodes.brokerIds().forEach(this::configure);
@@ -90,9 +91,6 @@ public final class ExternalCluster implements ClusterInstance {
     public void start() {
         if (started) {
             return;
-        }
-        if (config.standalone() && config.numControllers() > 1) {
-            throw new TestAbortedException("needs controllers that join a running quorum");
         }
         started = true;
         controllerIds().forEach(nodes()::start);

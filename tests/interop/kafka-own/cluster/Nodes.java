@@ -43,6 +43,8 @@ final class Nodes {
 
     private final String clusterId = Uuid.randomUuid().toString();
     private final Listener controllerListener;
+    /** Whether the first controller creates the cluster alone, and the others join it. */
+    private final boolean isStandalone;
     private final Map<Integer, Listener> clientListeners = new TreeMap<>();
     private final Map<Integer, Integer> probePorts = new TreeMap<>();
     private final SortedMap<Integer, Integer> brokerPorts = new TreeMap<>();
@@ -57,7 +59,12 @@ final class Nodes {
     }
 
     Nodes(Listener controllerListener, Collection<Integer> controllerIds) {
+        this(controllerListener, controllerIds, false);
+    }
+
+    Nodes(Listener controllerListener, Collection<Integer> controllerIds, boolean isStandalone) {
         this.controllerListener = controllerListener;
+        this.isStandalone = isStandalone;
         controllerIds.forEach(id -> controllerPorts.put(id, Ports.next()));
     }
 
@@ -109,11 +116,21 @@ final class Nodes {
             "process.roles", String.join(",", listenerByRole.keySet()),
             "listeners", String.join(",", listenerByRole.values()),
             "listener.security.protocol.map", protocols,
-            "controller.listener.names", controllerListener.name(),
-            "controller.quorum.voters", controllerPorts.entrySet().stream()
-                .map(voter -> voter.getKey() + "@" + address(voter.getValue()))
-                .collect(Collectors.joining(","))));
+            "controller.listener.names", controllerListener.name()));
+        process.configure(quorumSettings(id));
         return process;
+    }
+
+    private Map<String, String> quorumSettings(int id) {
+        if (isStandalone) {
+            int first = controllerPorts.get(controllerPorts.firstKey());
+            return Map.of("controller.quorum.bootstrap.servers", address(first),
+                "controller.quorum.auto.join.enable",
+                String.valueOf(controllerPorts.containsKey(id)));
+        }
+        return Map.of("controller.quorum.voters", controllerPorts.entrySet().stream()
+            .map(voter -> voter.getKey() + "@" + address(voter.getValue()))
+            .collect(Collectors.joining(",")));
     }
 
     /** Uses a directory that the test has chosen, and deletes itself. */

@@ -1,0 +1,281 @@
+//! Keeps a controller in step with its place in the quorum. A voter gets the metadata through Raft.
+//! A controller that no leader calls looks for the leader; if it turns out not to be a voter, it
+//! follows the metadata as an observer until it is one.
+//!
+//! It asks to become one if `controller.quorum.voters` lists it and a lost directory holds its
+//! place, or with `controller.quorum.auto.join.enable`. The leader decides.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{HostPort, ListenerKind, Voter};
+use protocol::api::Response;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{DirectoryId, NodeId};
+use protocol::messages::quorum_hello_response::ListedVoter;
+use protocol::messages::{JoinQuorumRequest, QuorumHelloResponse};
+use raft::consensus::{Consensus, QuorumMember};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::bootstrap::ids;
+use super::voter_changes::VoterChanges;
+use super::{observer, voters};
+use crate::folder::Folder;
+use crate::host::{Host, QuorumRole};
+use crate::peers::Plane;
+
+/// Deadline for the response to a request to join, which includes catching up.
+const JOIN_DEADLINE: Duration = Duration::from_secs(30);
+
+/// How long requests to join must fail to be logged, and logged again.
+const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// One controller's view of its membership.
+#[derive(Debug)]
+pub struct Membership {
+    /// The node.
+    pub host: Arc<Host>,
+    /// Its member, whether or not that belongs to the group.
+    pub consensus: Consensus,
+    /// Its directory.
+    pub folder: Folder,
+    /// The changes that it makes while it leads.
+    pub changes: VoterChanges,
+    /// Notified when the leadership or the members change.
+    pub changed: Arc<Notify>,
+}
+
+impl Membership {
+    /// Runs until it is dropped.
+    ///
+    /// # Errors
+    /// The node cannot follow the cluster that it has found, and has to end for the reason given.
+    pub async fn run(&self) -> Result<Infallible, String> {
+        let (host, interval) = (&*self.host, self.host.config.timing.raft_election_max);
+        // A controller that an operator has removed does not return until it is restarted.
+        let mut may_add = host.config.discovery.auto_join;
+        let mut checked = Vec::new();
+        // Most starts end in an election by then, and need no search.
+        sleep(host.config.timing.raft_heartbeat).await;
+        loop {
+            if self.is_voting() {
+                may_add = false;
+                let is_done = self.on_voting().await;
+                if std::mem::replace(&mut checked, host.voters()) != checked {
+                    warn_of_outdated_settings(host);
+                }
+                // Nothing reports that a follower's leader has fallen silent.
+                match is_done && self.consensus.leadership().borrow().ready {
+                    true => self.changed.notified().await,
+                    false => self.wait_for_change(interval / 2).await,
+                }
+                continue;
+            }
+            let leader = tokio::select! {
+                biased;
+                () = self.until_voting() => continue,
+                leader = voters::find_leader(host) => leader,
+            };
+            let own = self.consensus.raft_id();
+            match leader.voters.iter().find(|voter| voters::raft_id(voter.raft_id) == own) {
+                Some(listed) => {
+                    self.update_address(NodeId(leader.node_id), &member_of(listed)).await;
+                    self.wait_for_change(interval).await;
+                }
+                None => self.observe(&leader, may_add).await?,
+            }
+        }
+    }
+
+    /// Whether this node is a voter in contact with a leader. One that was elected during its own
+    /// removal still counts: it has to complete that.
+    fn is_voting(&self) -> bool {
+        let own = &self.consensus;
+        let leads = own.leadership().borrow().ready;
+        leads || own.has_leader() && own.metrics().voters.contains(&own.raft_id())
+    }
+
+    async fn until_voting(&self) {
+        while !self.is_voting() {
+            self.wait_for_change(self.host.config.timing.raft_election_max / 2).await;
+        }
+    }
+
+    /// Waits until the change that makes this node a voter is complete: only then does the quorum
+    /// no longer depend on the earlier voters.
+    async fn until_added(&self) {
+        loop {
+            self.until_voting().await;
+            let metrics = self.consensus.metrics();
+            let is_complete = !metrics.is_changing && metrics.committed >= metrics.members_index;
+            if is_complete || metrics.leader_member == Some(self.consensus.raft_id()) {
+                return;
+            }
+            self.wait_for_change(self.host.config.timing.raft_heartbeat / 2).await;
+        }
+    }
+
+    async fn wait_for_change(&self, at_most: Duration) {
+        timeout(at_most, self.changed.notified()).await.unwrap_or_default();
+    }
+
+    /// Does what a voter has to after a change. False if it has to try again.
+    async fn on_voting(&self) -> bool {
+        let (host, own) = (&*self.host, &self.consensus);
+        let leadership = own.leadership().borrow().clone();
+        if host.quorum_role() != QuorumRole::Voter {
+            tracing::info!(node = %host.node_id(), "observer → voter");
+            host.set_quorum_role(QuorumRole::Voter);
+            host.set_quorum_leader(leadership.leader);
+        }
+        publish_voters(host, own);
+        self.folder.remember_voters(host.voter_addresses(), host.founders()).await;
+        if !leadership.ready {
+            return true;
+        }
+        let Some(listed) = own.metrics().members.remove(&own.raft_id()) else { return false };
+        self.changes.settle(own).await && self.update_address(host.node_id(), &listed).await
+    }
+
+    /// Has the leader correct this voter's entry if that is outdated. False if it still is.
+    async fn update_address(&self, leader: NodeId, listed: &QuorumMember) -> bool {
+        let own = own_member(&self.host, Some(&listed.address)).await;
+        own == *listed
+            || self.request_to_join(leader, own, false).await.is_ok_and(|is_voter| is_voter)
+    }
+
+    /// Follows the metadata as an observer until this node votes.
+    async fn observe(&self, leader: &QuorumHelloResponse, may_add: bool) -> Result<(), String> {
+        let (host, node) = (&*self.host, self.host.node_id());
+        let predecessor = leader.voters.iter().find(|voter| voter.node_id == node.0);
+        let joins = may_add || predecessor.is_some() && host.is_static_voter(node);
+        host.set_quorum_role(if joins { QuorumRole::Joining } else { QuorumRole::Observer });
+        match predecessor.map(|voter| DirectoryId(voter.directory_id)) {
+            _ if joins => tracing::info!(%node, "this directory is not a voter yet: joining"),
+            Some(old) => tracing::warn!(
+                %node,
+                "voter {node} has another directory, so this node only observes. To make it vote, \
+                 run 'kafka-metadata-quorum remove-controller --controller-id {node} \
+                 --controller-directory-id {old}', and then add-controller"
+            ),
+            None => tracing::info!(
+                %node,
+                "this controller only observes: 'kafka-metadata-quorum add-controller' makes it \
+                 a voter"
+            ),
+        }
+        let address = predecessor.map(|voter| member_of(voter).address);
+        let join = async {
+            if joins {
+                self.join(own_member(host, address.as_ref()).await, may_add).await;
+            }
+            std::future::pending::<Infallible>().await
+        };
+        tokio::select! {
+            biased;
+            () = self.until_added() => Ok(()),
+            Err(why) = observer::follow(host, &self.folder) => Err(why),
+            never = join => match never {},
+        }
+    }
+
+    /// Asks to become a voter until the leader agrees, or has no place for this node.
+    async fn join(&self, own: QuorumMember, may_add: bool) {
+        let (host, mut next_warning) = (&*self.host, Instant::now() + WARNING_INTERVAL);
+        loop {
+            host.wait_for_quorum_leader(|leader| leader.is_some()).await;
+            let Some(leader) = host.quorum_leader() else { continue };
+            match self.request_to_join(leader, own.clone(), may_add).await {
+                Ok(true) => return,
+                Ok(false) => return host.set_quorum_role(QuorumRole::Observer),
+                Err(why) if Instant::now() >= next_warning => {
+                    next_warning = Instant::now() + WARNING_INTERVAL;
+                    tracing::warn!(node = %own.node_id, "could not become a voter yet: {why}");
+                }
+                Err(why) => tracing::debug!(node = %own.node_id, why, "not a voter yet"),
+            }
+            sleep(host.config.timing.raft_election_min / 2).await;
+        }
+    }
+
+    /// False if no voter has this node's id, and none may be added.
+    async fn request_to_join(
+        &self,
+        leader: NodeId,
+        own: QuorumMember,
+        may_add: bool,
+    ) -> Result<bool, String> {
+        let QuorumMember { node_id, directory_id, address: HostPort { host, port } } = own;
+        let (node_id, directory_id) = (node_id.0, directory_id.0);
+        let request = JoinQuorumRequest { node_id, directory_id, host, port, may_add };
+        let link = self.host.peers.link(leader, Plane::Control);
+        match link.call(request.into(), JOIN_DEADLINE).await.map_err(|error| error.to_string())? {
+            response if response.error_code() == 0 => Ok(true),
+            response if response.error_code() == ErrorCode::VoterNotFound.code() => Ok(false),
+            Response::JoinQuorum(refusal) => Err(refusal.error_message.unwrap_or_default()),
+            other => Err(crate::peers::unexpected(&other).to_string()),
+        }
+    }
+}
+
+/// Warns if the settings would mislead this node after the loss of its disk.
+fn warn_of_outdated_settings(host: &Host) {
+    let (config, node) = (&host.config, host.node_id());
+    let (listed, voters) = (ids(&config.voters), ids(&host.voter_addresses()));
+    if !listed.is_empty() && listed != voters {
+        tracing::warn!(
+            %node,
+            "'controller.quorum.voters' lists the nodes {listed:?}, but the voters are {voters:?}, \
+             and only kafka-metadata-quorum changes them: correct the setting, or replace it by \
+             'controller.quorum.bootstrap.servers'"
+        );
+    } else if listed.is_empty() && config.discovery.sole_voter.is_some() && voters.len() > 1 {
+        tracing::warn!(
+            %node,
+            "add the other voters to 'controller.quorum.bootstrap.servers': with a new disk, this \
+             node would create a cluster of its own"
+        );
+    }
+}
+
+/// Passes the members in this node's Raft log on to the rest of the node.
+pub fn publish_voters(host: &Host, consensus: &Consensus) {
+    let metrics = consensus.metrics();
+    // One that is joining or leaving has to be reached, too.
+    for member in metrics.members.values() {
+        if host.peers.controller_address(member.node_id).is_none() {
+            host.set_controller_address(member.node_id, member.address.clone());
+        }
+    }
+    let voters = metrics
+        .voting_members()
+        .map(|(_, member)| Voter { node_id: member.node_id.0, address: member.address.clone() });
+    host.set_voters(voters.collect());
+}
+
+/// What the quorum should record about this node. If its listener does not say under which name it
+/// is reached, that of the `listed` address is kept.
+pub async fn own_member(host: &Host, listed: Option<&HostPort>) -> QuorumMember {
+    let (config, node_id) = (&host.config, host.node_id());
+    let fixed = config.voters.iter().find(|voter| voter.node_id == node_id.0);
+    let listener = config.listeners.iter().find(|at| at.kind == ListenerKind::Controller);
+    let own = fixed.map(|voter| &voter.address).or(listener.map(|at| &at.advertised));
+    let mut address = own.expect("a controller has a controller listener").clone();
+    if address.is_wildcard() && fixed.is_none() {
+        address.host = match listed.filter(|listed| !listed.is_wildcard()) {
+            Some(listed) => listed.host.clone(),
+            None => net::host_name().await.unwrap_or_else(|_| "localhost".to_owned()),
+        };
+    }
+    QuorumMember { node_id, directory_id: host.identity.metadata_directory_id, address }
+}
+
+fn member_of(voter: &ListedVoter) -> QuorumMember {
+    QuorumMember {
+        node_id: NodeId(voter.node_id),
+        directory_id: DirectoryId(voter.directory_id),
+        address: HostPort::new(&voter.host, voter.port),
+    }
+}

@@ -1,0 +1,98 @@
+//! Follows the metadata from outside the quorum, on a broker or on a controller that does not
+//! vote: finds the active controller, fetches from it, and publishes each image to the node.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
+use protocol::ids::NodeId;
+use protocol::messages::QuorumHelloResponse;
+use raft::consensus::Observer;
+
+use super::metadata_publisher::ImageSource;
+use super::voters;
+use crate::folder::Folder;
+use crate::host::Host;
+use crate::peers::Plane;
+
+/// The shortest time that a controller gets to respond, on top of the fetch's wait.
+const RESPONSE_DEADLINE_MIN: Duration = Duration::from_millis(500);
+
+/// Pause after a failed fetch.
+const RETRY: Duration = Duration::from_millis(20);
+
+/// Runs until it is dropped.
+///
+/// # Errors
+/// The node cannot follow this cluster, and has to end for the reason given.
+pub async fn follow(host: &Host, folder: &Folder) -> Result<Infallible, String> {
+    let mut observer = Observer::new(host.image(), host.image_version(), !folder.may_block());
+    let mut source = ImageSource::after(host.image());
+    loop {
+        let leader = voters::find_leader(host).await;
+        check_node_id(host, &leader)?;
+        fetch_from(host, folder, &mut observer, &mut source, &leader).await?;
+        host.set_quorum_leader(None);
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+/// With `controller.quorum.voters`, the settings have been checked for this.
+fn check_node_id(host: &Host, leader: &QuorumHelloResponse) -> Result<(), String> {
+    let (config, node) = (&host.config, host.node_id());
+    let is_taken = leader.voters.iter().any(|voter| voter.node_id == node.0);
+    if is_taken && !config.roles.controller && config.voters.is_empty() {
+        return Err(format!("'node.id' is {node}, as on a controller: change it"));
+    }
+    Ok(())
+}
+
+/// Fetches until the `found` leader no longer leads or responds.
+async fn fetch_from(
+    host: &Host,
+    folder: &Folder,
+    observer: &mut Observer,
+    source: &mut ImageSource,
+    found: &QuorumHelloResponse,
+) -> Result<(), String> {
+    let (node, timing, leader) = (host.node_id(), &host.config.timing, NodeId(found.node_id));
+    let link = host.peers.link(leader, Plane::Control);
+    // The node's calls to the controller wait for the first response.
+    let (mut wait, mut voters_index) = (Duration::ZERO, found.voters_index);
+    loop {
+        let request = observer.request(node, host.identity.metadata_directory_id, wait);
+        let deadline = wait + timing.raft_election_max.max(RESPONSE_DEADLINE_MIN);
+        let response = match link.call(Request::from(request), deadline).await {
+            Ok(Response::FetchMetadata(response)) if response.error_code == 0 => response,
+            Ok(refusal) if refusal.error_code() == ErrorCode::InconsistentClusterId.code() => {
+                return Err(format!(
+                    "controller {leader} now belongs to another cluster than node {node}, or has \
+                     lost metadata. The logs are left unchanged. Restore the newest copy of the \
+                     controllers' directories, then start this node again"
+                ));
+            }
+            failed => {
+                tracing::debug!(%node, %leader, ?failed, "could not fetch metadata");
+                return Ok(());
+            }
+        };
+        let voters_changed = response.voters_index != voters_index;
+        let applied = observer.apply(response).await.map_err(|error| {
+            format!(
+                "node {node} cannot read the metadata of controller {leader} ({error}): run the \
+                 same release of Heliograph on both"
+            )
+        })?;
+        if let Some(published) = applied {
+            source.publish(host, folder, published).await?;
+        }
+        host.set_quorum_leader(Some(leader));
+        if voters_changed && let Ok(state) = voters::hello(host, leader).await {
+            host.set_voters(voters::listed(&state));
+            voters_index = state.voters_index;
+        }
+        folder.remember_voters(host.voter_addresses(), host.founders()).await;
+        wait = timing.raft_election_min / 2;
+    }
+}
