@@ -123,6 +123,21 @@ pub enum Refusal {
     /// Too many requests wait for the controller.
     #[error("too many requests wait for the controller: try again later")]
     TooManyRequests,
+    /// The request, or the metadata of its sender, is of another cluster.
+    #[error("the request is for another cluster than this one")]
+    OtherCluster,
+    /// The node id is that of another voter.
+    #[error("{0}")]
+    DuplicateVoter(String),
+    /// No voter has the node id of a controller that asks to take its place.
+    #[error("no voter has this node id")]
+    NoPredecessor,
+    /// The request names no voter that could be removed.
+    #[error("{0}")]
+    NoSuchVoter(String),
+    /// A change of the voters did not end in time, or cannot begin yet.
+    #[error("{0}")]
+    VoterChangePending(String),
     /// The controller cannot accept the request as it is.
     #[error("{0}")]
     BadRequest(String),
@@ -153,6 +168,10 @@ impl Refusal {
             Refusal::CoordinatorSilent(_) => ErrorCode::CoordinatorNotAvailable,
             Refusal::NotController => ErrorCode::NotController,
             Refusal::TooManyRequests => ErrorCode::ThrottlingQuotaExceeded,
+            Refusal::OtherCluster => ErrorCode::InconsistentClusterId,
+            Refusal::DuplicateVoter(_) => ErrorCode::DuplicateVoter,
+            Refusal::NoPredecessor | Refusal::NoSuchVoter(_) => ErrorCode::VoterNotFound,
+            Refusal::VoterChangePending(_) => ErrorCode::RequestTimedOut,
             Refusal::BadRequest(_) => ErrorCode::InvalidRequest,
             Refusal::UnknownRequest(_) => ErrorCode::UnsupportedVersion,
         }

@@ -9,8 +9,8 @@
 //! A voter with a separate `metadata.log.dir` keeps a copy of the file there, so that it stays a
 //! member of the quorum if either disk is replaced.
 //!
-//! Kafka's tools name a voter by `directory.id`, which an operator may choose and so use twice. The
-//! Raft id comes from `voter.id` instead, which is always random.
+//! Kafka's tools name a voter by `directory.id`, which an operator may choose and so use twice.
+//! The Raft id comes from `voter.id` instead, which is always random.
 
 pub mod initial_users;
 

@@ -1,6 +1,6 @@
 //! Creates the first quorum of a cluster. Of the founders, the one with the lowest id initialises
-//! it once all are up, empty, and agree on their settings. So a controller that lost its disk never
-//! creates a second cluster while another founder has its own.
+//! it once all are up, empty, and agree on their settings. So a controller that lost its disk
+//! never creates a second cluster while another founder has its own.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

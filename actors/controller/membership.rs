@@ -1,6 +1,6 @@
-//! Keeps a controller in step with its place in the quorum. A voter gets the metadata through Raft.
-//! A controller that no leader calls looks for the leader; if it turns out not to be a voter, it
-//! follows the metadata as an observer until it is one.
+//! Keeps a controller in step with its place in the quorum. A voter gets the metadata through
+//! Raft. A controller that no leader calls looks for the leader; if it turns out not to be a
+//! voter, it follows the metadata as an observer until it is one.
 //!
 //! It asks to become one if `controller.quorum.voters` lists it and a lost directory holds its
 //! place, or with `controller.quorum.auto.join.enable`. The leader decides.
@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use config::{HostPort, ListenerKind, Voter};
 use protocol::api::Response;
-use protocol::error_code::ErrorCode;
 use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::quorum_hello_response::ListedVoter;
 use protocol::messages::{JoinQuorumRequest, QuorumHelloResponse};
@@ -22,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::bootstrap::ids;
 use super::voter_changes::VoterChanges;
 use super::{observer, voters};
+use crate::error::Refusal;
 use crate::folder::Folder;
 use crate::host::{Host, QuorumRole};
 use crate::peers::Plane;
@@ -213,7 +213,7 @@ impl Membership {
         let link = self.host.peers.link(leader, Plane::Control);
         match link.call(request.into(), JOIN_DEADLINE).await.map_err(|error| error.to_string())? {
             response if response.error_code() == 0 => Ok(true),
-            response if response.error_code() == ErrorCode::VoterNotFound.code() => Ok(false),
+            response if response.error_code() == Refusal::NoPredecessor.code().code() => Ok(false),
             Response::JoinQuorum(refusal) => Err(refusal.error_message.unwrap_or_default()),
             other => Err(crate::peers::unexpected(&other).to_string()),
         }
@@ -227,9 +227,9 @@ fn warn_of_outdated_settings(host: &Host) {
     if !listed.is_empty() && listed != voters {
         tracing::warn!(
             %node,
-            "'controller.quorum.voters' lists the nodes {listed:?}, but the voters are {voters:?}, \
-             and only kafka-metadata-quorum changes them: correct the setting, or replace it by \
-             'controller.quorum.bootstrap.servers'"
+            "'controller.quorum.voters' lists the nodes {listed:?}, but the voters are \
+             {voters:?}, and only kafka-metadata-quorum changes them: correct the setting, or \
+             replace it by 'controller.quorum.bootstrap.servers'"
         );
     } else if listed.is_empty() && config.discovery.sole_voter.is_some() && voters.len() > 1 {
         tracing::warn!(

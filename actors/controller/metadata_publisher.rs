@@ -92,8 +92,8 @@ impl Actor for MetadataPublisher {
     }
 }
 
-/// A sequence of images: Raft's, or an observer's. A controller that joins or leaves the quorum has
-/// both for a while.
+/// A sequence of images: Raft's, or an observer's. A controller that joins or leaves the quorum
+/// has both for a while.
 #[derive(Debug)]
 pub struct ImageSource {
     /// The image that the next delta is relative to.

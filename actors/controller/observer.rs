@@ -5,13 +5,13 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use protocol::api::{Request, Response};
-use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::QuorumHelloResponse;
 use raft::consensus::Observer;
 
 use super::metadata_publisher::ImageSource;
 use super::voters;
+use crate::error::Refusal;
 use crate::folder::Folder;
 use crate::host::Host;
 use crate::peers::Plane;
@@ -65,7 +65,7 @@ async fn fetch_from(
         let deadline = wait + timing.raft_election_max.max(RESPONSE_DEADLINE_MIN);
         let response = match link.call(Request::from(request), deadline).await {
             Ok(Response::FetchMetadata(response)) if response.error_code == 0 => response,
-            Ok(refusal) if refusal.error_code() == ErrorCode::InconsistentClusterId.code() => {
+            Ok(refusal) if refusal.error_code() == Refusal::OtherCluster.code().code() => {
                 return Err(format!(
                     "controller {leader} now belongs to another cluster than node {node}, or has \
                      lost metadata. The logs are left unchanged. Restore the newest copy of the \

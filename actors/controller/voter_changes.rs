@@ -1,15 +1,15 @@
 //! Changes the voters on the leader of the quorum (KIP-853), one change at a time.
 //!
 //! A controller first gets the log as a learner, and votes only once it has caught up. If it takes
-//! the place of a lost directory, one change removes the old Raft id and adds the new one. A change
-//! that is interrupted is completed or undone by whoever leads next, so no learner stays behind.
+//! the place of a lost directory, one change removes the old Raft id and adds the new one. A
+//! change that is interrupted is completed or undone by whoever leads next, so no learner stays
+//! behind.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use config::{HostPort, ListenerKind};
-use protocol::error_code::ErrorCode;
 use protocol::ids::{DirectoryId, NodeId};
 use protocol::messages::{AddRaftVoterRequest, JoinQuorumRequest, RemoveRaftVoterRequest};
 use raft::consensus::{self, Consensus, QuorumMember, RaftId};
@@ -46,8 +46,8 @@ impl VoterChanges {
     /// Handles an AddRaftVoter request.
     ///
     /// # Errors
-    /// The node id is a voter's (126); the controller does not respond or catch up in time (7); the
-    /// request is invalid (42) or for another cluster (104); this node does not lead (41).
+    /// The node id is a voter's (126); the controller does not respond or catch up in time (7);
+    /// the request is invalid (42) or for another cluster (104); this node does not lead (41).
     pub async fn add(&self, request: &AddRaftVoterRequest) -> Result<(), Error> {
         let host = &*self.host;
         let asked = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
@@ -63,7 +63,7 @@ impl VoterChanges {
                     "Node {node_id} is a voter already, with directory id {directory_id}. If that \
                      directory is lost, remove it first."
                 );
-                return Err(Error::answer_with(ErrorCode::DuplicateVoter, why));
+                return Err(Refusal::DuplicateVoter(why).into());
             }
             admit(host, &own, member).await
         })
@@ -81,7 +81,7 @@ impl VoterChanges {
             let address = HostPort::new(&request.host, request.port);
             let member = valid_member(request.node_id, request.directory_id, address)?;
             match voter_on(&own, member.node_id) {
-                None if !request.may_add => return Err(Error::answer(ErrorCode::VoterNotFound)),
+                None if !request.may_add => return Err(Refusal::NoPredecessor.into()),
                 None => {}
                 Some((id, _)) => check_gone(host, id, &member).await?,
             }
@@ -94,8 +94,8 @@ impl VoterChanges {
     /// first, and leaves the request to its successor.
     ///
     /// # Errors
-    /// There is no such voter, or no other (127); too few of the others are up (42); the request is
-    /// for another cluster (104); this node does not lead, or no longer (41).
+    /// There is no such voter, or no other (127); too few of the others are up (42); the request
+    /// is for another cluster (104); this node does not lead, or no longer (41).
     pub async fn remove(&self, request: &RemoveRaftVoterRequest) -> Result<(), Error> {
         let (host, node) = (&*self.host, NodeId(request.voter_id));
         self.in_turn(CHANGE_DEADLINE, |own| async move {
@@ -141,7 +141,7 @@ impl VoterChanges {
         timeout(deadline, Box::pin(changed)).await.unwrap_or_else(|_elapsed| {
             let why = "The change of the voters did not end in time, and may still take effect: \
                        check with 'kafka-metadata-quorum describe --status'.";
-            Err(Error::answer_with(ErrorCode::RequestTimedOut, why))
+            Err(Refusal::VoterChangePending(why.to_owned()).into())
         })
     }
 }
@@ -150,7 +150,7 @@ impl From<consensus::Error> for Error {
     fn from(error: consensus::Error) -> Error {
         // Any other error means that this node does not lead, or has stopped.
         if let consensus::Error::Membership { .. } = error {
-            return Error::answer_with(ErrorCode::RequestTimedOut, error.to_string());
+            return Refusal::VoterChangePending(error.to_string()).into();
         }
         Refusal::NotController.into()
     }
@@ -234,7 +234,7 @@ async fn contact(host: &Host, own: &Consensus, member: &QuorumMember) -> Result<
         };
         if Instant::now() >= end {
             let why = format!("Controller {node} at {address} cannot be added: {obstacle}.");
-            return Err(Error::answer_with(ErrorCode::RequestTimedOut, why));
+            return Err(Refusal::VoterChangePending(why).into());
         }
         sleep(pauses()).await;
     }
@@ -250,13 +250,13 @@ async fn check_gone(host: &Host, id: RaftId, successor: &QuorumMember) -> Result
         && hello(host, node).await.is_ok_and(|state| raft_id(state.raft_id) == id)
     {
         let why = format!("Voter {node} still runs at {address}: stop it, or use another id.");
-        return Err(Error::answer_with(ErrorCode::DuplicateVoter, why));
+        return Err(Refusal::DuplicateVoter(why).into());
     }
     Ok(())
 }
 
-/// The Raft id of the voter that a request names. A static voter may be named without its directory
-/// id, as DescribeQuorum may have shown it.
+/// The Raft id of the voter that a request names. A static voter may be named without its
+/// directory id, as DescribeQuorum may have shown it.
 fn removable(
     host: &Host,
     own: &Consensus,
@@ -274,7 +274,7 @@ fn removable(
         }
         Some((id, _)) => return Ok(id),
     };
-    Err(Error::answer_with(ErrorCode::VoterNotFound, why))
+    Err(Refusal::NoSuchVoter(why).into())
 }
 
 /// Those of `voters` that are up. Without a majority of them, the quorum could neither make the
@@ -315,8 +315,7 @@ fn check_cluster_id(own: &Consensus, given: Option<&str>) -> Result<(), Error> {
     let image = own.image();
     let actual = image.cluster.id().ok_or(Refusal::NotController)?;
     if given.is_some_and(|given| given != actual) {
-        let why = format!("The request is for another cluster than this one, {actual}.");
-        return Err(Error::answer_with(ErrorCode::InconsistentClusterId, why));
+        return Err(Refusal::OtherCluster.into());
     }
     Ok(())
 }

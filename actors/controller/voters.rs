@@ -54,8 +54,8 @@ pub async fn survey_bootstrap_servers(
 }
 
 /// Waits until a controller reports that it leads, and returns its state. Queries the known
-/// controllers, the bootstrap servers, and the voters that any of those list. A silent one does not
-/// delay the others.
+/// controllers, the bootstrap servers, and the voters that any of those list. A silent one does
+/// not delay the others.
 pub async fn find_leader(host: &Host) -> QuorumHelloResponse {
     let known = host.peers.controllers().into_iter().map(Target::Node);
     let servers = host.config.discovery.bootstrap_servers.iter().cloned().map(Target::Address);
@@ -212,7 +212,8 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
         format!(
             "the metadata directories of {}: these run with new ones, which leaves no majority of \
              the voters. Stop at least {needed} of them and restore its 'metadata.log.dir' (by \
-             default 'log.dirs'). Keep the directory of controller {}. No log is deleted meanwhile",
+             default 'log.dirs'). Keep the directory of controller {}. No log is deleted \
+             meanwhile",
             lost.join(" and "),
             newest.node_id
         )

@@ -1,5 +1,5 @@
-//! Voters are removed, added and replaced while faults happen. The cluster stays one cluster, loses
-//! no acknowledged record, and keeps no member that has left.
+//! Voters are removed, added and replaced while faults happen. The cluster stays one cluster,
+//! loses no acknowledged record, and keeps no member that has left.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
