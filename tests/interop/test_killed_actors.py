@@ -41,8 +41,10 @@ class Cluster(harness.Heliograph):
                 and kind in (None, kind_of(actor["path"]))}
 
     def usage(self):
+        # Segments are opened on demand. Only a deleted one, or a second descriptor, is a leak.
+        segments_in_use = {path for path in self.process.open_segments() if path.endswith(".log")}
         return {"tasks": sum(Scrape(self).values("tasks")), "memory": self.memory(),
-                "files": len(os.listdir(f"/proc/{self.process.pid}/fd"))}
+                "files": len(os.listdir(f"/proc/{self.process.pid}/fd")) - len(segments_in_use)}
 
 
 class Workload(workload.Workload):
