@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::broker::quotas::AddressLimits;
-use crate::broker::{BrokerConfig, ChangeScope, validate_broker_change};
+use crate::broker::{BrokerConfig, ChangeScope, replication, validate_broker_change};
 use crate::broker_keys;
-use crate::describe::{Described, broker_synonyms, synonym};
+use crate::describe::{Described, Source, broker_synonyms, synonym};
 use crate::error::{Error, Fault};
 use crate::layers::{Layers, check_scope};
 use crate::properties::Properties;
@@ -110,7 +110,8 @@ impl DynamicConfig {
     }
 }
 
-/// Every built broker setting with its value and source.
+/// Every built broker setting with its value and source. As in Kafka, the rates of the replication
+/// throttles are listed only while they are set.
 pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
     broker_keys::built()
         .filter(|key| broker_keys::CHAOS.iter().all(|hidden| hidden.name != key.name))
@@ -118,6 +119,7 @@ pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
             let read_only = key.scope == Scope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))
         })
+        .filter(|it| it.source != Source::Default || !replication::RATES.contains(&&*it.name))
         .chain(describe_listeners(config.layers()))
         .collect()
 }

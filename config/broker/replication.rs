@@ -5,6 +5,13 @@ use crate::layers::Resolved;
 use crate::schema::Kind::{Int, Long, String};
 use crate::schema::{Key, Valid};
 
+const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+const LEADER_RATE: &str = "leader.replication.throttled.rate";
+const LOG_DIRS_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+/// The rates that a throttled reassignment sets.
+pub(crate) const RATES: [&str; 3] = [FOLLOWER_RATE, LEADER_RATE, LOG_DIRS_RATE];
+
 /// A rate that limits nothing.
 const UNLIMITED: Option<&str> = Some("9223372036854775807");
 
@@ -15,7 +22,7 @@ const RACK_AWARE_SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareRepl
 /// Sorted by name.
 pub(crate) const KEYS: &[Key] = &[
     Key::new(
-        "follower.replication.throttled.rate",
+        FOLLOWER_RATE,
         Long,
         UNLIMITED,
         "Bytes per second that a broker fetches for the replicas in \
@@ -24,7 +31,7 @@ pub(crate) const KEYS: &[Key] = &[
     .at_least(0)
     .cluster_wide(),
     Key::new(
-        "leader.replication.throttled.rate",
+        LEADER_RATE,
         Long,
         UNLIMITED,
         "Bytes per second that a broker sends to followers from the replicas in \
@@ -33,7 +40,7 @@ pub(crate) const KEYS: &[Key] = &[
     .at_least(0)
     .cluster_wide(),
     Key::new(
-        "replica.alter.log.dirs.io.max.bytes.per.second",
+        LOG_DIRS_RATE,
         Long,
         UNLIMITED,
         "Limits moves between the log directories of a broker. A broker has only one, so there \
