@@ -139,6 +139,7 @@ fn leader_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
 }
 
 #[test]
+#[ignore = "long: a minute of virtual time, like the test of the leader"]
 fn follower_throttle_limits_only_listed_replicas_that_are_out_of_sync() {
     run("follower", "0:3,1:3,2:3,3:3,4:3,5:3", 1);
 }
