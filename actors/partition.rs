@@ -15,6 +15,7 @@ pub mod reads;
 pub mod same_epochs;
 pub mod waiters;
 
+mod damage;
 mod follower;
 mod leader;
 mod roles;
@@ -43,6 +44,7 @@ use crate::crash_point::panic_point;
 use crate::error::Error;
 use crate::host::Host;
 use crate::mailbox::respond;
+use crate::runtimes::AbortOnDrop;
 pub use handle::{LeaseAnswer, PartitionHandle, PartitionShared, Partitions};
 use isr_change::{IsrChanges, IsrUnchanged};
 use leader::LeaderState;
@@ -290,15 +292,13 @@ pub enum PartitionMsg {
     },
     /// Time to check for lagging followers.
     Tick,
-    /// The log closed itself after a failed write.
-    LogClosed,
-    /// A coordinator cannot load the log, because a batch is damaged: another replica should lead.
-    Unreadable {
-        /// The epoch in which this replica leads.
-        leader_epoch: LeaderEpoch,
-        /// What is damaged.
-        reason: String,
-    },
+    /// The log closed itself after a failed write, or its damage has changed.
+    LogChanged,
+    /// A log that was damaged before this actor started has been read again.
+    Rechecked,
+    /// Drop the damaged part of this follower's log: the leader of the epoch has served everything
+    /// from the offset on.
+    DropDamaged(LeaderEpoch, Offset, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// Input for the partition's mirror state machine.
     Mirror(MirrorInput),
 }
@@ -354,8 +354,8 @@ pub struct PartitionState {
     /// The leader's high watermark in its last response to this follower, with the leader epoch
     /// and the number of this log's truncations at that time.
     last_committed: Option<(LeaderEpoch, u64, Offset)>,
-    /// Whether the log was found to have an unreadable batch.
-    is_damaged: bool,
+    /// Reads a log that was damaged before this actor started.
+    recheck: Option<AbortOnDrop>,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
@@ -378,8 +378,8 @@ impl Actor for Partition {
         let (lease, log_config) = lease?.receive().await?;
         let is_successor = shared.view().is_some() || lease.view.log_end() > Offset::ZERO;
         let partition = myself.clone();
-        let on_closed = move || leader::tell(&partition, PartitionMsg::LogClosed);
-        shared.publish_view(&lease, on_closed);
+        let on_changed = move || leader::tell(&partition, PartitionMsg::LogChanged);
+        shared.publish_view(&lease, on_changed);
         let mut state = PartitionState {
             host,
             isr_changes,
@@ -391,11 +391,12 @@ impl Actor for Partition {
             cuts: Arc::default(),
             is_successor,
             last_committed: None,
-            is_damaged: false,
+            recheck: None,
             mirror: None,
             tick_at: None,
             myself,
         };
+        state.recheck_if_reported();
         state.on_image_changed();
         state.schedule_tick();
         Ok(state)
@@ -457,9 +458,10 @@ impl Actor for Partition {
                 state.tick_at = None;
                 state.on_tick();
             }
-            PartitionMsg::LogClosed => state.check_log()?,
-            PartitionMsg::Unreadable { leader_epoch, reason } => {
-                state.on_unreadable(leader_epoch, &reason);
+            PartitionMsg::LogChanged => state.check_log()?,
+            PartitionMsg::Rechecked => state.on_rechecked(),
+            PartitionMsg::DropDamaged(epoch, from, reply) => {
+                state.on_drop_damaged(epoch, from, reply);
             }
             PartitionMsg::Mirror(input) => state.on_mirror(input),
         }
@@ -485,12 +487,13 @@ impl PartitionState {
     }
 
     /// Fails the actor if its log closed itself: the lease of the restarted actor reopens the log.
-    /// If that fails often enough, another replica leads.
+    /// If that fails often enough, another replica leads. Otherwise reports its damage.
     fn check_log(&self) -> Result<(), ActorProcessingErr> {
         if self.lease.view.is_closed() {
             let log = self.lease.view.id();
             return Err(format!("the log of {log} closed itself and has to be reopened").into());
         }
+        self.report_fault();
         Ok(())
     }
 

@@ -5,6 +5,7 @@ pub mod isr_changes;
 pub mod replica_fetcher;
 
 mod follower_throttle;
+mod repair;
 mod strays;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,8 @@ pub enum ReplicasMsg {
     ImageChanged(Arc<MetadataDelta>),
     /// The start of a partition or fetcher has finished, or its restart is due.
     Child(ChildMsg<ReplicasChild>),
+    /// An attempt to repair a damaged replica has ended, and may have cut its log.
+    RepairEnded(TopicIdPartition),
 }
 
 /// What the supervisor is started with.
@@ -109,9 +112,12 @@ pub struct ReplicasState {
     assigned: BTreeMap<TopicIdPartition, NodeId>,
     /// Partitions that ended too often, until a later start succeeds.
     offline: BTreeSet<TopicIdPartition>,
+    /// Damaged replicas that are checking their leader.
+    repairs: BTreeMap<TopicIdPartition, AbortOnDrop>,
     /// Whether the image has this broker's current registration. An older image may name leaders
     /// and followers of long ago, so nothing is started from it.
     caught_up: bool,
+    myself: ActorRef<ReplicasMsg>,
     _isr_sender: AbortOnDrop,
 }
 
@@ -144,7 +150,9 @@ impl Actor for Replicas {
             fetchers: BTreeMap::new(),
             assigned: BTreeMap::new(),
             offline: BTreeSet::new(),
+            repairs: BTreeMap::new(),
             caught_up: false,
+            myself,
             _isr_sender: sender,
         };
         state.start_if_caught_up();
@@ -163,6 +171,7 @@ impl Actor for Replicas {
                 let change = state.children.on_message(message);
                 change.map_or(Ok(()), |change| state.on_change(change))?;
             }
+            ReplicasMsg::RepairEnded(id) => state.on_repair_ended(id),
         }
         Ok(())
     }
@@ -320,6 +329,7 @@ impl ReplicasState {
             self.spawn_partition(id);
         }
         self.assign(image, id);
+        self.repair_if_due(image, id);
         self.report_if_offline(image, id);
     }
 
@@ -370,6 +380,7 @@ impl ReplicasState {
         }
         self.children.stop_and_forget(&ReplicasChild::Partition(id));
         self.offline.remove(&id);
+        self.repairs.remove(&id);
         self.partitions.remove(&id);
         let Some(shared) = self.shared.remove(&id) else {
             return;
@@ -435,6 +446,7 @@ impl ReplicasState {
         let image = self.host.image();
         let was_offline = self.offline.remove(&id);
         self.assign(&image, id);
+        self.repair_if_due(&image, id);
         if was_offline {
             tracing::info!(partition = %id, "the partition is online again");
         }

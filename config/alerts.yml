@@ -1,5 +1,5 @@
-# Prometheus alert rules for the mirrors of a Heliograph cluster. Name this file under `rule_files`,
-# and scrape every broker of a cluster in one job. actors/METRICS.md explains the metrics.
+# Prometheus alert rules for the mirrors and disks of a Heliograph cluster. Name this file under
+# `rule_files`, and scrape every broker of a cluster in one job. actors/METRICS.md has the metrics.
 #
 # Fit the thresholds to how much you can afford to lose in a failover. Alert on `up == 0` as well:
 # a broker that is down reports nothing. `promtool test rules alerts_test.yml` tests the rules.
@@ -72,3 +72,23 @@ groups:
         annotations:
           summary: "Mirror {{ $labels.mirror }} has removed records from {{ $labels.topic }}"
           description: "The source does not have them. Outside a failback, it has lost records."
+
+  - name: heliograph-disks
+    rules:
+      # A start may set files aside before its first scrape, which increase() would miss.
+      - alert: DiskDamagedRecords
+        expr: >-
+          increase(heliograph_damaged_files_total[1h]) > 0
+          or (heliograph_damaged_files_total > 0 unless heliograph_damaged_files_total offset 1h)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has set damaged files aside"
+          description: "It copies their records from another replica, if it can. Check its disk."
+
+      - alert: ReplicaStaysDamaged
+        expr: heliograph_damaged_partitions > 0
+        for: 30m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas"
+          description: "Bring a healthy replica in sync, or restore the files that its log names."

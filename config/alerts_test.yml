@@ -142,3 +142,42 @@ tests:
             exp_annotations:
               summary: "Mirror m has removed records from t"
               description: "The source does not have them. Outside a failback, it has lost records."
+
+  - name: a file that is set aside alerts for an hour, even at a node's start
+    interval: 1m
+    input_series:
+      - series: 'heliograph_damaged_files_total{job="dr", instance="1"}'
+        values: 1x200
+      - series: 'heliograph_damaged_files_total{job="dr", instance="2"}'
+        values: 0x100 1x100
+    alert_rule_test:
+      - {alertname: DiskDamagedRecords, eval_time: 90m, exp_alerts: []}
+      - alertname: DiskDamagedRecords
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: "1"}
+            exp_annotations:
+              summary: "1 has set damaged files aside"
+              description: "It copies their records from another replica, if it can. Check its disk."
+      - alertname: DiskDamagedRecords
+        eval_time: 110m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, instance: "2"}
+            exp_annotations:
+              summary: "2 has set damaged files aside"
+              description: "It copies their records from another replica, if it can. Check its disk."
+
+  - name: damage alerts only if it is not repaired
+    interval: 1m
+    input_series:
+      - series: 'heliograph_damaged_partitions{job="dr", instance="1"}'
+        values: 1x5 0x4 2x40
+    alert_rule_test:
+      - {alertname: ReplicaStaysDamaged, eval_time: 35m, exp_alerts: []}
+      - alertname: ReplicaStaysDamaged
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, instance: "1"}
+            exp_annotations:
+              summary: "1 has 2 damaged replicas"
+              description: "Bring a healthy replica in sync, or restore the files that its log names."

@@ -14,7 +14,7 @@ use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset};
 
 use super::context::RequestContext;
-use super::serving_replica::{AllowedReplicas, ServingReplica, serving_replica};
+use super::serving_replica::{AllowedReplicas, ServingReplica, read_error_code, serving_replica};
 use crate::admission::LongWork;
 
 /// The end of what the client may read.
@@ -142,7 +142,7 @@ async fn find(
         broker.host.log_limits.offsets.admit(broker.host.clock.now(), |suppressed| {
             tracing::warn!(partition = %id, %error, suppressed, "an offset lookup failed");
         });
-        error.error_code()
+        read_error_code(&broker.host, id, &error)
     })?;
     if view.serving() != serving {
         return Err(ErrorCode::NotLeaderOrFollower);

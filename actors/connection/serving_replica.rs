@@ -8,6 +8,7 @@ use protocol::ids::{LeaderEpoch, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{ReadView, Serving, ServingRole};
 
+use crate::host::Host;
 use crate::partition::PartitionHandle;
 
 /// Which replicas may answer.
@@ -59,6 +60,21 @@ pub fn serving_replica(
 /// had the same id.
 pub fn is_current(replica: &PartitionHandle, image: &MetadataImage, id: TopicIdPartition) -> bool {
     image.topics.name_of(id.topic_id) == Some(&replica.shared().topic)
+}
+
+/// The code for a failed read of this node's replica. Clients give up at CORRUPT_MESSAGE, so they
+/// are sent to look for the leader as long as a healthy replica is in sync: that one takes over.
+pub fn read_error_code(host: &Host, id: TopicIdPartition, error: &storage::Error) -> ErrorCode {
+    let has_healthy_replica = || {
+        host.image().topics.partition(id).is_some_and(|partition| {
+            let mut others = partition.isr.iter().filter(|member| **member != host.node_id());
+            others.any(|member| partition.fault_of(*member).is_none())
+        })
+    };
+    match error.is_damage() && has_healthy_replica() {
+        true => ErrorCode::NotLeaderOrFollower,
+        false => error.error_code(),
+    }
 }
 
 /// Whether a replica may answer. The epoch is checked before the role, so that an outdated client

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::ControlRecord;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use raft::ReplicaFault;
 use storage::{ReadBatches, ReadMode, ReadUpTo, ReadView, Serving, ServingRole};
 use tokio::time::Instant;
 
@@ -66,9 +67,8 @@ pub async fn load<M: ShardMachine>(source: &LoadSource) -> Box<M> {
             Ok(machine) => return machine,
             Err(error) => error,
         };
-        if let LoadError::Log(storage::Error::CorruptBatch { reason }) = &error {
-            let others = hand_over(source, reason);
-            skips_damage = !others || began.elapsed() > DAMAGE_PATIENCE;
+        if let LoadError::Log(storage::Error::CorruptBatch { .. }) = &error {
+            skips_damage = !may_be_taken_over(source) || began.elapsed() > DAMAGE_PATIENCE;
         }
         if quiet_since.elapsed() < WARN_EVERY {
             tracing::debug!(
@@ -87,14 +87,13 @@ pub async fn load<M: ShardMachine>(source: &LoadSource) -> Box<M> {
     }
 }
 
-/// Has another replica lead a log with a damaged batch, once one is in sync. Returns whether there
-/// are others.
-fn hand_over(source: &LoadSource, reason: &str) -> bool {
-    if let Some(partition) = source.partitions.get(&source.partition) {
-        partition.unreadable(source.leader_epoch, reason.to_owned());
-    }
-    let image = source.host.image();
-    image.topics.partition(source.partition).is_some_and(|found| found.replicas.len() > 1)
+/// Whether another replica is not known to be damaged. It takes over once it is in sync, since the
+/// failed read has made the partition report the damage.
+fn may_be_taken_over(source: &LoadSource) -> bool {
+    source.host.image().topics.partition(source.partition).is_some_and(|partition| {
+        let mut others = partition.replicas.iter().filter(|one| **one != source.host.node_id());
+        others.any(|other| partition.fault_of(*other) != Some(ReplicaFault::Damaged))
+    })
 }
 
 /// Why a load has to start over.

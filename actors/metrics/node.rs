@@ -31,6 +31,18 @@ const UNDER_MIN_ISR: Definition = Definition {
     labels: &[],
 };
 
+const DAMAGED_PARTITIONS: Definition = Definition {
+    name: "heliograph_damaged_partitions",
+    help: "Replicas on this node with a damaged batch that no other replica has replaced yet.",
+    labels: &[],
+};
+
+const DAMAGED_FILES: Definition = Definition {
+    name: "heliograph_damaged_files_total",
+    help: "Segment files that were set aside because of damage.",
+    labels: &[],
+};
+
 const ACTIVE_CONTROLLER: Definition = Definition {
     name: "heliograph_active_controller",
     help: "1 if this node is the active controller, else 0.",
@@ -116,6 +128,7 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     let image = host.image();
     let (mut led, mut under_replicated, mut under_min_isr) = (0_u32, 0_u32, 0_u32);
     let mut reassigning = 0_u32;
+    let mut damaged = 0_u32;
     let running = broker.partitions.all();
     for partition in &running {
         let shared = partition.shared();
@@ -123,6 +136,7 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
         if let Some(log) = shared.view() {
             let labels: [&str; 2] = [&shared.topic, &shared.partition.to_string()];
             families.add(&LOG_SIZE, &labels, log.size_in_bytes() as f64);
+            damaged += u32::from(log.repair_start().is_some());
         }
         if agreed.leader != Some(host.node_id()) {
             continue;
@@ -137,4 +151,8 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     families.add(&UNDER_REPLICATED, &[], f64::from(under_replicated));
     families.add(&REASSIGNING, &[], f64::from(reassigning));
     families.add(&UNDER_MIN_ISR, &[], f64::from(under_min_isr));
+    families.add(&DAMAGED_PARTITIONS, &[], f64::from(damaged));
+    if let Ok(log_dir) = host.log_dir() {
+        families.add(&DAMAGED_FILES, &[], log_dir.damaged_files() as f64);
+    }
 }

@@ -77,12 +77,15 @@ impl PartitionState {
         // A response that was full has no batches either, but then an epoch may begin above.
         let is_at_the_end = append.batches.is_empty()
             && append.newer_epochs.iter().all(|epoch| epoch.start <= append.fetched_from);
+        // A repair may cut the log while a fetch is in flight, which must not clear the loss.
+        let is_current = !self.is_being_cut() && append.fetched_from == view.log_end();
         let rises = append.log_start > view.log_start();
         let myself = self.myself.clone();
         let finish = move |view: &ReadView| {
             let end = view.log_end();
             view.advance_high_watermark(incarnation, leader_high_watermark.min(end));
-            if let Some(loss) = view.loss().filter(|_| end >= leader_high_watermark) {
+            if let Some(loss) = view.loss().filter(|_| is_current && end >= leader_high_watermark)
+            {
                 // A new leader's high watermark may lag behind what was acknowledged before.
                 if is_at_the_end || loss.log_end <= end {
                     view.clear_loss();
@@ -202,6 +205,13 @@ impl PartitionState {
         }
     }
 
+    pub(super) fn on_drop_damaged(&self, epoch: LeaderEpoch, from: Offset, reply: PositionReply) {
+        match self.check_following(epoch).and_then(|()| self.host.log_dir()) {
+            Ok(log_dir) => log_dir.drop_damaged(&self.lease, from, self.after_cut(reply)),
+            Err(error) => respond(reply, Err(error)),
+        }
+    }
+
     /// Empties the log, to copy everything from the leader's log start on.
     fn start_over(
         &self,
@@ -247,8 +257,8 @@ impl PartitionState {
         let in_progress = Arc::clone(&self.cuts);
         Box::new(move |result| {
             let position = result.map(|_| FollowerPosition::of(&view));
-            respond(reply, position.map_err(Error::from));
             drop(in_progress);
+            respond(reply, position.map_err(Error::from));
             tell(&myself, PartitionMsg::ImageChanged);
         })
     }

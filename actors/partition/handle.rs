@@ -144,11 +144,12 @@ impl PartitionShared {
     }
 
     /// Makes the view of a new lease the one that fetches read, unless another has taken the lease
-    /// since. `on_closed` is called when the log has closed itself after a failed write.
+    /// since. `on_changed` is called when the log has closed itself after a failed write, and when
+    /// its damage has changed.
     pub(crate) fn publish_view(
         &self,
         lease: &Lease,
-        on_closed: impl Fn() + Send + Sync + 'static,
+        on_changed: impl Fn() + Send + Sync + 'static,
     ) {
         let view = Arc::clone(&lease.view);
         let waiters = Arc::clone(&self.waiters);
@@ -156,8 +157,8 @@ impl PartitionShared {
         let listener = Arc::new(move || {
             let Some(view) = weak.upgrade() else { return };
             waiters.on_moved(&view);
-            if view.is_closed() {
-                on_closed();
+            if view.take_damage_change() || view.is_closed() {
+                on_changed();
             }
         });
         if !view.set_listener(lease.incarnation, Arc::clone(&listener) as storage::LogListener) {
@@ -343,6 +344,19 @@ impl PartitionHandle {
         .await
     }
 
+    /// Drops the damaged part of this follower's log, if all of that is at or above `from`.
+    ///
+    /// # Errors
+    /// As [`PartitionHandle::replica_append`].
+    pub async fn drop_damaged(
+        &self,
+        leader_epoch: LeaderEpoch,
+        from: Offset,
+        deadline: Duration,
+    ) -> Result<FollowerPosition, Error> {
+        self.ask(deadline, |reply| PartitionMsg::DropDamaged(leader_epoch, from, reply)).await
+    }
+
     /// Reports a follower's progress to the leader. Returns false if the actor is gone; report it
     /// again to its successor.
     pub fn follower_fetched(&self, fetch: FollowerFetch) -> bool {
@@ -362,11 +376,6 @@ impl PartitionHandle {
         result: Result<(), IsrUnchanged>,
     ) {
         self.tell(PartitionMsg::IsrAnswered { number, registration, result });
-    }
-
-    /// Has another in-sync replica lead, because a coordinator cannot load this one's log.
-    pub fn unreadable(&self, leader_epoch: LeaderEpoch, reason: String) {
-        self.tell(PartitionMsg::Unreadable { leader_epoch, reason });
     }
 
     /// Passes input to the mirror state machine.

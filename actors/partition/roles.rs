@@ -139,25 +139,12 @@ impl PartitionState {
     /// What is wrong with this replica.
     fn fault(&self) -> Option<ReplicaFault> {
         let incomplete = self.lease.view.loss().map(|_| ReplicaFault::Incomplete);
-        incomplete.or(self.is_damaged.then_some(ReplicaFault::Damaged))
+        incomplete.or(self.is_damaged().then_some(ReplicaFault::Damaged))
     }
 
     /// Tells the controller what is wrong with this replica, unless the image shows it already.
     pub(super) fn report_fault(&self) {
         self.host.replica_reports.set(&self.host.image(), self.shared.id(), self.fault());
-    }
-
-    /// Reports a log that a coordinator cannot load.
-    pub(super) fn on_unreadable(&mut self, leader_epoch: LeaderEpoch, reason: &str) {
-        if self.leading_epoch() == Some(leader_epoch) && !self.is_damaged {
-            tracing::error!(
-                partition = %self.lease.id, reason,
-                "a batch of the log is damaged: a healthy replica takes over once one is in sync. \
-                 Then stop this node and remove the log's folder, so that it is copied again"
-            );
-            self.is_damaged = true;
-            self.report_fault();
-        }
     }
 
     fn follow(&mut self, leader_epoch: LeaderEpoch) {

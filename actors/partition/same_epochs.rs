@@ -83,7 +83,7 @@ pub async fn compare(
             let ours = view.read(at, 1, ReadUpTo::LogEnd, true, mode)?;
             let Some(Ok(ours)) = batch::split(ours.bytes).next() else { continue };
             let found = overlap::compare(&theirs, &ours, offsets.end);
-            match found.map_err(|e| storage::Error::CorruptBatch { reason: e.to_string() })? {
+            match found.map_err(storage::Error::invalid)? {
                 Overlap::Nothing => {}
                 decided @ (Overlap::Same | Overlap::Different) => return Ok(decided),
             }

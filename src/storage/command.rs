@@ -25,6 +25,8 @@ pub(crate) enum Command {
     Truncate { lease: Lease, to: Offset, follows: Follows, reply: Reply<Truncated> },
     /// Empty the log and restart it at an offset.
     Reset { lease: Lease, start: Offset, follows: Follows, reply: Reply<Truncated> },
+    /// Remove a follower's damaged segments and those after them, to copy them again.
+    DropDamaged { lease: Lease, from: Offset, reply: Reply<Truncated> },
     /// Raise the log's start.
     SetLogStart { lease: Lease, start: Offset, reply: Reply<Offset> },
     /// Start a new leader epoch at the log's end.
@@ -92,6 +94,7 @@ impl QueueState {
             | Command::Append { .. }
             | Command::Truncate { .. }
             | Command::Reset { .. }
+            | Command::DropDamaged { .. }
             | Command::SetLogStart { .. }
             | Command::StartLeaderEpoch { .. }
             | Command::SetAside { .. }
@@ -164,6 +167,7 @@ impl Command {
             | Command::Append { .. }
             | Command::Truncate { .. }
             | Command::Reset { .. }
+            | Command::DropDamaged { .. }
             | Command::SetLogStart { .. }
             | Command::StartLeaderEpoch { .. }
             | Command::Done(_)
@@ -181,6 +185,7 @@ impl Command {
             | Command::Append { lease, .. }
             | Command::Truncate { lease, .. }
             | Command::Reset { lease, .. }
+            | Command::DropDamaged { lease, .. }
             | Command::SetLogStart { lease, .. }
             | Command::StartLeaderEpoch { lease, .. } => Some(lease),
             Command::Lease { .. }
@@ -199,6 +204,7 @@ impl Command {
             self,
             Command::Truncate { .. }
                 | Command::Reset { .. }
+                | Command::DropDamaged { .. }
                 | Command::SetLogStart { .. }
                 | Command::Delete { .. }
                 | Command::SetAside { .. }
@@ -210,7 +216,9 @@ impl Command {
         match self {
             Command::Lease { reply, .. } => reply(Err(error)),
             Command::Append { reply, .. } => reply(Err(error)),
-            Command::Truncate { reply, .. } | Command::Reset { reply, .. } => reply(Err(error)),
+            Command::Truncate { reply, .. }
+            | Command::Reset { reply, .. }
+            | Command::DropDamaged { reply, .. } => reply(Err(error)),
             Command::SetLogStart { reply, .. } => reply(Err(error)),
             Command::Configure { reply, .. }
             | Command::Settle { reply, .. }

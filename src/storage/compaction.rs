@@ -111,6 +111,12 @@ impl CompactionJob {
     /// Compacts the log, which may take hours.
     pub(crate) fn run(mut self, files: &Files) -> CompactionOutcome {
         let result = self.compact(files);
+        // After a truncation, what was read may have been replaced.
+        if let Err(Interruption::Failed(error)) = &result
+            && !self.pace.is_cancelled()
+        {
+            self.view.note_damage(error);
+        }
         let CompactionJob { slot, open_id, thread, .. } = self;
         CompactionOutcome { slot, open_id, thread, result }
     }
@@ -232,8 +238,7 @@ impl CompactionJob {
             }
             let batch = scan.checked(&found)?;
             for record in batch.records().map_err(Error::corrupt)? {
-                let record =
-                    record.map_err(|error| Error::CorruptBatch { reason: error.to_string() })?;
+                let record = record.map_err(Error::invalid)?;
                 if let Some(key) = record.key.filter(|_| record.offset >= self.from)
                     && let Err(Full) = latest.put(&key, record.offset)
                 {
@@ -330,13 +335,8 @@ impl Order {
     fn check(&mut self, header: &BatchHeader, segment: &Segment) -> Result<(), Error> {
         let (base, next) = (header.base_offset, header.next_offset());
         if base < self.next || next > self.end {
-            let (path, expected) = (segment.path(), self.next);
-            return Err(Error::CorruptBatch {
-                reason: format!(
-                    "{}: offset {base} is damaged: expected {expected}",
-                    path.display()
-                ),
-            });
+            let expected = self.next;
+            return Err(segment.damaged(format!("offset {base} is damaged: expected {expected}")));
         }
         self.next = next;
         Ok(())

@@ -96,6 +96,9 @@ pub enum Error {
     CorruptBatch {
         /// What is wrong with them.
         reason: String,
+        /// The base offset of the segment, if the bytes were damaged on the disk. `None` if they
+        /// were received like this, so that other replicas are no better.
+        segment: Option<Offset>,
     },
     /// The batch has an old message format and must be converted at its source.
     #[error("batch at offset {base_offset} has format v{magic}, not v2: convert it at the source")]
@@ -192,6 +195,18 @@ impl Error {
         matches!(self, Self::Io { operation: "sync", .. })
     }
 
+    /// An [`Error::CorruptBatch`] that the disk is not to blame for.
+    #[must_use]
+    pub fn invalid(reason: impl ToString) -> Self {
+        Self::CorruptBatch { reason: reason.to_string(), segment: None }
+    }
+
+    /// Whether a segment of the log is damaged.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::CorruptBatch { segment: Some(_), .. })
+    }
+
     /// Converts a batch error to a log error.
     pub(crate) fn corrupt(source: batch::Error) -> Self {
         match source {
@@ -205,7 +220,7 @@ impl Error {
             | batch::Error::WrongOffsets { .. }
             | batch::Error::UnknownCompression { .. }
             | batch::Error::Compression { .. }
-            | batch::Error::Record { .. } => Self::CorruptBatch { reason: source.to_string() },
+            | batch::Error::Record { .. } => Self::invalid(source),
         }
     }
 

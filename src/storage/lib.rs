@@ -19,6 +19,7 @@ mod last_use;
 mod log_names;
 mod partition_log;
 mod sealed_segments;
+mod set_aside;
 mod strays;
 mod writer;
 

@@ -29,6 +29,7 @@ use crate::disk::Disk;
 use crate::error::Error;
 use crate::lease::{Append, Appended, Follows, Lease, LogId, Reply, Truncated};
 use crate::open_files::OpenFiles;
+use crate::set_aside::SetAsideFiles;
 use crate::writer::{CloseReply, Writer};
 
 mod open;
@@ -109,6 +110,7 @@ struct Shared {
     missing: Vec<TopicPartition>,
     /// The positions in `found` of the logs that lost records, or may have.
     incomplete: Vec<usize>,
+    set_aside: Arc<SetAsideFiles>,
     on_queued: Option<Arc<dyn Fn() + Send + Sync>>,
     on_failed: Option<OnFailed>,
     writer: WriterHandle,
@@ -229,6 +231,22 @@ impl LogDir {
     /// lacks until then, see [`ReadView::loss`](crate::ReadView::loss).
     pub fn reset(&self, lease: &Lease, start: Offset, follows: Follows, reply: Reply<Truncated>) {
         self.push(Command::Reset { lease: lease.clone(), start, follows, reply });
+    }
+
+    /// Removes everything from [`ReadView::repair_start`](crate::ReadView::repair_start) on from a
+    /// follower's log, and sets its damaged files aside. The caller has made sure that the leader
+    /// can supply everything from `from` on. The log reports a loss until it has that again.
+    ///
+    /// # Errors
+    /// [`Error::Contended`] if the damage is gone, or more has turned up below `from`.
+    pub fn drop_damaged(&self, lease: &Lease, from: Offset, reply: Reply<Truncated>) {
+        self.push(Command::DropDamaged { lease: lease.clone(), from, reply });
+    }
+
+    /// How many files were set aside because of damage since the directory was opened.
+    #[must_use]
+    pub fn damaged_files(&self) -> u64 {
+        self.shared.set_aside.count()
     }
 
     /// Raises the log's start; a lower one changes nothing. Replies with the current start.
@@ -410,6 +428,8 @@ mod gap_tests;
 mod hostile_tests;
 #[cfg(test)]
 mod recovery_tests;
+#[cfg(test)]
+mod repair_tests;
 #[cfg(test)]
 mod retention_tests;
 #[cfg(test)]

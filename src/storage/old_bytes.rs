@@ -1,5 +1,5 @@
 //! Tracks which of a segment's old batches, from before its log was opened, have been checked.
-//! Readers check each one when they first read it. Never reads the file.
+//! Readers check their offsets when they first read them. Never reads the file.
 //!
 //! Later batches are checked when they are appended. So it does no harm if a reader marks batches
 //! as checked that a truncation has just replaced.
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 pub(crate) struct OldBytes {
     /// Where the old batches end in the file.
     end: AtomicU64,
-    /// The longest range whose checksums were verified. One is enough: readers move forward.
+    /// The longest range that was searched for gaps. One is enough: readers move forward.
     checked: Mutex<Range<u64>>,
     /// Whether the order of all offsets was verified.
     in_order: AtomicBool,
@@ -40,12 +40,12 @@ impl OldBytes {
         position < self.end()
     }
 
-    /// The range whose checksums readers can skip.
+    /// The range that readers need not search for gaps.
     pub(crate) fn checked(&self) -> Range<u64> {
         self.checked.lock().clone()
     }
 
-    /// Records a range of whole batches whose checksums were verified.
+    /// Records a range of whole batches that was searched for gaps.
     pub(crate) fn note_checked(&self, range: Range<u64>) {
         let mut known = self.checked.lock();
         if range.start <= known.end && known.start <= range.end {

@@ -19,6 +19,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::disk::{Disk, DiskFile};
 use crate::error::Error;
 use crate::reserve::Reserve;
+use crate::set_aside::SetAsideFiles;
 
 /// Upper limit for open files, whatever the system allows.
 const FILES_MAX: usize = 1 << 20;
@@ -259,11 +260,12 @@ pub(crate) struct Files {
     pub(crate) disk: Disk,
     pub(crate) open: Arc<OpenFiles>,
     pub(crate) reserve: Arc<Reserve>,
+    pub(crate) set_aside: Arc<SetAsideFiles>,
 }
 
 impl Files {
     pub(crate) fn new(disk: Disk, open: Arc<OpenFiles>) -> Self {
-        Self { disk, open, reserve: Arc::default() }
+        Self { disk, open, reserve: Arc::default(), set_aside: Arc::default() }
     }
 }
 

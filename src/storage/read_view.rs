@@ -33,6 +33,7 @@ pub use self::lookup::TimestampedOffset;
 
 mod change;
 mod check;
+mod damage;
 mod headers;
 mod lookup;
 mod read;
@@ -90,7 +91,8 @@ pub struct Loss {
     pub reason: Arc<str>,
 }
 
-/// Called after a bound of the log has moved or the log has closed itself. Must be quick.
+/// Called after a bound of the log has moved, the log has closed itself, or its damage has
+/// changed. Must be quick.
 pub type LogListener = Arc<dyn Fn() + Send + Sync>;
 
 /// How far a read may go.
@@ -145,7 +147,10 @@ pub struct ReadView {
     deleted: AtomicBool,
     closed: AtomicBool,
     loss: Mutex<Option<Loss>>,
-    damage_reported: AtomicBool,
+    /// Whether a segment was ever marked as damaged, so that most logs need not be searched.
+    was_damaged: AtomicBool,
+    /// Whether the listener has yet to learn that damage has appeared, or may be gone.
+    has_damage_changed: AtomicBool,
     /// Held while bounds move, to keep them consistent; never over I/O.
     bounds: Mutex<()>,
     listener: RwLock<Option<LogListener>>,
@@ -174,7 +179,8 @@ impl ReadView {
             deleted: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             loss: Mutex::new(None),
-            damage_reported: AtomicBool::new(false),
+            was_damaged: AtomicBool::new(false),
+            has_damage_changed: AtomicBool::new(false),
             bounds: Mutex::new(()),
             listener: RwLock::new(None),
             files,

@@ -79,10 +79,10 @@ impl<'a> Scan<'a> {
         let position = self.position;
         self.fill(position, batch::HEADER_BYTES)?;
         let header = BatchHeader::parse(self.at(position))
-            .map_err(|error| self.corrupt(&format!("at position {position}: {error}")))?;
+            .map_err(|error| self.segment.damaged(format!("at position {position}: {error}")))?;
         let found = FoundBatch { position, header };
         if found.end() > self.end {
-            return Err(self.corrupt(&format!(
+            return Err(self.segment.damaged(format!(
                 "batch at position {position} ends at {}, beyond the segment's end {}",
                 found.end(),
                 self.end
@@ -114,7 +114,7 @@ impl<'a> Scan<'a> {
     /// [`Error::CorruptBatch`] if the batch is damaged.
     pub(crate) fn checked(&mut self, found: &FoundBatch) -> Result<RecordBatch, Error> {
         let batch = RecordBatch { header: found.header, bytes: self.bytes_of(found)? };
-        batch.verify_crc().map_err(|error| self.corrupt(&error.to_string()))?;
+        batch.verify_crc().map_err(|error| self.segment.damaged(error))?;
         Ok(batch)
     }
 
@@ -133,11 +133,6 @@ impl<'a> Scan<'a> {
             }
         }
         Ok(None)
-    }
-
-    /// Adds the file to the reason: nothing else says where the damage is.
-    fn corrupt(&self, reason: &str) -> Error {
-        corrupt(format!("{}: {reason}", self.segment.path().display()))
     }
 
     fn at(&self, position: u64) -> &[u8] {
@@ -163,7 +158,7 @@ impl<'a> Scan<'a> {
         }
         match self.mode {
             ReadMode::CachedOnly if wanted <= left => Err(Error::WouldBlock),
-            ReadMode::CachedOnly | ReadMode::MayBlock => Err(self.corrupt(&format!(
+            ReadMode::CachedOnly | ReadMode::MayBlock => Err(self.segment.damaged(format!(
                 "{filled} of {wanted} bytes at position {position}: the segment is truncated"
             ))),
         }
@@ -175,15 +170,6 @@ pub(crate) fn size_of_batch(header: &BatchHeader) -> u64 {
     u64::try_from(header.size_in_bytes()).expect("a batch's size fits")
 }
 
-/// The header at the start of `bytes`.
-pub(crate) fn parse_header(bytes: &[u8], position: u64) -> Result<BatchHeader, Error> {
-    BatchHeader::parse(bytes).map_err(|error| corrupt(format!("at position {position}: {error}")))
-}
-
 fn length(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).expect("a length fits")
-}
-
-fn corrupt(reason: String) -> Error {
-    Error::CorruptBatch { reason }
 }

@@ -159,6 +159,8 @@ pub(crate) struct Segment {
     /// Batches that were not checked when the log was opened.
     pub(crate) old: OldBytes,
     used: AtomicBool,
+    /// Whether a reader has found a damaged batch in it.
+    pub(crate) is_damaged: AtomicBool,
 }
 
 impl Segment {
@@ -206,6 +208,7 @@ impl Segment {
             aborted: RwLock::default(),
             old: OldBytes::default(),
             used: AtomicBool::new(false),
+            is_damaged: AtomicBool::new(false),
         })
     }
 
@@ -245,6 +248,12 @@ impl Segment {
     /// The path of the batches.
     pub(crate) fn path(&self) -> &Path {
         self.log.path()
+    }
+
+    /// The error for damage in this segment. It names the file: nothing else says where it is.
+    pub(crate) fn damaged(&self, what: impl std::fmt::Display) -> Error {
+        let reason = format!("{}: {what}", self.path().display());
+        Error::CorruptBatch { reason, segment: Some(self.base) }
     }
 
     /// The file of the batches, to change or sync it.

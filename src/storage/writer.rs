@@ -246,6 +246,7 @@ impl Writer {
             Command::Reset { lease, start, follows, reply } => {
                 reply(self.cut(&lease, |log| log.reset(start, follows)));
             }
+            Command::DropDamaged { lease, from, reply } => reply(self.drop_damaged(&lease, from)),
             Command::SetLogStart { lease, start, reply } => {
                 self.on_log_start(&lease, start, reply);
             }

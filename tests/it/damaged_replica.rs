@@ -252,6 +252,11 @@ async fn a_coordinator_outlives_a_damaged_batch() {
             assert_eq!(committed(&fixture).await, 18);
         } else {
             assert_eq!(committed(&fixture).await, 17);
+            let set_aside = |id: &i32| {
+                fixture.node(NodeId(*id)).host.log_dir().is_ok_and(|dir| dir.damaged_files() > 0)
+            };
+            eventually("a replica is repaired", async || all.iter().any(set_aside)).await;
+            fixture.wait_for_isr(offsets, &all).await;
         }
         fixture.cluster.stop().await;
     }
@@ -300,24 +305,6 @@ async fn a_broker_without_its_disk_leads_nothing_that_others_have() {
     let read: Vec<String> = fixture.read(id).await.into_values().collect();
     assert_eq!(read, ["on both", "on one"]);
     fixture.cluster.stop().await;
-}
-
-/// Whether the leader finds a damaged batch. After a clean stop nothing is checked before it is
-/// read.
-async fn refuses_to_read(fixture: &Fixture, id: TopicIdPartition) -> bool {
-    let mut refuses = false;
-    eventually("the leader reads its log", async || {
-        let leader = fixture.leader(id).await;
-        match fixture.fetch(leader, id, 0).await {
-            Ok(_) => true,
-            Err(why) => {
-                refuses = why.contains("CorruptMessage");
-                refuses
-            }
-        }
-    })
-    .await;
-    refuses
 }
 
 fn files_of(folder: &Path) -> Vec<PathBuf> {
@@ -380,13 +367,6 @@ async fn any_damaged_file_is_made_good_or_named() {
                     why.contains(&*name) || store && why.contains("metadata"),
                     "{what}: {why}"
                 );
-            }
-            if refuses_to_read(&fixture, id).await {
-                // It has named the file, with this remedy.
-                fixture.cluster.stop_node(LAST).await;
-                std::fs::remove_dir_all(fixture.folder(LAST, "t", 0)).unwrap();
-                fixture.cluster.start_node(LAST).await.unwrap();
-                reconnect(&mut fixture).await;
             }
             check_all_there(&fixture, id, &what).await;
             fixture.cluster.stop().await;

@@ -27,6 +27,7 @@ mod acknowledged_is_kept;
 mod broken_actors;
 mod clock_jumps;
 mod consumer_groups;
+mod damaged_batches;
 mod eligible_replicas;
 mod failing_logs;
 mod follower_reads;

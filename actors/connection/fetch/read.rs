@@ -17,7 +17,7 @@ use crate::admission::ResponseLoan;
 use crate::connection::context::RequestContext;
 use crate::connection::epochs::end_offset_for_epoch;
 use crate::connection::fetch_session_cache::{DuePartition, FetchSpec, LastReported, ReadOutcome};
-use crate::connection::serving_replica::{AllowedReplicas, ServingReplica};
+use crate::connection::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::partition::reads::read_cached_first;
 use crate::partition::{ComparedLog, FollowerFetch, PartitionHandle};
 use crate::replication_throttle::Throttle;
@@ -97,9 +97,9 @@ pub(super) async fn read_partition(
         data.preferred_read_replica = follower.0;
         return Ok(Read::without_records(data));
     }
-    let from = read_start(context, options, handle.shared().id(), &view, spec)
-        .await
-        .map_err(|error| error.error_code())?;
+    let code_of = |error| read_error_code(&context.broker.host, handle.shared().id(), &error);
+    let from =
+        read_start(context, options, handle.shared().id(), &view, spec).await.map_err(code_of)?;
     let mut has_more = from < view.bound(options.up_to);
     // Until its last records have been compared, a follower may have less than its position says.
     if let Some(replica) = options.replica.filter(|_| from == spec.offset) {
@@ -123,7 +123,7 @@ pub(super) async fn read_partition(
     let requested = usize::try_from(spec.bytes_max).unwrap_or(0);
     let room = Room { left: room.left.min(requested).min(allowance.unwrap_or(0)), ..room };
     if has_records && !is_throttled && (room.left > 0 || room.is_first) {
-        read_batches(context, options, &view, from, room, &mut data).await?;
+        read_batches(context, options, &view, from, room, &mut data).await.map_err(code_of)?;
     }
     if options.replica.is_some() {
         describe_history(&mut data, &view, spec.offset);
@@ -152,13 +152,13 @@ async fn read_batches(
     from: Offset,
     room: Room,
     data: &mut PartitionData,
-) -> Result<(), ErrorCode> {
+) -> Result<(), storage::Error> {
     // Followers need no loan: their number bounds what they request.
     let loan = options.replica.is_none().then(|| context.broker.response_budget.lend(room.left));
     let limit = loan.as_ref().map_or(room.left, ResponseLoan::bytes);
     let (up_to, is_first) = (options.up_to, room.is_first);
     let read = move |view: &ReadView, mode| view.read(from, limit, up_to, is_first, mode);
-    let batches = read_cached_first(view, read).await.map_err(|error| error.error_code())?;
+    let batches = read_cached_first(view, read).await?;
     data.high_watermark = batches.high_watermark.0;
     data.last_stable_offset = batches.last_stable_offset.0;
     data.log_start_offset = batches.log_start.0;

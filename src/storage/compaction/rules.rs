@@ -123,8 +123,7 @@ impl<'a> Rules<'a> {
 
     fn apply_to_control(&mut self, batch: &RecordBatch) -> Result<Option<RecordBatch>, Error> {
         let header = &batch.header;
-        let record = ControlRecord::of_batch(batch)
-            .map_err(|error| Error::CorruptBatch { reason: error.to_string() })?;
+        let record = ControlRecord::of_batch(batch).map_err(Error::invalid)?;
         match record {
             None => return Ok(None),
             Some(ControlRecord::MirrorPidReset { .. } | ControlRecord::Other { .. }) => {

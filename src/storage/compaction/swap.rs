@@ -28,7 +28,7 @@ use crate::scan::Scan;
 use crate::segment::{Segment, SegmentFile};
 
 /// The end of the name once the swap has begun.
-const SWAP: &str = ".swap";
+pub(crate) const SWAP: &str = ".swap";
 
 /// The number of the next new segment. An interrupted compaction of the same log may still write.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -118,10 +118,10 @@ impl<'a> Swap<'a> {
             Ok(true) => Ok(()),
             Ok(false) | Err(Error::CorruptBatch { .. }) => Err(Error::CorruptBatch {
                 reason: format!(
-                    "{} is damaged, and the segments it replaces are gone: remove the folder if \
-                     other replicas are in sync",
+                    "{} is damaged, and the segments it replaces are gone",
                     path.display()
                 ),
+                segment: Some(self.base),
             }),
             Err(error) => Err(error),
         }

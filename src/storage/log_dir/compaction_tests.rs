@@ -12,7 +12,7 @@ use protocol::control::{
 };
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence};
 
-use super::tests::{Bench, DIR, advance, ask, client, id, produced, read_all, replica, small};
+use super::tests::{Bench, DIR, advance, ask, client, produced, read_all, replica, small};
 use super::writer_tests::{Answers, finish_all, hold_jobs, partition};
 use super::*;
 use crate::background::{Job, Outcome};
@@ -652,7 +652,7 @@ fn a_deletion_is_durable_before_it_is_answered() {
 
 #[test]
 fn a_damaged_new_segment_takes_no_old_ones_with_it() {
-    let (mut kept, mut refused) = (0, 0);
+    let (mut kept, mut lost) = (0, 0);
     for nth in 1.. {
         let mut run = filled();
         run.bench.disk.halt_at_change(nth);
@@ -666,16 +666,16 @@ fn a_damaged_new_segment_takes_no_old_ones_with_it() {
         let disk = Disk::Memory(run.bench.disk.clone());
         disk.open(&Path::new(DIR).join("t-0").join(swap)).unwrap().set_len(70).unwrap();
         run.bench.kill();
-        match ask(&run.bench.dir, |reply| run.bench.dir.lease(id(), compacted(), reply)) {
-            Ok(lease) => {
-                run.lease = lease;
-                run.check();
-                kept += 1;
-            }
-            Err(_) => refused += 1,
+        run.lease = run.bench.lease_with(compacted());
+        if run.lease.view.loss().is_none() {
+            run.check();
+            kept += 1;
+        } else {
+            assert!(names(&run.bench).iter().any(|name| name.ends_with(".swap.damaged")));
+            lost += 1;
         }
     }
-    assert!(kept > 0 && refused > 0, "{kept} kept, {refused} refused");
+    assert!(kept > 0 && lost > 0, "{kept} kept, {lost} lost");
 }
 
 #[test]

@@ -431,20 +431,6 @@ fn a_sealed_segment_without_its_last_batch_is_noticed() {
 }
 
 #[test]
-fn old_batches_are_checked_once() {
-    let (mut bench, _) = filled(true);
-    bench.dir = open(&bench.disk);
-    let lease = bench.lease();
-    assert_eq!(read(&lease), Ok(BATCHES * 3));
-    let (path, at) = batches(&Disk::Memory(bench.disk.clone())).remove(0);
-    let file = Disk::Memory(bench.disk.clone()).open(&path).unwrap();
-    let last = u64::try_from(at + HEADER_BYTES + 20).unwrap();
-    file.write_at(last, &[0xff]).unwrap();
-    let again = lease.view.read(Offset(0), 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock);
-    assert_eq!(again.unwrap().next_offset, Offset(3));
-}
-
-#[test]
 fn a_log_that_cannot_be_opened_keeps_no_other_down() {
     for nearly_full in [false, true] {
         let (mut bench, _) = filled(false);

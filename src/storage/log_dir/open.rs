@@ -57,6 +57,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         Driver::Thread => Background::threads(&name, &queue),
     };
     let is_new = found.is_empty() && missing.is_empty();
+    let set_aside = Arc::clone(&files.set_aside);
     let mut writer = Writer::new(WriterParts {
         path: path.to_owned(),
         files,
@@ -84,10 +85,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     }
     let writer = match options.driver {
         Driver::Inline => WriterHandle::Inline(Mutex::new(Some(Box::new(writer)))),
-        Driver::Thread => {
-            let on_failed = options.on_failed.clone();
-            start_thread(writer, &queue, path, format!("log-{name}"), on_failed)?
-        }
+        Driver::Thread => start_thread(writer, &queue, path, &name, options.on_failed.clone())?,
     };
     Ok(Shared {
         disk,
@@ -99,6 +97,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         found,
         missing: missing_logs,
         incomplete,
+        set_aside,
         on_failed: options.on_failed,
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),
         writer,
@@ -133,7 +132,7 @@ fn start_thread(
     mut writer: Writer,
     queue: &Arc<Queue>,
     path: &Path,
-    name: String,
+    name: &str,
     on_failed: Option<OnFailed>,
 ) -> Result<WriterHandle, Error> {
     let queue = CloseOnExit(Arc::clone(queue));
@@ -163,7 +162,7 @@ fn start_thread(
         }
     };
     let thread = std::thread::Builder::new()
-        .name(name)
+        .name(format!("log-{name}"))
         .spawn(run)
         .map_err(|error| Error::io("starting the writer", path, &error))?;
     Ok(WriterHandle::Thread { id: thread.thread().id(), thread: Mutex::new(Some(thread)) })

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use protocol::ids::{Offset, TimestampMs};
 
 use super::open::remove;
-use super::recover::damaged_name;
+use crate::compaction::swap::SWAP;
 use crate::disk::ReadMode;
 use crate::error::Error;
 use crate::offset_index;
 use crate::open_files::Files;
 use crate::scan::Scan;
 use crate::segment::{Segment, SegmentFile};
+use crate::set_aside;
 
 /// Ends the log at its first broken segment, and renames the later ones to keep them. `orphan` is
 /// the first segment of which only the indexes are left. Returns whether the log was broken.
@@ -41,16 +42,31 @@ pub(super) fn end_at_first(
          '.damaged' files"
     );
     let kept = bases.partition_point(|base| *base <= broken);
-    for base in bases.drain(kept..).rev() {
-        let path = SegmentFile::Log.path(dir, base);
-        let renamed = files.disk.rename(&path, &damaged_name(&path));
-        renamed.map_err(|error| Error::io("rename", &path, &error))?;
-        // Otherwise the next start would report a missing segment here.
-        for file in SegmentFile::ALL {
-            remove(files, &file.path(dir, base))?;
-        }
-    }
+    bases.drain(kept..).rev().try_for_each(|base| set_segment_aside(files, dir, base))?;
     Ok(true)
+}
+
+/// Ends the log before the segment at `damaged`, which recovery cannot get past. That one and the
+/// later ones are kept under other names. Returns whether there was any.
+pub(super) fn end_before(files: &Files, dir: &Path, damaged: Offset) -> Result<bool, Error> {
+    let entries = files.disk.list(dir).map_err(|error| Error::io("list", dir, &error))?;
+    let parts = entries.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
+    let later = parts.filter(|(base, file)| *file == SegmentFile::Log && *base >= damaged);
+    let mut bases: Vec<Offset> = later.map(|(base, _)| base).collect();
+    bases.sort_unstable();
+    bases.iter().rev().try_for_each(|base| set_segment_aside(files, dir, *base))?;
+    // Last: without it, the gap that an interrupted compaction has left would go unnoticed.
+    let swap = entries.iter().find(|entry| entry.name.ends_with(SWAP));
+    if let Some(swap) = swap {
+        set_aside::rename(files, &dir.join(&swap.name))?;
+    }
+    Ok(swap.is_some() || !bases.is_empty())
+}
+
+fn set_segment_aside(files: &Files, dir: &Path, base: Offset) -> Result<(), Error> {
+    set_aside::rename(files, &SegmentFile::Log.path(dir, base))?;
+    // Otherwise the next start would report a missing segment here.
+    SegmentFile::ALL.into_iter().try_for_each(|file| remove(files, &file.path(dir, base)))
 }
 
 /// Whether a sealed segment lost records at its end, below `next`, where the next one begins.

@@ -86,7 +86,28 @@ pub(crate) struct Opening {
 
 impl Opening {
     /// Reads a log's directory and repairs what a crash may have left in it.
+    ///
+    /// If damage keeps the log from opening, it ends before the damaged segment and reports a
+    /// loss, so that it is copied again.
     fn recover(&self) -> Result<RecoveredLog, Error> {
+        let error = match self.try_recover() {
+            Err(error) => error,
+            recovered => return recovered,
+        };
+        let Error::CorruptBatch { reason, segment: Some(base) } = &error else {
+            return Err(error);
+        };
+        if !breaks::end_before(&self.files, &self.dir, *base)? {
+            return Err(error);
+        }
+        let mut again = self.clone();
+        if again.checkpoint.stop == Stop::Clean {
+            again.checkpoint.stop = Stop::Killed;
+        }
+        Ok(RecoveredLog { damage: Some(reason.clone()), ..again.recover()? })
+    }
+
+    fn try_recover(&self) -> Result<RecoveredLog, Error> {
         let Opening { files, dir, config, mut checkpoint, .. } = self.clone();
         let mut names = list(&files, &dir)?;
         if swap::end_all(&files, &dir, &names)? {
@@ -405,7 +426,7 @@ fn tidy_directory(
             Some((base, SegmentFile::Log)) => bases.push(base),
             Some((base, file)) => others.push((base, file)),
             None if is_leftover(&name) => leftovers.push(name),
-            None => {}
+            None => files.set_aside.on_listed(dir, &name),
         }
     }
     bases.sort_unstable();

@@ -4,7 +4,7 @@
 //! them.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,6 +24,7 @@ use crate::open_files::Files;
 use crate::producers::ProducerStates;
 use crate::scan::{FoundBatch, Scan, size_of_batch};
 use crate::segment::{Indexes, Segment, SegmentFile};
+use crate::set_aside;
 
 /// Free space that the copy of a damaged segment must leave for other logs.
 const SPARE_BYTES: u64 = 16 << 20;
@@ -164,7 +165,7 @@ impl Walk<'_> {
         if let Some(end) = self.clean_end.filter(|end| *end != self.next_offset) {
             let (path, found) = (active.segment.path().display(), self.next_offset);
             let reason = format!("{path} ends at offset {found}, but ended at {end} earlier");
-            return Err(Error::CorruptBatch { reason });
+            return Err(Error::invalid(reason));
         }
         active.segment.set_unchecked();
         set_aborted(&active.segment, aborted.next());
@@ -324,13 +325,13 @@ impl Walk<'_> {
             let full = io::Error::new(io::ErrorKind::StorageFull, reason);
             return Err(Error::io("copy", segment.path(), &full));
         }
-        let to = damaged_name(segment.path());
+        let to = set_aside::free_name(self.files, segment.path());
         let copied = self.copy(segment, &to);
         if copied.is_err() {
             // A partial copy is useless, and the disk may be full.
             remove(self.files, &to)?;
         } else {
-            tracing::warn!(path = %to.display(), "kept a copy of the damaged segment");
+            self.files.set_aside.add(&to);
         }
         copied
     }
@@ -368,22 +369,20 @@ impl Walk<'_> {
         found.header.check_offsets().map_err(Error::corrupt)?;
         if found.header.base_offset < self.next_offset {
             let (base_offset, log_end) = (found.header.base_offset, self.next_offset);
-            return Err(Error::CorruptBatch {
-                reason: format!("offset {base_offset} is below the expected offset {log_end}"),
-            });
+            return Err(Error::invalid(format!(
+                "offset {base_offset} is below the expected offset {log_end}"
+            )));
         }
         if found.header.next_offset() > end || self.is_misplaced(scan, &found.header)? {
             let (base_offset, expected) = (found.header.base_offset, self.next_offset);
-            return Err(Error::CorruptBatch {
-                reason: format!("offset {base_offset} is damaged: expected {expected}"),
-            });
+            return Err(Error::invalid(format!(
+                "offset {base_offset} is damaged: expected {expected}"
+            )));
         }
         let (epoch, latest) = (found.header.leader_epoch, self.last_epoch);
         if epoch >= LeaderEpoch(0) && epoch < latest {
             // A truncation removed this segment, but a power cut brought it back.
-            return Err(Error::CorruptBatch {
-                reason: format!("leader epoch {epoch} follows epoch {latest}"),
-            });
+            return Err(Error::invalid(format!("leader epoch {epoch} follows epoch {latest}")));
         }
         let bytes = scan.bytes_of(&found)?;
         let batch = RecordBatch { header: found.header, bytes: bytes.clone() };
@@ -495,9 +494,7 @@ impl Walk<'_> {
         for base in bases.iter().rev() {
             tracing::warn!(dir = %self.dir.display(), %base, "removing a segment after the cut");
             if self.damage.is_some() {
-                let path = SegmentFile::Log.path(self.dir, *base);
-                let renamed = self.files.disk.rename(&path, &damaged_name(&path));
-                renamed.map_err(|error| Error::io("rename", &path, &error))?;
+                set_aside::rename(self.files, &SegmentFile::Log.path(self.dir, *base))?;
             }
             for file in SegmentFile::ALL {
                 remove(self.files, &file.path(self.dir, *base))?;
@@ -516,13 +513,6 @@ impl Walk<'_> {
         self.next_offset = self.log_start;
         Ok(())
     }
-}
-
-/// The name under which a damaged segment, or one after it, is kept.
-pub(super) fn damaged_name(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".damaged");
-    name.into()
 }
 
 fn set_aborted(segment: &Segment, aborted: Option<AbortedTransactions>) {

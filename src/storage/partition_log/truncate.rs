@@ -2,6 +2,7 @@
 //! log start). Readers see the new bounds before any file changes. Never decides where to cut.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use protocol::ids::Offset;
 
@@ -15,6 +16,7 @@ use crate::lease::{Follows, Truncated};
 use crate::read_view::Loss;
 use crate::scan::Scan;
 use crate::segment::Segment;
+use crate::set_aside;
 
 /// The records of a longer tail are not counted: that would block all logs of the directory.
 const COUNTED_BYTES_MAX: u64 = 8 << 20;
@@ -41,7 +43,7 @@ impl PartitionLog {
         }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        let cut = self.find_cut(to)?;
+        let cut = self.find_cut(to).inspect_err(|error| self.view.note_damage(error))?;
         let records_cut = self.records_after(&cut);
         self.changed = true;
         let mut log_end = cut.log_end;
@@ -226,6 +228,38 @@ impl PartitionLog {
         Ok(Truncated { log_end: start, records_cut, starts_over: false })
     }
 
+    /// Notes that the log is about to lose what [`Self::drop_damaged`] removes. Returns where
+    /// that begins; fails if that is below `copied_from`.
+    pub(crate) fn note_repair(&mut self, copied_from: Offset) -> Result<Offset, Error> {
+        self.flush()?;
+        self.check_open()?;
+        let Some(from) = self.view.repair_start().filter(|from| *from >= copied_from) else {
+            return Err(Error::Contended { truncations: self.view.truncations() });
+        };
+        self.note_lost(self.next_offset, from, Follows::Leader);
+        Ok(from)
+    }
+
+    /// Removes everything from `log_end` on, which [`Self::note_repair`] has returned. Reads
+    /// nothing of what it removes.
+    pub(crate) fn drop_damaged(&mut self, log_end: Offset) -> Result<Truncated, Error> {
+        let sealed = Arc::clone(&self.sealed);
+        let _sealed = sealed.lock();
+        let (start, segments) = (self.view.log_start(), self.view.segments());
+        let records_cut = u64::try_from(self.next_offset.since(log_end)).unwrap_or(0);
+        let starts_over = log_end == start;
+        self.changed = true;
+        let applied = if starts_over {
+            self.apply_reset(start)
+        } else {
+            let kept = segments.partition_point(|segment| segment.base < log_end) - 1;
+            self.apply_cut(&Cut { segment: kept, position: segments[kept].bytes(), log_end })
+        };
+        self.or_close(applied)?;
+        self.check_in_debug();
+        Ok(Truncated { log_end, records_cut, starts_over })
+    }
+
     /// Notes that a follower's log, which is about to be emptied, had everything that its leader
     /// has below `log_end`. The follower may still be in sync, and must not lead before it has
     /// copied that again.
@@ -312,9 +346,15 @@ impl PartitionLog {
     }
 
     /// Removes segments from the log's end durably, before others take their place: a power cut
-    /// must not bring them back after newer batches.
+    /// must not bring them back after newer batches. The batches of damaged ones are set aside.
     fn remove_segments(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
         for segment in removed.iter().rev() {
+            if segment.is_damaged.load(Ordering::Acquire) {
+                let path = segment.path();
+                if self.files.disk.exists(path).map_err(|error| Error::io("stat", path, &error))? {
+                    set_aside::rename(&self.files, path)?;
+                }
+            }
             self.remove_segment_files(segment)?;
         }
         if removed.iter().any(|segment| segment.bytes() > 0) {

@@ -131,6 +131,9 @@ impl ReadView {
     /// Replaces all segments.
     pub(crate) fn replace_segments(&self, segments: Vec<Arc<Segment>>) {
         self.segments.store(Arc::new(segments));
+        if self.was_damaged.load(Ordering::Acquire) {
+            self.has_damage_changed.store(true, Ordering::Release);
+        }
     }
 
     pub(crate) fn change_epochs<T>(&self, change: impl FnOnce(&mut Epochs) -> T) -> T {

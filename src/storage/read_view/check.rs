@@ -1,11 +1,10 @@
-//! Checks batches from before the log was opened when readers first reach them. Damage is an error
-//! that names the file; readers never lose records silently.
+//! Checks the offsets of batches from before the log was opened when readers first reach them.
+//! Damage is an error that names the file; readers never lose records silently.
 //!
 //! A batch's checksum does not cover its base offset. A damaged one creates a gap or overlaps a
 //! neighbour. But gaps can be valid: compaction leaves them, and mirrors and followers copy them.
 //! So the first gap that a reader finds in a segment triggers a check of all its offsets.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -56,13 +55,10 @@ impl ReadView {
             let (from, to) = (found.header.base_offset, found.header.next_offset());
             if from < expected || to > end {
                 let position = found.position;
-                return Err(damaged(
-                    segment,
-                    &format!(
-                        "the batch at position {position} has the offsets {from} to {to}, outside \
-                         the expected {expected} to {end}"
-                    ),
-                ));
+                return Err(segment.damaged(format!(
+                    "the batch at position {position} has the offsets {from} to {to}, outside the \
+                     expected {expected} to {end}"
+                )));
             }
             expected = to;
         }
@@ -70,7 +66,7 @@ impl ReadView {
         Ok(())
     }
 
-    /// Checks old batches, which begin at `position`, before a reader gets them.
+    /// Checks the offsets of old batches, which begin at `position`, before a reader gets them.
     pub(super) fn check_old(
         &self,
         segments: &[Arc<Segment>],
@@ -80,24 +76,17 @@ impl ReadView {
         mode: ReadMode,
     ) -> Result<(), Error> {
         let checked = segment.old.checked();
-        let is_checked = |from: u64, to: u64| checked.start <= from && to <= checked.end;
         let end = position + length(batches);
-        if is_checked(position, end) {
+        if checked.start <= position && end <= checked.end {
             return Ok(());
         }
-        let mut at = position;
         let mut expected = None;
         for batch in protocol::batch::split(batches.clone()) {
-            let batch = batch.map_err(|error| damaged(segment, &error))?;
-            let batch_end = at + length(&batch.bytes);
-            if !is_checked(at, batch_end) {
-                batch.verify_crc().map_err(|error| damaged(segment, &error))?;
-            }
+            let batch = batch.map_err(|error| segment.damaged(error))?;
             if expected.is_some_and(|expected| expected != batch.header.base_offset) {
                 self.check_order(segments, segment, mode)?;
             }
             expected = Some(batch.header.next_offset());
-            at = batch_end;
         }
         let next = self.next_base(segments, segment, end, mode)?;
         if next.is_some_and(|next| Some(next) != expected) {
@@ -127,8 +116,4 @@ impl ReadView {
 
 fn length(bytes: &[u8]) -> u64 {
     u64::try_from(bytes.len()).expect("a length fits")
-}
-
-fn damaged(segment: &Segment, what: &dyn Display) -> Error {
-    Error::CorruptBatch { reason: format!("{}: {what}", segment.path().display()) }
 }

@@ -207,13 +207,12 @@ impl ReadView {
                 continue;
             }
             // A small batch may take seconds to unpack: it counts as not cached.
-            let is_plain =
-                found.header.compression().map_err(Error::corrupt)? == Compression::None;
+            let is_plain = matches!(found.header.compression(), Ok(Compression::None));
             if mode == ReadMode::CachedOnly && !is_plain {
                 return Err(Error::WouldBlock);
             }
             let leader_epoch = found.header.leader_epoch;
-            let batch = RecordBatch { header: found.header, bytes: scan.bytes_of(&found)? };
+            let batch = scan.checked(&found)?;
             let record = first_record_at(&batch, timestamp, from)?;
             if let Some((timestamp, offset)) = record {
                 return Ok(Some(TimestampedOffset { timestamp, offset, leader_epoch }));
@@ -230,7 +229,7 @@ fn first_record_at(
     from: Offset,
 ) -> Result<Option<(TimestampMs, Offset)>, Error> {
     for record in batch.records().map_err(Error::corrupt)? {
-        let record = record.map_err(|error| Error::CorruptBatch { reason: error.to_string() })?;
+        let record = record.map_err(Error::invalid)?;
         if record.timestamp >= timestamp && record.offset >= from {
             return Ok(Some((record.timestamp, record.offset)));
         }

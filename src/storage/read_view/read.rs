@@ -1,19 +1,23 @@
 //! Reads whole batches through a [`ReadView`], up to a bound. Never changes the log and holds no
 //! lock while it reads.
+//!
+//! Every read verifies its checksums. A disk can damage a batch at any time, and nobody else would
+//! tell this replica: followers and consumers only refuse the batch, and librdkafka does not even
+//! check it by default.
 
 use std::cmp::min;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::ids::Offset;
+use protocol::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
+use protocol::ids::{LeaderEpoch, Offset};
 
 use super::lookup::aborted_in;
 use super::{ReadBatches, ReadUpTo, ReadView};
 use crate::disk::ReadMode;
 use crate::error::Error;
-use crate::scan::{FoundBatch, Scan, parse_header, size_of_batch};
+use crate::scan::{FoundBatch, Scan, size_of_batch};
 use crate::segment::Segment;
 
 /// Maximum attempts of a read that truncations interrupt.
@@ -126,24 +130,13 @@ impl ReadView {
                     last = outcome.err().expect("matched as an error");
                 }
                 Err(error @ Error::CorruptBatch { .. }) => {
-                    self.report_damage(&error);
+                    self.note_damage(&error);
                     return Err(error);
                 }
                 outcome => return outcome,
             }
         }
         Err(last)
-    }
-
-    /// Logs a damaged file only once, since readers keep retrying.
-    fn report_damage(&self, error: &Error) {
-        if !self.damage_reported.swap(true, Ordering::Relaxed) {
-            tracing::error!(
-                log = %self.id, %error,
-                "records cannot be read: restore the file from a backup, or, if other replicas \
-                 are in sync, stop the node and remove the folder"
-            );
-        }
     }
 
     /// The offset at which a read with `up_to` ends.
@@ -193,12 +186,9 @@ impl ReadView {
         }
         let next_offset = found.header.next_offset();
         if next_offset > answer.log_end && segment.old.contains(found.position) {
-            let path = segment.path().display();
-            let reason = format!(
-                "{path}: a batch ends at {next_offset}, above the log's end {}",
-                answer.log_end
-            );
-            return Err(Error::CorruptBatch { reason });
+            let end = answer.log_end;
+            let what = format!("a batch ends at {next_offset}, above the log's end {end}");
+            return Err(segment.damaged(what));
         }
         let (bytes, next_offset) = self.read_from(&segment, &found, request, bound)?;
         if segment.old.contains(found.position) && !bytes.is_empty() {
@@ -266,41 +256,68 @@ impl ReadView {
         let mut buffer = vec![0; bytes];
         let filled = segment.read_at(&self.files, first.position, &mut buffer, request.mode)?;
         buffer.truncate(filled);
-        let (whole, next_offset) = whole_batches(&buffer, first.position, bound)?;
+        let mut buffer = Bytes::from(buffer);
+        let (whole, next_offset) = whole_batches(segment, &buffer, bound)?;
         if next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.
             return Err(match request.mode {
                 ReadMode::CachedOnly => Error::WouldBlock,
-                ReadMode::MayBlock => Error::CorruptBatch {
-                    reason: format!(
-                        "{}: batch at position {} is truncated",
-                        segment.path().display(),
-                        first.position
-                    ),
-                },
+                ReadMode::MayBlock => {
+                    segment.damaged(format!("batch at position {} is truncated", first.position))
+                }
             });
         }
         buffer.truncate(whole);
-        Ok((Bytes::from(buffer), next_offset))
+        Ok((buffer, next_offset))
     }
 }
 
-/// How many bytes of `buffer` are whole batches below `bound`, and the offset after them.
+/// How many bytes of `buffer` are whole, undamaged batches below `bound`, and the offset after
+/// them. The batches before a damaged one are served; the next read reports it.
 fn whole_batches(
-    buffer: &[u8],
-    position: u64,
+    segment: &Segment,
+    buffer: &Bytes,
     bound: Offset,
 ) -> Result<(usize, Option<Offset>), Error> {
     let mut whole = 0;
-    let mut next_offset = None;
-    while buffer.len() - whole >= protocol::batch::HEADER_BYTES {
-        let header = parse_header(&buffer[whole..], position)?;
-        let size = usize::try_from(size_of_batch(&header)).unwrap_or(usize::MAX);
-        if size > buffer.len() - whole || header.next_offset() > bound {
-            break;
+    let mut last: Option<BatchHeader> = None;
+    while buffer.len() - whole >= HEADER_BYTES {
+        let header = match undamaged(buffer, whole, bound) {
+            Ok(Some(header)) => header,
+            Err(error) if last.is_none() => return Err(segment.damaged(error)),
+            Ok(None) | Err(_) => break,
+        };
+        // No checksum covers the offset and the epoch, so either batch may be the damaged one.
+        if let Some(last) = last
+            && (header.base_offset < last.next_offset()
+                || (LeaderEpoch(0)..last.leader_epoch).contains(&header.leader_epoch))
+        {
+            return Err(segment.damaged(format!(
+                "offset {} of leader epoch {} follows offset {} of epoch {}",
+                header.base_offset,
+                header.leader_epoch,
+                last.last_offset(),
+                last.leader_epoch
+            )));
         }
-        whole += size;
-        next_offset = Some(header.next_offset());
+        whole += header.size_in_bytes();
+        last = Some(header);
     }
-    Ok((whole, next_offset))
+    Ok((whole, last.map(|last| last.next_offset())))
+}
+
+/// Verifies the batch that begins `at` bytes into `buffer`; `None` if it ends beyond the buffer or
+/// above `bound`.
+fn undamaged(
+    buffer: &Bytes,
+    at: usize,
+    bound: Offset,
+) -> Result<Option<BatchHeader>, protocol::batch::Error> {
+    let header = BatchHeader::parse(&buffer[at..])?;
+    let size = header.size_in_bytes();
+    if size > buffer.len() - at || header.next_offset() > bound {
+        return Ok(None);
+    }
+    RecordBatch { header, bytes: buffer.slice(at..at + size) }.verify_crc()?;
+    Ok(Some(header))
 }

@@ -11,7 +11,7 @@ use protocol::ids::Offset;
 use super::{Writer, leased_log};
 use crate::command::Command;
 use crate::error::Error;
-use crate::lease::{Follows, Lease, Reply};
+use crate::lease::{Follows, Lease, Reply, Truncated};
 use crate::partition_log::PartitionLog;
 
 /// A truncation that waits for the checkpoints.
@@ -53,6 +53,7 @@ impl Writer {
             }
             // A follower whose emptying is interrupted does lack records that it had.
             Command::Reset { follows: Follows::Leader, .. }
+            | Command::DropDamaged { .. }
             | Command::Lease { .. }
             | Command::Configure { .. }
             | Command::Settle { .. }
@@ -107,6 +108,18 @@ impl Writer {
             self.checkpoints_due |= moved;
             answer
         })
+    }
+
+    /// Removes a log's damaged part. The loss is durable first: wherever a crash interrupts this,
+    /// the replica does not lead before it has the records again.
+    pub(super) fn drop_damaged(
+        &mut self,
+        lease: &Lease,
+        from: Offset,
+    ) -> Result<Truncated, Error> {
+        let from = leased_log(&mut self.logs, lease)?.note_repair(from)?;
+        self.write_checkpoints()?;
+        self.cut(lease, |log| log.drop_damaged(from))
     }
 
     /// Raises a log's start. Replies once that is durable: clients were told that the records are

@@ -14,7 +14,7 @@ use crate::compaction::{CompactionMemory, CompactionOutcome};
 use crate::config::CleanupConfig;
 use crate::error::Error;
 use crate::partition_log::PartitionLog;
-use crate::strays;
+use crate::{set_aside, strays};
 
 /// How often unused indexes and expired producers are dropped.
 const IDLE_MS: i64 = 60_000;
@@ -61,6 +61,8 @@ impl Writer {
         if is_due(&mut self.upkeep.strays_removed_at, now, interval, true) {
             let old = strays::find_old(&self.files.disk, &self.path, now)?;
             old.into_iter().for_each(|folder| self.start(Job::RemoveFolder(folder)));
+            let old = set_aside::find_old(&self.files, self.logs.iter().flatten(), now);
+            old.into_iter().for_each(|file| self.start(Job::RemoveFile(file)));
         }
         let interval = self.checkpoint_interval_ms;
         if is_due(&mut self.upkeep.checkpointed_at, now, interval, true) {

@@ -1,0 +1,64 @@
+//! What a replica reports about damage in its log. `replicas/repair.rs` does the repair.
+//!
+//! The log forgets damage when it is reopened, but the controller does not. A replica that starts
+//! with that mark reads its whole log: it finds the damage again, or the file was restored.
+
+use std::sync::Arc;
+
+use raft::ReplicaFault;
+use storage::{ReadUpTo, ReadView};
+
+use super::leader::tell;
+use super::reads::read_cached_first;
+use super::{PartitionMsg, PartitionState};
+use crate::runtimes::AbortOnDrop;
+
+/// Bytes read at a time.
+const CHUNK_BYTES: usize = 1024 * 1024;
+
+impl PartitionState {
+    /// Whether the log is damaged, or was so earlier and is still being read.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.recheck.is_some() || self.lease.view.repair_start().is_some()
+    }
+
+    /// Reads the log in the background if only the controller remembers its damage.
+    pub(super) fn recheck_if_reported(&mut self) {
+        let image = self.host.image();
+        let partition = image.topics.partition(self.shared.id());
+        let reported = partition.and_then(|partition| partition.fault_of(self.host.node_id()));
+        if reported != Some(ReplicaFault::Damaged) || self.is_damaged() {
+            return;
+        }
+        let (view, myself) = (Arc::clone(&self.lease.view), self.myself.clone());
+        let task = self.host.runtimes.spawn_data(async move {
+            if let Err(error) = read_all(&view).await {
+                tracing::info!(log = %view.id(), %error, "the check of the log ended early");
+            }
+            tell(&myself, PartitionMsg::Rechecked);
+        });
+        self.recheck = Some(AbortOnDrop::new(task));
+    }
+
+    pub(super) fn on_rechecked(&mut self) {
+        self.recheck = None;
+        self.report_fault();
+    }
+}
+
+/// Reads what the log has now, which marks the first damaged segment.
+async fn read_all(view: &Arc<ReadView>) -> Result<(), storage::Error> {
+    let (mut offset, end) = (view.log_start(), view.log_end());
+    while offset < end {
+        let read = read_cached_first(view, move |view, mode| {
+            view.read(offset.max(view.log_start()), CHUNK_BYTES, ReadUpTo::LogEnd, true, mode)
+        });
+        let next = read.await?.next_offset;
+        if next <= offset {
+            break;
+        }
+        offset = next;
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}

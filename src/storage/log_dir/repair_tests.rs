@@ -1,0 +1,192 @@
+//! Tests of what a log does towards its repair: it remembers damage whoever finds it, drops the
+//! damaged part on request, and keeps the damaged file for a limited time.
+
+use std::path::PathBuf;
+use std::sync::atomic::AtomicUsize;
+
+use super::tests::{Bench, DIR, ask, batch_at, read, read_all, replica, small};
+use super::*;
+use crate::config::CompactionConfig;
+use crate::disk::ReadMode;
+use crate::read_view::ReadUpTo;
+use crate::segment::SegmentFile;
+
+/// The log has segments of two batches, each with three records.
+const END: i64 = 30;
+const HOUR: i64 = 3_600_000;
+/// Positions in a batch.
+const LEADER_EPOCH: u64 = 14;
+const MAGIC: u64 = 16;
+const RECORDS: u64 = 100;
+
+fn folder() -> PathBuf {
+    Path::new(DIR).join("t-0")
+}
+
+fn filled(config: LogConfig) -> (Bench, Lease) {
+    let bench = Bench::new();
+    let lease = bench.lease_with(LogConfig { flush_messages: 1, ..config });
+    fill(&bench, &lease);
+    (bench, lease)
+}
+
+/// Copies what the log lacks, as a follower does.
+fn fill(bench: &Bench, lease: &Lease) {
+    for base in (lease.view.log_end().0..END).step_by(3) {
+        bench.append(lease, replica(batch_at(base, 3, 1))).unwrap();
+    }
+    lease.view.advance_high_watermark(lease.incarnation, Offset(END));
+    lease.view.clear_loss();
+}
+
+fn flip(bench: &Bench, segment: i64, position: u64) {
+    let path = SegmentFile::Log.path(&folder(), Offset(segment));
+    let file = bench.dir.disk().open(&path).unwrap();
+    let mut byte = [0];
+    file.read_at(position, &mut byte, ReadMode::MayBlock).unwrap();
+    file.write_at(position, &[byte[0] ^ 0x10]).unwrap();
+}
+
+/// Damages a segment's first batch, and has a reader find it.
+fn damage(bench: &Bench, lease: &Lease, segment: i64) {
+    flip(bench, segment, RECORDS);
+    assert!(read(lease, segment).unwrap_err().is_damage());
+}
+
+fn drop_damaged(bench: &Bench, lease: &Lease, from: i64) -> Result<Truncated, Error> {
+    ask(&bench.dir, |reply| bench.dir.drop_damaged(lease, Offset(from), reply))
+}
+
+/// The names of the files that are set aside, without their leading zeros.
+fn set_aside(bench: &Bench) -> Vec<String> {
+    let names = bench.dir.disk().list(&folder()).unwrap().into_iter().map(|entry| entry.name);
+    let names = names.filter(|name| name.contains(".damaged"));
+    names.map(|name| name[18..].to_owned()).collect()
+}
+
+#[test]
+fn read_serves_the_batches_before_a_damaged_one_and_notifies_once() {
+    let (bench, lease) = filled(small());
+    let (view, notices) = (Arc::clone(&lease.view), Arc::new(AtomicUsize::new(0)));
+    let counted = Arc::clone(&notices);
+    let listener =
+        move || _ = counted.fetch_add(view.take_damage_change().into(), Ordering::Relaxed);
+    lease.view.set_listener(lease.incarnation, Arc::new(listener));
+    flip(&bench, 12, batch_at(0, 3, 1).len() as u64 + RECORDS);
+    assert_eq!(read(&lease, 12).unwrap().next_offset, Offset(15));
+    for _ in 0..2 {
+        assert!(read(&lease, 15).unwrap_err().is_damage());
+    }
+    assert_eq!(lease.view.repair_start(), Some(Offset(12)));
+    assert_eq!(notices.load(Ordering::Relaxed), 1);
+}
+
+#[test]
+fn every_kind_of_reader_marks_the_damaged_segment() {
+    type Finds = fn(&Bench, &Lease) -> bool;
+    let cases: [(u64, Finds); 4] = [
+        (LEADER_EPOCH, |_, lease| read(lease, 0).is_err()),
+        (MAGIC, |_, lease| lease.view.headers(Offset(0)).is_err()),
+        (MAGIC, |bench, lease| bench.truncate(lease, 1).is_err()),
+        (RECORDS, |_, lease| {
+            let (time, mode) = (TimestampMs(1), ReadMode::MayBlock);
+            lease.view.offset_for_timestamp(time, ReadUpTo::LogEnd, mode).is_err()
+        }),
+    ];
+    for (case, (position, finds)) in cases.into_iter().enumerate() {
+        let (bench, lease) = filled(small());
+        flip(&bench, 0, position);
+        assert!(finds(&bench, &lease), "case {case}");
+        assert_eq!(lease.view.repair_start(), Some(Offset(0)), "case {case}");
+    }
+}
+
+#[test]
+fn compacted_log_is_copied_again_from_its_start() {
+    let compaction = CompactionConfig { dirty_ratio_min: 0.0, ..CompactionConfig::default() };
+    let (bench, lease) = filled(LogConfig { compaction: Some(compaction), ..small() });
+    flip(&bench, 12, RECORDS);
+    bench.tick(1_000);
+    assert_eq!(lease.view.repair_start(), Some(Offset(0)), "compaction has found the damage");
+    assert_eq!(drop_damaged(&bench, &lease, 0).unwrap().log_end, Offset(0));
+    assert_eq!(set_aside(&bench), ["12.log.damaged"]);
+}
+
+#[test]
+fn repair_keeps_the_segments_before_the_damage() {
+    let (bench, lease) = filled(small());
+    let before = read_all(&lease);
+    damage(&bench, &lease, 18);
+    damage(&bench, &lease, 12);
+    assert!(drop_damaged(&bench, &lease, 18).is_err(), "the leader may lack 12 to 18");
+    assert_eq!((lease.view.log_end(), lease.view.loss()), (Offset(END), None));
+    assert_eq!(drop_damaged(&bench, &lease, 12).unwrap().log_end, Offset(12));
+    assert_eq!(lease.view.loss().unwrap().log_end, Offset(END));
+    assert_eq!(set_aside(&bench), ["12.log.damaged", "18.log.damaged"]);
+    assert_eq!((bench.dir.damaged_files(), lease.view.repair_start()), (2, None));
+    fill(&bench, &lease);
+    assert_eq!(read_all(&lease), before);
+}
+
+#[test]
+fn crash_at_any_step_of_a_repair_leaves_all_records_or_a_loss() {
+    for (segment, crash) in
+        [0, 12].into_iter().flat_map(|base| [Bench::kill, Bench::cut_power].map(|how| (base, how)))
+    {
+        for nth in 1.. {
+            let (mut bench, lease) = filled(small());
+            let before = read_all(&lease);
+            bench.tick(0);
+            damage(&bench, &lease, segment);
+            bench.disk.halt_at_change(nth);
+            let _ = drop_damaged(&bench, &lease, segment);
+            let was_halted = bench.disk.resume();
+            crash(&mut bench);
+            let lease = bench.lease();
+            let lost_end = lease.view.loss().map(|loss| loss.log_end);
+            assert_eq!(lease.view.log_end().max(lost_end.unwrap_or_default()), Offset(END));
+            if read(&lease, segment).is_err_and(|error| error.is_damage()) {
+                drop_damaged(&bench, &lease, segment).unwrap();
+            }
+            fill(&bench, &lease);
+            assert_eq!(read_all(&lease), before, "segment {segment}, change {nth}");
+            if !was_halted {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn damaged_file_is_kept_until_a_week_after_the_repair() {
+    let (mut bench, lease) = filled(LogConfig { retention: None, ..small() });
+    damage(&bench, &lease, 12);
+    drop_damaged(&bench, &lease, 12).unwrap();
+    for hours in [0, 1_000] {
+        bench.tick(hours * HOUR);
+    }
+    assert_eq!(set_aside(&bench), ["12.log.damaged"], "it may be the last copy");
+    fill(&bench, &lease);
+    bench.tick(1_001 * HOUR);
+    bench.stop_and_start();
+    bench.lease_with(LogConfig { retention: None, ..small() });
+    bench.tick((1_001 + 7 * 24) * HOUR);
+    assert_eq!(set_aside(&bench), [format!("12.log.damaged.{}", 1_001 * HOUR)]);
+    bench.tick((1_002 + 7 * 24) * HOUR);
+    assert_eq!(set_aside(&bench), [""; 0]);
+}
+
+#[test]
+fn only_the_files_of_the_latest_repairs_are_kept() {
+    let (bench, lease) = filled(LogConfig { retention: None, ..small() });
+    for hours in [1, 2] {
+        for _ in 0..2 {
+            damage(&bench, &lease, 12);
+            drop_damaged(&bench, &lease, 12).unwrap();
+            fill(&bench, &lease);
+        }
+        bench.tick(hours * HOUR);
+    }
+    let names = ["12.log.2.damaged", "12.log.damaged"].map(|name| format!("{name}.{}", 2 * HOUR));
+    assert_eq!(set_aside(&bench), names);
+}

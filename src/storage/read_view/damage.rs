@@ -1,0 +1,54 @@
+//! Remembers which segments are damaged, whoever found out: a reader, a compaction or a
+//! truncation. Never repairs anything; the holder of the lease decides that.
+//!
+//! The marks are kept in memory. After a restart, the next read finds the damage again.
+
+use std::sync::atomic::Ordering;
+
+use protocol::ids::Offset;
+
+use super::ReadView;
+use crate::error::Error;
+
+impl ReadView {
+    /// Marks the segment that `error` blames, if any. Logs and notifies only the first time, since
+    /// readers keep retrying.
+    pub(crate) fn note_damage(&self, error: &Error) {
+        let Error::CorruptBatch { segment: Some(base), .. } = error else { return };
+        let segments = self.segments.load();
+        let Some(segment) = segments.iter().find(|segment| segment.base == *base) else { return };
+        if segment.is_damaged.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        tracing::error!(
+            log = %self.id, %error,
+            "a segment is damaged. It is copied again once another in-sync replica leads and can \
+             supply its records. If there is none, restore the file from a backup"
+        );
+        self.was_damaged.store(true, Ordering::Release);
+        self.has_damage_changed.store(true, Ordering::Release);
+        self.notify();
+    }
+
+    /// Whether damage has appeared since the last call, or may be gone. For the listener.
+    #[must_use]
+    pub fn take_damage_change(&self) -> bool {
+        self.has_damage_changed.load(Ordering::Relaxed)
+            && self.has_damage_changed.swap(false, Ordering::AcqRel)
+    }
+
+    /// The offset from which the log has to be copied again; `None` if no damage is known.
+    ///
+    /// That is where the first damaged segment begins, but in a compacted log its start: the
+    /// leader may have dropped tombstones for records that the earlier segments still have.
+    #[must_use]
+    pub fn repair_start(&self) -> Option<Offset> {
+        if !self.was_damaged.load(Ordering::Acquire) {
+            return None;
+        }
+        let segments = self.segments.load();
+        let first = segments.iter().find(|segment| segment.is_damaged.load(Ordering::Acquire))?;
+        let is_compacted = !self.compaction.read().is_empty();
+        Some(if is_compacted { self.log_start() } else { first.base.max(self.log_start()) })
+    }
+}

@@ -1,0 +1,66 @@
+"""A byte of a segment changes on the disk of a running leader. A real consumer still reads every
+record as it was written, and the replica ends up equal to the others."""
+
+import harness
+import load
+import pytest
+import segments
+import servers
+from test_metrics import Scrape
+from test_mirror import produce
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.promise_acknowledged_is_kept]
+
+RECORDS = 500
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with servers.Cluster() as started:
+        yield started
+
+
+def damage_leader_and_read(cluster, topic):
+    def set_aside():
+        return sum(Scrape(cluster).values("damaged_files_total"))
+
+    cluster.wait_in_sync()
+    before = set_aside()
+    folder, = segments.folders(cluster.data(harness.leader(cluster, topic)), topic, 0)
+    segment, = folder.glob("*.log")
+    written = segment.read_bytes()
+    with open(segment, "r+b") as file:
+        file.seek(written.index(b"250 vvv") + 5)
+        file.write(b"X")
+
+    # librdkafka does not verify checksums by default: it would deliver the changed value.
+    values = [value for _, _, _, value in load.read_all(cluster.bootstrap, topic, 1)]
+    assert values == [f"{number} ".encode() + b"v" * 20 for number in range(RECORDS)]
+
+    harness.eventually(lambda: set_aside() == before + 1, what="the file being set aside")
+    harness.eventually(lambda: segment.exists() and segment.read_bytes() == written,
+                       what="the new copy")
+    cluster.wait_in_sync()
+    kept, = folder.glob("*.damaged*")
+    assert b"250 vXv" in kept.read_bytes()
+    assert Scrape(cluster).values("damaged_partitions") == [0, 0, 0]
+
+
+def test_consumer_reads_everything_although_the_leader_is_damaged(cluster):
+    topic = harness.create_topic(cluster, "flipped", 1)
+    produce(cluster, topic, RECORDS, **{"batch.num.messages": 50})
+    damage_leader_and_read(cluster, topic)
+
+
+def test_damaged_mirror_topic_is_repaired_and_goes_on_mirroring(cluster):
+    with harness.Heliograph(nodes=1) as source:
+        topic, mirrors = harness.create_topic(source, "mirrored", 1), cluster.mirrors()
+        produce(source, topic, RECORDS, **{"batch.num.messages": 50})
+        mirrors.create("dr", source.bootstrap)
+        mirrors.start("dr", topic)
+        mirrors.wait_state("dr", topic, "MIRRORING", partitions=1, lag=0)
+        harness.eventually(lambda: harness.is_readable(cluster.bootstrap, topic, {0: RECORDS}))
+        damage_leader_and_read(cluster, topic)
+        produce(source, topic, 10, first=RECORDS)
+        harness.eventually(
+            lambda: harness.is_readable(cluster.bootstrap, topic, {0: RECORDS + 10}))
