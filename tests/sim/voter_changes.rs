@@ -160,6 +160,8 @@ fn every_voter_loses_its_disk_in_turn_while_nodes_crash() {
             simulation.heal().await;
             assert_members(simulation, &CONTROLLERS).await;
             wait_in_sync(simulation).await;
+            // Lets the writer find the leader, so that each disk is lost with new records on it.
+            sleep(Duration::from_millis(500)).await;
         }
     };
     for seed in seeds(1) {
