@@ -150,6 +150,7 @@ impl ControllerHandle {
             leads: self.leader.load().is_some(),
             voters_index: changed.map_or(-1, |index| index.0.cast_signed()),
             voters: voters.collect(),
+            log_directory_id: host.identity.directory_id.0,
         }
     }
 }

@@ -72,6 +72,8 @@ pub enum QuorumRole {
     Observer,
     /// It is an observer that has asked to vote.
     Joining,
+    /// It is an observer that found its node id taken by a voter with this directory.
+    Displaced(DirectoryId),
 }
 
 /// Called with every change, after the host has the new image.
@@ -333,9 +335,7 @@ impl Host {
     /// The image of the Raft store, which is ahead of the node's right after a start; the node's
     /// if that is newer, as on an observer.
     pub fn newest_image(&self) -> Arc<MetadataImage> {
-        let is_current = |own: &Arc<Consensus>| {
-            own.metrics().applied.map_or(0, |index| index.0) >= self.image_version()
-        };
+        let is_current = |own: &Arc<Consensus>| own.image_index() >= self.image_version();
         self.consensus().filter(is_current).map_or_else(|| self.image(), |own| own.image())
     }
 
@@ -403,6 +403,20 @@ impl Host {
     /// Sets this controller's place in the quorum.
     pub fn set_quorum_role(&self, role: QuorumRole) {
         *self.quorum_role.write() = role;
+    }
+
+    /// What an operator has to do for as long as another directory votes under this node's id.
+    pub fn displacement(&self) -> Option<String> {
+        let (QuorumRole::Displaced(old), node) = (self.quorum_role(), self.node_id()) else {
+            return None;
+        };
+        self.voters().contains(&node).then(|| {
+            format!(
+                "voter {node} to be replaced: it has another directory, so this node does not \
+                 vote. Run 'kafka-metadata-quorum remove-controller --controller-id {node} \
+                 --controller-directory-id {old}', and then add-controller"
+            )
+        })
     }
 
     /// Whether this controller is in contact with a leader of the quorum, or is that itself.
@@ -481,6 +495,9 @@ impl Host {
         // Whoever replaces machines goes on to the next when this one is ready.
         if self.quorum_role() == QuorumRole::Joining {
             return Some("not ready: this node is not a voter yet".to_owned());
+        }
+        if let Some(advice) = self.displacement() {
+            return Some(format!("not ready: waiting for {advice}"));
         }
         if !self.config.roles.broker {
             let is_ready = self.has_quorum_leader() && image.cluster.id().is_some();

@@ -147,6 +147,9 @@ impl Server {
 /// What keeps a node from being ready; `None` if it is.
 async fn waiting_for(host: &Host) -> Option<String> {
     host.why_not_ready()?;
+    if let Some(advice) = host.displacement() {
+        return Some(advice);
+    }
     if host.voters().is_empty() {
         return Some(missing_cluster(host).await);
     }

@@ -339,6 +339,12 @@ impl Consensus {
         self.shared.publisher.image()
     }
 
+    /// The last entry that changed [`Consensus::image`]; 0 if there is none.
+    #[must_use]
+    pub fn image_index(&self) -> u64 {
+        u64::try_from(self.shared.publisher.index()).unwrap_or(0)
+    }
+
     /// The cell that always holds the image, for readers on hot paths.
     #[must_use]
     pub fn image_cell(&self) -> Arc<ArcSwap<MetadataImage>> {

@@ -98,10 +98,10 @@ impl RequestContext {
         }
         let image = if self.listener == ListenerPurpose::Controller {
             // The published image may lag behind that of a broker that forwards a request.
-            match host.consensus() {
-                Some(own) if self.broker.has_loaded_acls.load(Ordering::Acquire) => own.image(),
-                _ => return Policy::NotLoaded,
+            if !self.broker.has_loaded_acls.load(Ordering::Acquire) {
+                return Policy::NotLoaded;
             }
+            host.newest_image()
         } else {
             // These listeners open only once the image has the broker's new registration.
             host.image()

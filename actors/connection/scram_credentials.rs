@@ -51,7 +51,8 @@ pub(super) fn credential_of(
 ) -> ScramCredential {
     // Right after a restart, only the store knows that the initial users no longer apply.
     let image = host.newest_image();
-    let is_new = host.consensus().is_some() && image.cluster.id().is_none();
+    let is_new =
+        host.consensus().is_some() && image.cluster.id().is_none() && host.instance_id().is_nil();
     let users = if is_new { &host.identity.initial_users } else { &image.scram };
     let decoy = ScramCredential::decoy(user, mechanism, image.cluster.instance_id.as_bytes());
     users.get(user, mechanism).cloned().unwrap_or(decoy)

@@ -151,21 +151,13 @@ impl Membership {
         let (host, node) = (&*self.host, self.host.node_id());
         let predecessor = leader.voters.iter().find(|voter| voter.node_id == node.0);
         let joins = may_add || predecessor.is_some() && host.is_static_voter(node);
-        host.set_quorum_role(if joins { QuorumRole::Joining } else { QuorumRole::Observer });
-        match predecessor.map(|voter| DirectoryId(voter.directory_id)) {
-            _ if joins => tracing::info!(%node, "this directory is not a voter yet: joining"),
-            Some(old) => tracing::warn!(
-                %node,
-                "voter {node} has another directory, so this node only observes. To make it vote, \
-                 run 'kafka-metadata-quorum remove-controller --controller-id {node} \
-                 --controller-directory-id {old}', and then add-controller"
-            ),
-            None => tracing::info!(
-                %node,
-                "this controller only observes: 'kafka-metadata-quorum add-controller' makes it \
-                 a voter"
-            ),
-        }
+        let role = match predecessor {
+            _ if joins => QuorumRole::Joining,
+            Some(voter) => QuorumRole::Displaced(DirectoryId(voter.directory_id)),
+            None => QuorumRole::Observer,
+        };
+        tracing::info!(%node, ?role, "this controller is not a voter: it follows as an observer");
+        host.set_quorum_role(role);
         let address = predecessor.map(|voter| member_of(voter).address);
         let join = async {
             if joins {

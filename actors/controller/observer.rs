@@ -38,11 +38,16 @@ pub async fn follow(host: &Host, folder: &Folder) -> Result<Infallible, String> 
     }
 }
 
-/// With `controller.quorum.voters`, the settings have been checked for this.
+/// With `controller.quorum.voters`, the settings have been checked for this. A broker that has
+/// joined the cluster already cannot change its id.
 fn check_node_id(host: &Host, leader: &QuorumHelloResponse) -> Result<(), String> {
     let (config, node) = (&host.config, host.node_id());
     let is_taken = leader.voters.iter().any(|voter| voter.node_id == node.0);
-    if is_taken && !config.roles.controller && config.voters.is_empty() {
+    if is_taken
+        && !config.roles.controller
+        && config.voters.is_empty()
+        && host.instance_id().is_nil()
+    {
         return Err(format!("'node.id' is {node}, as on a controller: change it"));
     }
     Ok(())

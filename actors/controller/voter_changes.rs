@@ -11,7 +11,10 @@ use std::time::Duration;
 
 use config::{HostPort, ListenerKind};
 use protocol::ids::{DirectoryId, NodeId};
-use protocol::messages::{AddRaftVoterRequest, JoinQuorumRequest, RemoveRaftVoterRequest};
+use protocol::messages::{
+    AddRaftVoterRequest, JoinQuorumRequest, QuorumHelloResponse, RemoveRaftVoterRequest,
+};
+use raft::BrokerRegistration;
 use raft::consensus::{self, Consensus, QuorumMember, RaftId};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -159,9 +162,21 @@ impl From<consensus::Error> for Error {
 /// Makes the controller at the address of `member` the voter of its node id.
 async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(), Error> {
     let node = member.node_id;
-    let _trial = AddressTrial::begin(host, &member);
-    let id = contact(host, own, &member).await?;
     let predecessor = voter_on(own, node).map(|(id, _)| id);
+    if predecessor.is_none() {
+        check_settings_expect_others(host)?;
+    }
+    let _trial = AddressTrial::begin(host, &member);
+    let state = contact(host, own, &member).await?;
+    let (id, image) = (raft_id(state.raft_id), own.image());
+    let is_other =
+        |broker: &Arc<BrokerRegistration>| broker.directory_id.0 != state.log_directory_id;
+    if predecessor.is_none() && image.cluster.broker(node).is_some_and(is_other) {
+        return Err(invalid(format!(
+            "A broker with another directory is registered as node {node}: give the controller \
+             another 'node.id', or unregister that broker if it is gone."
+        )));
+    }
     if predecessor == Some(id) {
         tracing::info!(voter = %node, address = %member.address, "updating a voter");
         return Ok(own.update_member(id, member).await?);
@@ -179,6 +194,22 @@ async fn admit(host: &Host, own: &Consensus, member: QuorumMember) -> Result<(),
     own.set_voters(others.chain([id]).collect()).await?;
     tracing::info!(voter = %node, %directory, replaces = predecessor.is_some(), "added a voter");
     Ok(())
+}
+
+/// With a new disk, a node whose settings name only itself would create a second cluster beside
+/// that of the other voters.
+fn check_settings_expect_others(host: &Host) -> Result<(), Error> {
+    let setting = match host.config.voters.len() {
+        0 if host.config.discovery.sole_voter.is_some() => "controller.quorum.bootstrap.servers",
+        1 => "controller.quorum.voters",
+        _ => return Ok(()),
+    };
+    Err(invalid(format!(
+        "'{setting}' names only controller {} in its own file, so it would create a second \
+         cluster if it lost its disk. First restart it with all present and future controllers in \
+         'controller.quorum.bootstrap.servers', and without 'controller.quorum.voters'.",
+        host.node_id()
+    )))
 }
 
 /// Directs the link to a node at a new address. When dropped, it goes back to that of the node's
@@ -204,8 +235,12 @@ impl Drop for AddressTrial<'_> {
 }
 
 /// Waits until the controller responds with the expected directory, bound to this cluster. Returns
-/// its Raft id.
-async fn contact(host: &Host, own: &Consensus, member: &QuorumMember) -> Result<RaftId, Error> {
+/// its state.
+async fn contact(
+    host: &Host,
+    own: &Consensus,
+    member: &QuorumMember,
+) -> Result<QuorumHelloResponse, Error> {
     let (node, expected) = (member.node_id, member.directory_id);
     let address = host.peers.controller_address(node).unwrap_or_else(|| member.address.clone());
     let (end, mut pauses) = (Instant::now() + CONTACT_DEADLINE, retry_pauses());
@@ -218,7 +253,7 @@ async fn contact(host: &Host, own: &Consensus, member: &QuorumMember) -> Result<
                 )));
             }
             Ok(state) if state.instance_id == own.image().cluster.instance_id => {
-                return Ok(raft_id(state.raft_id));
+                return Ok(state);
             }
             Ok(state) if state.instance_id.is_nil() => {
                 "it has not found this cluster: check its 'controller.quorum.bootstrap.servers'"

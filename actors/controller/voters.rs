@@ -108,7 +108,8 @@ async fn query(
         && state.node_id == host.node_id().0
         && raft_id(state.raft_id) != host.identity.raft_id();
     // The leader of another cluster ends this node, but only if nothing is left of its own.
-    if is_namesake || is_foreign(host, &state) && (!state.leads || own_cluster_is_up(host).await) {
+    if is_namesake || is_foreign(host, &state) && (!state.leads || own_cluster_remains(host).await)
+    {
         return (route, None);
     }
     if state.leads || host.voters().is_empty() {
@@ -125,7 +126,11 @@ fn is_foreign(host: &Host, state: &QuorumHelloResponse) -> bool {
     !own.is_nil() && !state.instance_id.is_nil() && own != state.instance_id
 }
 
-async fn own_cluster_is_up(host: &Host) -> bool {
+/// Whether this node is a voter of its own cluster, or another voter of that responds.
+async fn own_cluster_remains(host: &Host) -> bool {
+    if host.consensus().is_some_and(|own| own.metrics().voters.contains(&own.raft_id())) {
+        return true;
+    }
     let (states, me) = (survey(host).await, host.node_id().0);
     states.values().flatten().any(|it| it.node_id != me && it.instance_id == host.instance_id())
 }
@@ -211,11 +216,11 @@ pub fn lost_metadata(states: &VoterStates) -> Option<String> {
     (needed > 0 && !lost.is_empty()).then(|| {
         format!(
             "the metadata directories of {}: these run with new ones, which leaves no majority of \
-             the voters. Stop at least {needed} of them and restore its 'metadata.log.dir' (by \
-             default 'log.dirs'). Keep the directory of controller {}. No log is deleted \
-             meanwhile",
-            lost.join(" and "),
-            newest.node_id
+             the voters. Keep the other voters running. Restore 'metadata.log.dir' (by default \
+             'log.dirs') on exactly {needed} of them, because more old copies could outvote newer \
+             metadata. The rest rejoin with their new disks once a leader is elected. No log is \
+             deleted meanwhile",
+            lost.join(" and ")
         )
     })
 }

@@ -48,6 +48,11 @@ impl Publisher {
         self.image.load_full()
     }
 
+    /// The Raft index of the current image; -1 before the first entry.
+    pub(crate) fn index(&self) -> i64 {
+        self.subscription.lock().index
+    }
+
     /// The cell readers load the image from.
     pub(crate) fn image_cell(&self) -> Arc<ArcSwap<MetadataImage>> {
         Arc::clone(&self.image)

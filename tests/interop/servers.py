@@ -171,8 +171,11 @@ class Cluster:
 
     def _format_dynamic_quorum(self):
         controllers = [self.nodes[at] for at in self.having(CONTROLLER)]
-        found_by = {VOTERS: None,
-                    BOOTSTRAP_SERVERS: ",".join(node.controller_address for node in controllers)}
+        addresses = [node.controller_address for node in controllers]
+        if len(addresses) == 1:
+            # A controller that names only itself accepts no other voters.
+            addresses.append(f"127.0.0.1:{harness.free_ports(1)[0]}")
+        found_by = {VOTERS: None, BOOTSTRAP_SERVERS: ",".join(addresses)}
         for settings in (self.shared_settings, *(node.settings for node in self.nodes.values())):
             settings.update(found_by)
         first = ",".join(f"{node.id}@{node.controller_address}:{random_id()}"

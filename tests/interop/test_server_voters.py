@@ -49,12 +49,12 @@ def test_combined_nodes_are_replaced_under_their_ids_at_other_addresses():
             cluster.stop(at)
             node = cluster.add_node(node_id=at)
             node.settings[AUTO_JOIN] = "true" if at != 1 else None
-            cluster.start(at)
             if at == 1:
-                harness.eventually(lambda: first[1] in cluster.processes[1].logged())
+                cluster.start(1, wait=False)
+                harness.eventually(lambda: first[1] in node.get("/readyz")[1])
                 cluster.remove_controller(1, first[1])
-                cluster.add_controller(1)
-            cluster.wait_in_sync()
+                cluster.start(1).add_controller(1)
+            cluster.start(at).wait_in_sync()
         assert cluster.voters() == {at: directory_id(node) for at, node in cluster.nodes.items()}
         cluster.stop()
         assert len(load.read_all(cluster.start().bootstrap, "kept", 3)) == 30
@@ -98,6 +98,28 @@ def test_nodes_name_what_to_restore_after_a_majority_lost_its_metadata():
         backup.rename(cluster.data(1))
         cluster.start().wait_in_sync()
         assert len(load.read_all(cluster.bootstrap, "kept", 3)) == 30
+
+
+def test_controller_whose_settings_name_only_itself_accepts_no_other_voter():
+    with Cluster([CONTROLLER]) as cluster:
+        new = cluster.add_node(CONTROLLER)
+        new.settings[AUTO_JOIN] = "true"
+        process = cluster.start(new.id, wait=False).processes[new.id]
+        harness.eventually(lambda: f"'{VOTERS}' names only controller 1" in process.logged())
+        cluster.stop(1)
+        both = f"{cluster.nodes[1].controller_address},{new.controller_address}"
+        cluster.nodes[1].settings.update({VOTERS: None, BOOTSTRAP_SERVERS: both})
+        cluster.start()
+
+
+@pytest.mark.long
+def test_controller_with_the_id_of_a_broker_is_not_added():
+    with Cluster([CONTROLLER, BROKER], dynamic=True) as cluster:
+        new = cluster.add_node(CONTROLLER)
+        new.settings.update({"node.id": 2, AUTO_JOIN: "true"})
+        process = cluster.start(new.id, wait=False).processes[new.id]
+        harness.eventually(lambda: "is registered as node 2" in process.logged())
+        assert list(cluster.voters()) == [1]
 
 
 def test_format_refuses_initial_controllers_that_cannot_form_a_quorum():

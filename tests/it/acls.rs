@@ -257,6 +257,34 @@ async fn a_voter_serves_only_super_users_until_it_has_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_voter_enforces_acls_that_are_created_later() {
+    let open = [("allow.everyone.if.no.acl.found", "true")];
+    let fixture = secured("acl-observer", 3, LinkMode::Local, &open).await;
+    let node = Arc::clone(fixture.node(NodeId(3)));
+    let removal = protocol::messages::RemoveRaftVoterRequest {
+        cluster_id: None,
+        voter_id: 3,
+        voter_directory_id: node.host.identity.metadata_directory_id.0,
+    };
+    let removed = call(&caller(&node, ADMIN, true), 0, removal.into()).await;
+    assert_eq!(removed.unwrap().error_code(), 0);
+    let describe = DescribeAclsRequest {
+        resource_type_filter: 1,
+        pattern_type_filter: 1,
+        operation: 1,
+        permission_type: 1,
+        ..Default::default()
+    };
+    let code = async |user: &str| {
+        call(&caller(&node, user, true), 1, describe.clone().into()).await.unwrap().error_code()
+    };
+    eventually("alice is served", async || code("alice").await == 0).await;
+    grant(&fixture, "bob", &[(Cluster, Describe)]).await;
+    eventually("alice is refused", async || code("alice").await == 31).await;
+    assert_eq!(code("bob").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn resources_without_acls_can_be_open_and_acls_survive_a_restart() {
     let settings = [("allow.everyone.if.no.acl.found", "true"), ("super.users", "")];
     let mut fixture = secured("acl-open", 1, LinkMode::Local, &settings).await;

@@ -92,7 +92,8 @@ final class Nodes {
     }
 
     private ServerProcess newProcess(int id) {
-        ServerProcess process = new ServerProcess(clusterId);
+        ServerProcess process =
+            new ServerProcess(clusterId, isStandalone && id == controllerPorts.firstKey());
         Map<String, String> listenerByRole = new TreeMap<>();
         String protocols = controllerListener.mapping();
         if (brokerPorts.containsKey(id)) {
@@ -123,8 +124,9 @@ final class Nodes {
 
     private Map<String, String> quorumSettings(int id) {
         if (isStandalone) {
-            int first = controllerPorts.get(controllerPorts.firstKey());
-            return Map.of("controller.quorum.bootstrap.servers", address(first),
+            return Map.of(
+                "controller.quorum.bootstrap.servers",
+                addresses(List.copyOf(controllerPorts.values())),
                 "controller.quorum.auto.join.enable",
                 String.valueOf(controllerPorts.containsKey(id)));
         }

@@ -34,11 +34,13 @@ final class ServerProcess {
     private final Path log = folder.resolve("log");
     private final Path readyFile = folder.resolve("ready.json");
     private final String clusterId;
+    private final boolean isStandalone;
     private final Properties settings = new Properties();
     private Process process;
     private long deadline;
 
-    ServerProcess(String clusterId) {
+    ServerProcess(String clusterId, boolean isStandalone) {
+        this.isStandalone = isStandalone;
         this.clusterId = clusterId;
         settings.put("log.dirs", folder.resolve("data").toString());
         AfterTest.add(this::delete);
@@ -68,6 +70,13 @@ final class ServerProcess {
             Files.deleteIfExists(readyFile);
             try (Writer writer = Files.newBufferedWriter(file)) {
                 settings.store(writer, null);
+            }
+            if (isStandalone) {
+                // If the settings are refused, the server says so too.
+                new ProcessBuilder(BINARY, "kafka-storage", "format", "--standalone",
+                    "--ignore-formatted", "-t", clusterId, "-c", file.toString())
+                    .redirectOutput(Redirect.DISCARD).redirectError(Redirect.DISCARD)
+                    .start().onExit().join();
             }
             process = command.redirectOutput(Redirect.DISCARD).redirectError(log.toFile()).start();
         } catch (IOException error) {
