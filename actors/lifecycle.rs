@@ -281,6 +281,10 @@ async fn register(host: &Arc<Host>, incarnation_id: Uuid) -> Result<BrokerEpoch,
                                running, or has only just stopped";
                     Err(Error::answer_with(code, why))
                 }
+                code @ ErrorCode::BrokerNotAvailable => {
+                    let why = "the controller waits until the other brokers are back or fenced";
+                    Err(Error::answer_with(code, why))
+                }
                 code => Err(Error::answer(code)),
             }
         }

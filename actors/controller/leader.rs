@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, NodeId, TopicId};
+use protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
 use raft::consensus::{self, Consensus, LogIndex, ProposeError};
 use raft::{Decision, ELECTIONS_MAX, MetadataRecord, WorkingImage};
@@ -210,7 +212,29 @@ impl ControllerLeaderState {
             }
         };
         self.record_heartbeat(incoming.request());
+        if let Request::BrokerRegistration(registration) = incoming.request()
+            && self.is_too_early(registration)
+        {
+            let error_code = ErrorCode::BrokerNotAvailable.code();
+            let refusal = BrokerRegistrationResponse { error_code, ..Default::default() };
+            respond(reply, Ok(refusal.into()));
+            return Ok(());
+        }
         self.process(&incoming, reply)
+    }
+
+    /// Whether a broker that returns from a power cut has to ask again later. It leaves every ISR,
+    /// so a broker that the same cut has killed must be fenced first, or it alone would be
+    /// eligible.
+    fn is_too_early(&mut self, registration: &BrokerRegistrationRequest) -> bool {
+        let (id, cluster) = (NodeId(registration.broker_id), &self.working.image().cluster);
+        let directory_id = decide::directory_of(registration);
+        let is_back = cluster.broker(id).is_some_and(|known| known.directory_id == directory_id);
+        if !is_back || !registration.complete_replicas.is_empty() {
+            return false;
+        }
+        self.sessions.on_return(id, Instant::now());
+        cluster.unfenced().any(|broker| self.sessions.is_silent(broker.id))
     }
 
     fn process(

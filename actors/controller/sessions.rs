@@ -14,8 +14,16 @@ struct Session {
     last_heartbeat: Instant,
     /// Whether the broker has sent this controller a heartbeat, and so may lead partitions.
     live: bool,
+    /// Whether a new process of the broker asks to register, so that the earlier one is gone.
+    returning: bool,
     /// Whether its expiry has been reported.
     expired: bool,
+}
+
+impl Session {
+    fn new(epoch: BrokerEpoch, now: Instant) -> Session {
+        Session { epoch, last_heartbeat: now, live: false, returning: false, expired: false }
+    }
 }
 
 /// All sessions of one controller.
@@ -33,16 +41,13 @@ impl Sessions {
         brokers: impl IntoIterator<Item = (NodeId, BrokerEpoch)>,
         now: Instant,
     ) -> Sessions {
-        let sessions = brokers.into_iter().map(|(id, epoch)| {
-            (id, Session { epoch, last_heartbeat: now, live: false, expired: false })
-        });
+        let sessions = brokers.into_iter().map(|(id, epoch)| (id, Session::new(epoch, now)));
         Sessions { length, brokers: sessions.collect(), checked_at: now }
     }
 
     /// Starts a session.
     pub fn register(&mut self, broker: NodeId, epoch: BrokerEpoch, now: Instant) {
-        self.brokers
-            .insert(broker, Session { epoch, last_heartbeat: now, live: false, expired: false });
+        self.brokers.insert(broker, Session::new(epoch, now));
     }
 
     /// Renews the session of a broker, if the heartbeat has its registered epoch.
@@ -51,6 +56,19 @@ impl Sessions {
         if let Some(session) = session {
             (session.last_heartbeat, session.live, session.expired) = (now, true, false);
         }
+    }
+
+    /// Keeps the session of a broker that waits to register again: it must not be fenced before
+    /// those that stay away.
+    pub fn on_return(&mut self, broker: NodeId, now: Instant) {
+        if let Some(session) = self.brokers.get_mut(&broker).filter(|session| !session.live) {
+            (session.last_heartbeat, session.returning) = (now, true);
+        }
+    }
+
+    /// Whether this controller has had no sign of life from a broker.
+    pub fn is_silent(&self, broker: NodeId) -> bool {
+        self.brokers.get(&broker).is_some_and(|session| !session.live && !session.returning)
     }
 
     /// Whether a broker has sent this controller a heartbeat since it registered.

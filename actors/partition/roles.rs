@@ -42,13 +42,13 @@ impl PartitionState {
                 // The end of the cut has this called again.
                 return;
             }
-            // A mirror's copy gets lost records from the source again, so it may lead if no other
-            // replica here is in sync.
+            // A mirror's copy gets lost records from the source again, so it may lead if the
+            // controller, knowing of the loss, has no better replica.
             let mirrors =
                 image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only());
             let may_lead = self.lease.view.loss().is_none()
                 || self.leading_epoch().is_some()
-                || (mirrors && registration.isr == [me]);
+                || (mirrors && registration.fault_of(me) == Some(ReplicaFault::Incomplete));
             if may_lead {
                 self.lead(&image, id, registration, me);
             } else {

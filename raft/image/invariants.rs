@@ -33,7 +33,8 @@ impl MetadataImage {
         for ((index, partition), expected) in topic.partitions.iter().zip(0..) {
             let at = format!("{}-{index}", topic.name);
             assert_eq!(index.0, expected, "{at} follows a gap");
-            let is_stale = partition.tracks_elr() && self.may_commit(topic, partition);
+            let is_stale =
+                !partition.eligibility.elr.is_empty() && self.may_commit(topic, partition);
             assert!(!is_stale, "{at} commits records that its eligible replicas miss");
             for id in &partition.eligibility.elr {
                 let is_outside = partition.is_replica(*id) && !partition.is_in_sync(*id);

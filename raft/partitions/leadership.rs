@@ -29,6 +29,8 @@ pub(crate) enum BrokerStatus {
     Inactive(NodeId),
     /// It may have lost records: it leaves the ISR and the ELR.
     Unclean(NodeId),
+    /// As `Unclean`, and it has another disk.
+    Emptied(NodeId),
 }
 
 impl MetadataImage {
@@ -91,10 +93,10 @@ impl<'a> Draft<'a> {
     }
 
     fn stays_in_sync(&self, id: NodeId) -> bool {
-        let leaves = [Some(BrokerStatus::Inactive(id)), Some(BrokerStatus::Unclean(id))];
         let is_healthy = |id: &NodeId| self.is_active(*id) && self.next.fault_of(*id).is_none();
         self.next.is_replica(id)
-            && !leaves.contains(&self.status)
+            && self.status != Some(BrokerStatus::Inactive(id))
+            && !self.is_unclean(id)
             && match self.next.fault_of(id) {
                 None => true,
                 Some(ReplicaFault::Offline) => false,
@@ -110,8 +112,7 @@ impl<'a> Draft<'a> {
         let is_outside = |id: &NodeId| next.is_replica(*id) && !next.is_in_sync(*id);
         let former = before.isr.iter().chain(&before.eligibility.elr).copied().filter(is_outside);
         let (doubtful, elr): (Vec<NodeId>, Vec<NodeId>) = former.partition(|id| {
-            self.status == Some(BrokerStatus::Unclean(*id))
-                || next.fault_of(*id) == Some(ReplicaFault::Incomplete)
+            self.is_unclean(*id) || next.fault_of(*id) == Some(ReplicaFault::Incomplete)
         });
         let with_directory = |id: &NodeId| {
             let directory_id = self.image.cluster.broker(*id)?.directory_id;
@@ -131,6 +132,15 @@ impl<'a> Draft<'a> {
         }
         self.next.eligibility.elr = elr;
         self.next.eligibility.last_known_elr = last_known;
+        if let Some(BrokerStatus::Emptied(id)) = self.status
+            && !self.next.eligibility.emptied.contains(&id)
+        {
+            self.next.eligibility.emptied.push(id);
+        }
+    }
+
+    fn is_unclean(&self, id: NodeId) -> bool {
+        [Some(BrokerStatus::Unclean(id)), Some(BrokerStatus::Emptied(id))].contains(&self.status)
     }
 
     fn elect(&mut self) {
@@ -145,8 +155,8 @@ impl<'a> Draft<'a> {
         if self.next.leader.is_some() {
             return;
         }
-        if self.next.replicas.iter().all(|id| self.has_lost_disk(*id)) {
-            // Nothing is left to lose.
+        if matches!(self.next.replicas[..], [only] if self.has_lost_disk(only)) {
+            // No other replica has anything to lose.
             self.elect_uncleanly(|_| true);
         } else if self.image.is_unclean_allowed(self.topic) {
             self.elect_uncleanly(|has_lost_disk| !has_lost_disk);
@@ -181,13 +191,16 @@ impl<'a> Draft<'a> {
         self.next.eligibility.last_known_elr.retain(|known| known.broker != leader);
     }
 
-    /// The first of the selected replicas that can lead, preferably one with a whole log.
+    /// The first of the selected replicas that can lead, preferably one with most records.
     fn best(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let replicas = self.next.replicas.iter().copied();
         let able = replicas.filter(|id| selects(*id) && self.can_lead(*id));
         let is_new = |id: NodeId| self.next.adding().contains(&id) && !self.next.is_in_sync(id);
+        let last_known = &self.next.eligibility.last_known_elr;
         able.min_by_key(|&id| {
-            (self.has_lost_disk(id), is_new(id), self.next.fault_of(id).is_some())
+            let rank = last_known.iter().position(|known| known.broker == id);
+            let has_fault = self.next.fault_of(id).is_some();
+            (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), is_new(id), has_fault)
         })
     }
 
@@ -198,26 +211,34 @@ impl<'a> Draft<'a> {
     }
 
     fn is_active(&self, id: NodeId) -> bool {
-        use BrokerStatus::{Active, Inactive, Restarted, Unclean};
+        use BrokerStatus::{Active, Emptied, Inactive, Restarted, Unclean};
         match self.status {
             Some(Active(broker)) if broker == id => true,
-            Some(Restarted(broker) | Inactive(broker) | Unclean(broker)) if broker == id => false,
+            Some(Restarted(it) | Inactive(it) | Unclean(it) | Emptied(it)) if it == id => false,
             Some(_) | None => self.image.cluster.is_active(id),
         }
     }
 
-    /// Whether a replica lacks records that it could not get back as the leader. A mirror copies
-    /// them from its source again.
+    /// Whether a replica must not lead, because it has lost records. A mirror copies them from its
+    /// source again, but only if no other replica here may have them.
     fn is_incomplete(&self, id: NodeId) -> bool {
-        self.next.fault_of(id) == Some(ReplicaFault::Incomplete)
-            && !self.topic.mirror_role(&self.next).is_read_only()
+        let has_lost = |id| self.next.fault_of(id) == Some(ReplicaFault::Incomplete);
+        let mut last_known = self.next.eligibility.last_known_elr.iter().map(|known| known.broker);
+        has_lost(id)
+            && (!self.topic.mirror_role(&self.next).is_read_only()
+                || last_known.any(|other| !has_lost(other) && !self.has_lost_disk(other)))
     }
 
-    /// Whether a last known replica is no longer registered with the directory that had its log.
+    /// Whether a replica's broker is no longer registered with the directory that had its log.
     fn has_lost_disk(&self, id: NodeId) -> bool {
-        let directory_id = || self.image.cluster.broker(id).map(|broker| broker.directory_id);
-        let mut last_known = self.next.eligibility.last_known_elr.iter();
-        last_known.any(|known| known.broker == id && Some(known.directory_id) != directory_id())
+        let eligibility = &self.next.eligibility;
+        match eligibility.last_known_elr.iter().find(|known| known.broker == id) {
+            Some(known) => {
+                let broker = self.image.cluster.broker(id);
+                broker.is_none_or(|broker| broker.directory_id != known.directory_id)
+            }
+            None => eligibility.emptied.contains(&id),
+        }
     }
 
     /// Completes a reassignment that is ready, which may remove the leader.
@@ -231,11 +252,16 @@ impl<'a> Draft<'a> {
 
     fn into_change(mut self, wanted: PartitionChange) -> Option<PartitionChange> {
         self.complete_reassignment();
-        let Draft { image, topic, before, mut next, .. } = self;
+        let Draft { image, topic, status, before, mut next } = self;
         if image.may_commit(topic, &next) {
             next.eligibility.elr.clear();
-            next.eligibility.last_known_elr.clear();
+            // After a power cut, the rest of the ISR may be dead or turn out incomplete. Those
+            // that left it remain the last resort until a leader changes the ISR or a broker goes.
+            if wanted.isr.is_some() || matches!(status, Some(BrokerStatus::Inactive(_))) {
+                next.eligibility.last_known_elr.clear();
+            }
         }
+        next.eligibility.emptied.retain(|id| next.replicas.contains(id) && !next.isr.contains(id));
         let has_other_replicas = next.replicas.len() != before.replicas.len()
             || !next.replicas.iter().all(|id| before.is_replica(*id));
         let change = PartitionChange {

@@ -13,6 +13,8 @@ pub struct Eligibility {
     /// The last resort once the ISR and the ELR are empty, best first: the last leader, then the
     /// replicas that would be eligible if they were known to have lost nothing.
     pub last_known_elr: Vec<LastKnownReplica>,
+    /// The replicas whose brokers came back with another disk, until they are in sync again.
+    pub emptied: Vec<NodeId>,
     /// What brokers report about their replicas.
     pub faults: Vec<(NodeId, ReplicaFault)>,
 }

@@ -42,6 +42,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                     broker: NodeId(2),
                     directory_id: DirectoryId(Uuid::from_u128(11)),
                 }],
+                emptied: vec![NodeId(2)],
                 faults: vec![(NodeId(2), ReplicaFault::Offline)],
             },
             leader: Some(NodeId(1)),

@@ -122,8 +122,12 @@ fn change(r: &PartitionChange) -> String {
 /// The lists that are not empty.
 fn eligibility(eligibility: &Eligibility) -> String {
     let last_known = Vec::from_iter(eligibility.last_known_elr.iter().map(|known| known.broker));
-    let lists = [("elr", &eligibility.elr), ("last_known", &last_known)].into_iter();
-    let lists = lists.filter(|(_, list)| !list.is_empty());
+    let lists = [
+        ("elr", &eligibility.elr),
+        ("last_known", &last_known),
+        ("emptied", &eligibility.emptied),
+    ];
+    let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
     let faults = eligibility.faults.iter().map(|(id, fault)| format!(" {id}:{fault:?}"));
     lists.map(|(name, list)| format!(" {name}={}", ids(list))).chain(faults).collect()
 }

@@ -103,6 +103,24 @@ async fn restart_everything(simulation: &mut Simulation) {
     assert_holds(simulation, FIRST, "t", &records);
 }
 
+async fn lose_all_power_and_one_node(simulation: &mut Simulation) {
+    let admin = client(simulation, "admin");
+    admin.create("t", 1, 3, &[("flush.messages", "1")]).await;
+    admin.wait_for_topic("t", 1).await;
+    let records = write(simulation, "t", "writer").await;
+    let nodes = simulation.nodes();
+    simulation.crash(&nodes, Crash::PowerCut).await;
+    for node in &nodes[..2] {
+        simulation.restart(*node).await;
+    }
+    sleep(Duration::from_secs(1)).await;
+    let more = write(simulation, "t", "later").await;
+    wait_until(simulation, "t", |it| it.isr.len() == 2 && !it.is_in_sync(nodes[2])).await;
+    for acknowledged in [records, more] {
+        assert_holds(simulation, FIRST, "t", &acknowledged);
+    }
+}
+
 async fn lose_the_last_leaders_disk(simulation: &mut Simulation) {
     create(simulation, "t", &[4, 5], "2").await;
     let records = write(simulation, "t", "writer").await;
@@ -169,4 +187,10 @@ fn a_killed_eligible_replica_leads_after_the_last_leader_lost_its_disk() {
 #[test]
 fn two_brokers_that_lost_their_disks_both_rejoin() {
     simulation::run(33, 5, async |simulation| Box::pin(lose_two_disks(simulation)).await);
+}
+
+#[test]
+fn a_node_that_stays_down_after_a_power_cut_is_not_waited_for() {
+    let story = lose_all_power_and_one_node;
+    simulation::run(34, 3, async |simulation| Box::pin(story(simulation)).await);
 }
