@@ -52,7 +52,7 @@ impl MetadataImage {
     pub(super) fn settle_uncleanly(&self, wanted: PartitionChange) -> Option<PartitionChange> {
         let mut draft = Draft::new(self, &wanted, None)?;
         draft.elect();
-        draft.elect_uncleanly(|_| true);
+        draft.elect_uncleanly(|_, _| true);
         draft.into_change(wanted)
     }
 
@@ -157,9 +157,10 @@ impl<'a> Draft<'a> {
         }
         if matches!(self.next.replicas[..], [only] if self.has_lost_disk(only)) {
             // No other replica has anything to lose.
-            self.elect_uncleanly(|_| true);
+            self.elect_uncleanly(|_, _| true);
         } else if self.image.is_unclean_allowed(self.topic) {
-            self.elect_uncleanly(|has_lost_disk| !has_lost_disk);
+            // Only an operator may choose a replica that can be empty.
+            self.elect_uncleanly(|draft, id| !draft.has_lost_disk(id) && !draft.is_new(id));
         }
     }
 
@@ -173,11 +174,11 @@ impl<'a> Draft<'a> {
         best.filter(|id| self.can_lead(*id))
     }
 
-    /// Gives a leaderless partition any leader that `accepts` allows, given whether it has lost
-    /// its disk. The other replicas will drop what it lacks, so they are no longer eligible.
-    fn elect_uncleanly(&mut self, accepts: impl Fn(bool) -> bool) {
+    /// Gives a leaderless partition any leader that `accepts` allows. The other replicas will drop
+    /// what it lacks, so they are no longer eligible.
+    fn elect_uncleanly(&mut self, accepts: impl Fn(&Self, NodeId) -> bool) {
         if self.next.leader.is_none()
-            && let Some(leader) = self.best(|id| accepts(self.has_lost_disk(id)))
+            && let Some(leader) = self.best(|id| accepts(self, id))
         {
             self.next.eligibility.elr.clear();
             self.next.eligibility.last_known_elr.clear();
@@ -195,13 +196,17 @@ impl<'a> Draft<'a> {
     fn best(&self, selects: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let replicas = self.next.replicas.iter().copied();
         let able = replicas.filter(|id| selects(*id) && self.can_lead(*id));
-        let is_new = |id: NodeId| self.next.adding().contains(&id) && !self.next.is_in_sync(id);
         let last_known = &self.next.eligibility.last_known_elr;
         able.min_by_key(|&id| {
             let rank = last_known.iter().position(|known| known.broker == id);
             let has_fault = self.next.fault_of(id).is_some();
-            (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), is_new(id), has_fault)
+            (self.has_lost_disk(id), rank.unwrap_or(usize::MAX), self.is_new(id), has_fault)
         })
+    }
+
+    /// Whether a reassignment adds the replica, and it may not have caught up yet.
+    fn is_new(&self, id: NodeId) -> bool {
+        self.next.adding().contains(&id) && !self.next.is_in_sync(id)
     }
 
     fn can_lead(&self, id: NodeId) -> bool {

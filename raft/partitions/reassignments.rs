@@ -80,7 +80,11 @@ impl PartitionImage {
     /// The replicas that the next leader would be chosen from.
     fn best_replicas(&self) -> Vec<NodeId> {
         let last_known = self.eligibility.last_known_elr.iter().map(|known| known.broker);
-        let ranks = [self.isr.clone(), self.eligibility.elr.clone(), last_known.collect()];
+        let (short, whole): (Vec<NodeId>, Vec<NodeId>) = last_known.partition(|id| {
+            self.eligibility.emptied.contains(id)
+                || self.fault_of(*id) == Some(crate::ReplicaFault::Incomplete)
+        });
+        let ranks = [self.isr.clone(), self.eligibility.elr.clone(), whole, short];
         ranks.into_iter().find(|rank| !rank.is_empty()).unwrap_or_default()
     }
 
