@@ -2,8 +2,8 @@
 //! dropped; the ordinary fetcher then copies it.
 //!
 //! 1. Whoever reads the log finds the damage, and the log marks the segment.
-//! 2. The partition reports it. If a replica without a fault is in sync, the controller takes this
-//!    one out of the ISR, and its leadership with it.
+//! 2. The partition reports it. If a replica without a fault is in sync, the controller makes
+//!    that the leader. It takes this one out of the ISR once the others meet the minimum.
 //! 3. This replica reads from the leader everything that it is about to drop, and stores none of
 //!    it. The leader verifies what it reads: if it is damaged too, it finds out now and hands over
 //!    in turn, while this replica still has its records.

@@ -93,7 +93,6 @@ impl<'a> Draft<'a> {
     }
 
     fn stays_in_sync(&self, id: NodeId) -> bool {
-        let is_healthy = |id: &NodeId| self.is_active(*id) && self.next.fault_of(*id).is_none();
         self.next.is_replica(id)
             && self.status != Some(BrokerStatus::Inactive(id))
             && !self.is_unclean(id)
@@ -101,8 +100,24 @@ impl<'a> Draft<'a> {
                 None => true,
                 Some(ReplicaFault::Offline) => false,
                 Some(ReplicaFault::Incomplete) => !self.is_incomplete(id) && self.next.isr == [id],
-                Some(ReplicaFault::Damaged) => !self.next.isr.iter().any(is_healthy),
+                Some(ReplicaFault::Damaged) => !self.can_spare(id),
             }
+    }
+
+    /// Whether a damaged member may leave the ISR to be repaired: a healthy one stays, and the
+    /// minimum is still met, unless that takes all replicas. Of several, the first ones leave.
+    fn can_spare(&self, damaged: NodeId) -> bool {
+        let (next, healthy) = (&self.next, self.healthy_members());
+        let later = next.isr.iter().copied().skip_while(|id| *id != damaged).skip(1);
+        let stand_ins = later
+            .filter(|id| self.is_active(*id) && next.fault_of(*id) == Some(ReplicaFault::Damaged));
+        let min_isr = self.image.min_isr(self.topic, next);
+        healthy > 0 && (min_isr >= next.replicas.len() || healthy + stand_ins.count() >= min_isr)
+    }
+
+    fn healthy_members(&self) -> usize {
+        let is_healthy = |id: &&NodeId| self.is_active(**id) && self.next.fault_of(**id).is_none();
+        self.next.isr.iter().filter(is_healthy).count()
     }
 
     /// Sorts the replicas that were in sync or eligible, and are not in sync now, into the ELR and
@@ -145,7 +160,10 @@ impl<'a> Draft<'a> {
 
     fn elect(&mut self) {
         let next = &self.next;
-        let current = next.leader.filter(|id| next.is_in_sync(*id) && self.can_lead(*id));
+        let gives_way =
+            |id| next.fault_of(id) == Some(ReplicaFault::Damaged) && self.healthy_members() > 0;
+        let current =
+            next.leader.filter(|id| next.is_in_sync(*id) && self.can_lead(*id) && !gives_way(*id));
         self.next.leader = current.or_else(|| self.best(|id| next.is_in_sync(id)));
         if self.next.isr.is_empty()
             && let Some(leader) = self.best_former_member()

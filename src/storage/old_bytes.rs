@@ -55,12 +55,12 @@ impl OldBytes {
         }
     }
 
-    /// Whether the old offsets are known to be in order.
+    /// Whether the offsets are known to be in order.
     pub(crate) fn is_in_order(&self) -> bool {
         self.in_order.load(Ordering::Relaxed)
     }
 
-    /// Records that the old offsets are in order.
+    /// Records that the offsets are in order.
     pub(crate) fn note_in_order(&self) {
         self.in_order.store(true, Ordering::Relaxed);
     }

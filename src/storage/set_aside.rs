@@ -5,6 +5,9 @@
 //! long as the log lacks records or has known damage, and is never removed meanwhile: it may be
 //! the last copy of some records. Once the log is whole, an hourly check adds the time to the name
 //! and removes the files of earlier repairs. A week later it removes this one too.
+//!
+//! The undamaged segments that a repair drops are named `<name>.replaced`. The same check removes
+//! them as soon as the log is whole.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,6 +23,7 @@ use crate::open_files::Files;
 use crate::partition_log::PartitionLog;
 
 const SUFFIX: &str = ".damaged";
+const REPLACED: &str = ".replaced";
 
 /// How long the files of a repaired log are kept, for an operator who wants to examine them.
 const KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1_000;
@@ -47,7 +51,7 @@ impl SetAsideFiles {
 
     /// Records a file of a log that is being opened, if it was set aside earlier.
     pub(crate) fn on_listed(&self, folder: &Path, name: &str) {
-        if name.contains(SUFFIX) {
+        if name.contains(SUFFIX) || name.ends_with(REPLACED) {
             self.folders.lock().insert(folder.to_owned());
         }
     }
@@ -55,11 +59,15 @@ impl SetAsideFiles {
 
 /// The name under which to keep a file. It never replaces another, which may have other records.
 pub(crate) fn free_name(files: &Files, path: &Path) -> PathBuf {
-    let mut name = extended(path, SUFFIX);
+    free_name_with(files, path, SUFFIX)
+}
+
+fn free_name_with(files: &Files, path: &Path, suffix: &str) -> PathBuf {
+    let mut name = extended(path, suffix);
     let mut number = 1;
     while files.disk.exists(&name).unwrap_or(false) {
         number += 1;
-        name = extended(path, &format!(".{number}{SUFFIX}"));
+        name = extended(path, &format!(".{number}{suffix}"));
     }
     name
 }
@@ -69,6 +77,14 @@ pub(crate) fn rename(files: &Files, path: &Path) -> Result<(), Error> {
     let to = free_name(files, path);
     files.disk.rename(path, &to).map_err(|error| Error::io("rename", path, &error))?;
     files.set_aside.add(&to);
+    Ok(())
+}
+
+/// Keeps an undamaged file until its log has copied the records again.
+pub(crate) fn keep_until_whole(files: &Files, path: &Path) -> Result<(), Error> {
+    let to = free_name_with(files, path, REPLACED);
+    files.disk.rename(path, &to).map_err(|error| Error::io("rename", path, &error))?;
+    files.set_aside.folders.lock().extend(path.parent().map(Path::to_owned));
     Ok(())
 }
 
@@ -108,7 +124,9 @@ fn old_in(disk: &Disk, folder: &Path, now: TimestampMs) -> io::Result<Vec<PathBu
         is_superseded = true;
     }
     let is_old = |since: i64| is_superseded || now.0.saturating_sub(since) > KEPT_MS;
-    let old = entries.iter().filter(|entry| whole_since(&entry.name).is_some_and(is_old));
+    let old = entries.iter().filter(|entry| {
+        entry.name.ends_with(REPLACED) || whole_since(&entry.name).is_some_and(is_old)
+    });
     Ok(old.map(|entry| folder.join(&entry.name)).collect())
 }
 

@@ -119,6 +119,16 @@ async fn two_replicas_are_damaged(simulation: &mut Simulation) {
     assert_eq!(files_set_aside(simulation, third), 0);
 }
 
+/// Both are in sync when they report it, and the minimum lets only one of them leave at a time.
+async fn two_followers_are_damaged(simulation: &mut Simulation) {
+    let ([_, second, third], history) = filled(simulation).await;
+    for node in [second, third] {
+        damage(simulation, node, 1);
+        assert!(!is_readable(simulation, node));
+    }
+    check_repaired(simulation, &history).await;
+}
+
 /// A replica that started over would get stuck at the damage of its leader.
 async fn all_replicas_are_damaged(simulation: &mut Simulation) {
     let (replicas, _) = filled(simulation).await;
@@ -160,6 +170,21 @@ async fn the_only_replica_in_sync_is_damaged(simulation: &mut Simulation) {
         let log = check::read(&broker(simulation, node), TOPIC, 0);
         history.acknowledged.iter().for_each(|written| check::holds(&log, written).unwrap());
     }
+}
+
+/// With one node down, the damaged replica is the second of the two that acks=all needs.
+async fn the_minimum_needs_the_damaged_replica(simulation: &mut Simulation) {
+    let ([first, second, third], mut history) = filled(simulation).await;
+    simulation.stop(third).await;
+    damage(simulation, first, 1);
+    assert!(!is_readable(simulation, first));
+    until("it hands over", || partition(simulation, first).leader == Some(second)).await;
+    history.acknowledged.push(write(simulation, "second").await);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!(partition(simulation, first).is_in_sync(first));
+    assert_eq!(files_set_aside(simulation, first), 0);
+    simulation.heal().await;
+    check_repaired(simulation, &history).await;
 }
 
 /// A clean restart reads no batch, and here no consumer does either.
@@ -229,6 +254,11 @@ fn two_damaged_replicas_are_repaired_from_the_third() {
 }
 
 #[test]
+fn two_damaged_followers_are_repaired_in_turn() {
+    simulation::run(37, 3, async |cluster| Box::pin(two_followers_are_damaged(cluster)).await);
+}
+
+#[test]
 fn nothing_is_dropped_and_writes_go_on_if_all_replicas_are_damaged() {
     simulation::run(32, 3, async |cluster| Box::pin(all_replicas_are_damaged(cluster)).await);
 }
@@ -242,6 +272,12 @@ fn damaged_replica_is_kept_until_another_is_in_sync() {
 #[test]
 fn damage_is_reported_after_a_restart_until_the_file_is_restored() {
     simulation::run(35, 1, async |cluster| Box::pin(the_only_replica_restarts(cluster)).await);
+}
+
+#[test]
+fn damaged_replica_stays_in_sync_while_the_minimum_needs_it() {
+    let story = the_minimum_needs_the_damaged_replica;
+    simulation::run(36, 3, async |cluster| Box::pin(story(cluster)).await);
 }
 
 #[test]

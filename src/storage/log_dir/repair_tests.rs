@@ -190,3 +190,66 @@ fn only_the_files_of_the_latest_repairs_are_kept() {
     let names = ["12.log.2.damaged", "12.log.damaged"].map(|name| format!("{name}.{}", 2 * HOUR));
     assert_eq!(set_aside(&bench), names);
 }
+
+#[test]
+fn undamaged_segments_are_kept_until_they_are_copied_again_if_there_is_space() {
+    let is_kept = |bench: &Bench| {
+        let path = SegmentFile::Log.path(&folder(), Offset(18)).with_extension("log.replaced");
+        bench.dir.disk().exists(&path).unwrap()
+    };
+    for free_bytes in [u64::MAX, 1_000] {
+        let (bench, lease) = filled(LogConfig { retention: None, ..small() });
+        damage(&bench, &lease, 12);
+        bench.disk.set_free_bytes(free_bytes);
+        drop_damaged(&bench, &lease, 12).unwrap();
+        bench.disk.set_free_bytes(u64::MAX);
+        bench.tick(HOUR);
+        assert_eq!(is_kept(&bench), free_bytes == u64::MAX);
+        fill(&bench, &lease);
+        bench.tick(2 * HOUR);
+        assert!(!is_kept(&bench));
+    }
+}
+
+/// The log has not been reopened, so its batches were checked when they were appended.
+#[test]
+fn no_flipped_bit_in_an_offset_stalls_a_reader_or_hides_records() {
+    const BASE_OFFSET: [u64; 3] = [1, 6, 7];
+    const LAST_OFFSET_DELTA: [u64; 2] = [23, 26];
+    let second = batch_at(0, 3, 1).len() as u64;
+    for (segment, batch) in [(0, 0), (12, 0), (12, second), (24, 0), (24, second)] {
+        for position in BASE_OFFSET.into_iter().chain(LAST_OFFSET_DELTA) {
+            let (bench, lease) = filled(small());
+            flip(&bench, segment, batch + position);
+            let mut offset = 0;
+            while let Ok(batches) = read(&lease, offset) {
+                let next = batches.next_offset.0;
+                let case = format!("segment {segment}, position {}", batch + position);
+                assert!([offset + 3, offset + 6].contains(&next) && next < END, "{case}");
+                offset = next;
+            }
+            assert_eq!(lease.view.repair_start(), Some(Offset(segment)));
+        }
+    }
+}
+
+#[test]
+fn failed_read_is_damage_but_failed_open_is_not() {
+    let (_bench, lease) = filled(small());
+    let path = SegmentFile::Log.path(&folder(), Offset(12));
+    let failure = std::io::Error::other("the operating system refuses");
+    lease.view.note_damage(&Error::io("open", &path, &failure));
+    assert_eq!(lease.view.repair_start(), None);
+    lease.view.note_damage(&Error::io("read", &path, &failure));
+    assert_eq!(lease.view.repair_start(), Some(Offset(12)));
+}
+
+#[test]
+fn segment_that_disappears_is_repaired() {
+    let (mut bench, _) = filled(small());
+    bench.stop_and_start();
+    let lease = bench.lease();
+    bench.dir.disk().remove(&SegmentFile::Log.path(&folder(), Offset(12))).unwrap();
+    assert!(read(&lease, 12).is_err());
+    assert_eq!(drop_damaged(&bench, &lease, 12).unwrap().log_end, Offset(12));
+}

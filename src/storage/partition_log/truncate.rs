@@ -346,14 +346,23 @@ impl PartitionLog {
     }
 
     /// Removes segments from the log's end durably, before others take their place: a power cut
-    /// must not bring them back after newer batches. The batches of damaged ones are set aside.
+    /// must not bring them back after newer batches. Damaged ones are set aside.
     fn remove_segments(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
+        let is_damaged = |segment: &Arc<Segment>| segment.is_damaged.load(Ordering::Acquire);
+        // The leader may be lost before the others are copied again. But a full disk is worse.
+        let keeps_all = removed.iter().any(is_damaged) && {
+            let bytes: u64 = removed.iter().map(|segment| segment.bytes()).sum();
+            self.files.disk.free_bytes(&self.dir).is_ok_and(|free| free / 2 > bytes)
+        };
         for segment in removed.iter().rev() {
-            if segment.is_damaged.load(Ordering::Acquire) {
-                let path = segment.path();
-                if self.files.disk.exists(path).map_err(|error| Error::io("stat", path, &error))? {
-                    set_aside::rename(&self.files, path)?;
-                }
+            let kept = match (is_damaged(segment), keeps_all) {
+                (true, _) => set_aside::rename(&self.files, segment.path()),
+                (false, true) => set_aside::keep_until_whole(&self.files, segment.path()),
+                (false, false) => Ok(()),
+            };
+            // The damage may be that the file is missing.
+            if !matches!(kept, Err(Error::Io { kind: std::io::ErrorKind::NotFound, .. })) {
+                kept?;
             }
             self.remove_segment_files(segment)?;
         }

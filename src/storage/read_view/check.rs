@@ -1,5 +1,5 @@
-//! Checks the offsets of batches from before the log was opened when readers first reach them.
-//! Damage is an error that names the file; readers never lose records silently.
+//! Checks the offsets of batches. Damage is an error that names the file; readers never lose
+//! records silently.
 //!
 //! A batch's checksum does not cover its base offset. A damaged one creates a gap or overlaps a
 //! neighbour. But gaps can be valid: compaction leaves them, and mirrors and followers copy them.
@@ -30,16 +30,21 @@ impl ReadView {
         between.try_for_each(|segment| self.check_order(segments, segment, mode))
     }
 
-    /// Checks once that the offsets of a segment's old batches are in order and end before the
-    /// next segment.
-    fn check_order(
+    /// Where the batches end that readers can find. The log's end follows a moment later.
+    pub(super) fn written_end(&self) -> Offset {
+        self.producers.lock().end().max(self.log_end())
+    }
+
+    /// Checks once that the offsets of a segment's batches are in order and end before the next
+    /// segment.
+    pub(super) fn check_order(
         &self,
         segments: &[Arc<Segment>],
         segment: &Segment,
         mode: ReadMode,
     ) -> Result<(), Error> {
         let old = &segment.old;
-        if old.end() == 0 || old.is_in_order() {
+        if old.is_in_order() {
             return Ok(());
         }
         if mode == ReadMode::CachedOnly && self.files.disk.may_block() {
@@ -47,8 +52,9 @@ impl ReadView {
             return Err(Error::WouldBlock);
         }
         let next = segments.iter().find(|other| other.base > segment.base);
-        let end = next.map_or_else(|| self.log_end(), |next| next.base);
-        let bytes = old.end().min(segment.bytes());
+        // In this order: the log may grow.
+        let bytes = segment.bytes();
+        let end = next.map_or_else(|| self.written_end(), |next| next.base);
         let mut scan = Scan::headers(segment, &self.files, 0, bytes, ReadMode::MayBlock);
         let mut expected = segment.base;
         while let Some(found) = scan.next_whole()? {
@@ -66,7 +72,8 @@ impl ReadView {
         Ok(())
     }
 
-    /// Checks the offsets of old batches, which begin at `position`, before a reader gets them.
+    /// Checks that no gap follows batches from before the log was opened, which begin at
+    /// `position`, before a reader first gets them.
     pub(super) fn check_old(
         &self,
         segments: &[Arc<Segment>],
@@ -80,14 +87,8 @@ impl ReadView {
         if checked.start <= position && end <= checked.end {
             return Ok(());
         }
-        let mut expected = None;
-        for batch in protocol::batch::split(batches.clone()) {
-            let batch = batch.map_err(|error| segment.damaged(error))?;
-            if expected.is_some_and(|expected| expected != batch.header.base_offset) {
-                self.check_order(segments, segment, mode)?;
-            }
-            expected = Some(batch.header.next_offset());
-        }
+        let last = protocol::batch::split(batches.clone()).flatten().last();
+        let expected = last.map(|batch| batch.header.next_offset());
         let next = self.next_base(segments, segment, end, mode)?;
         if next.is_some_and(|next| Some(next) != expected) {
             self.check_order(segments, segment, mode)?;

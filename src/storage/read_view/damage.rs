@@ -3,20 +3,41 @@
 //!
 //! The marks are kept in memory. After a restart, the next read finds the damage again.
 
+use std::io::ErrorKind;
+use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use protocol::ids::Offset;
 
 use super::ReadView;
 use crate::error::Error;
+use crate::segment::SegmentFile;
 
 impl ReadView {
-    /// Marks the segment that `error` blames, if any. Logs and notifies only the first time, since
-    /// readers keep retrying.
+    /// Marks the segment that `error` blames, if any: a batch is corrupt, or the disk cannot read
+    /// it. A failure to open a file says nothing about it, since the process may lack descriptors.
     pub(crate) fn note_damage(&self, error: &Error) {
-        let Error::CorruptBatch { segment: Some(base), .. } = error else { return };
+        if let Error::CorruptBatch { segment: Some(base), .. } = error {
+            self.mark(*base, error);
+        } else if let Error::Io { operation: "read", path, kind, .. } = error
+            && *kind != ErrorKind::OutOfMemory
+            && path.extension().is_some_and(|extension| extension == "log")
+        {
+            self.mark_file(path, error);
+        }
+    }
+
+    /// Marks the segment that a file belongs to.
+    pub(super) fn mark_file(&self, path: &Path, error: &Error) {
+        if let Some((base, _)) = path.file_name().and_then(|it| SegmentFile::parse(it.to_str()?)) {
+            self.mark(base, error);
+        }
+    }
+
+    /// Logs and notifies only the first time, since readers keep retrying.
+    fn mark(&self, base: Offset, error: &Error) {
         let segments = self.segments.load();
-        let Some(segment) = segments.iter().find(|segment| segment.base == *base) else { return };
+        let Some(segment) = segments.iter().find(|segment| segment.base == base) else { return };
         if segment.is_damaged.swap(true, Ordering::AcqRel) {
             return;
         }

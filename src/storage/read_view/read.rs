@@ -129,12 +129,16 @@ impl ReadView {
                 Err(Error::Io { kind: std::io::ErrorKind::NotFound, .. }) => {
                     last = outcome.err().expect("matched as an error");
                 }
-                Err(error @ Error::CorruptBatch { .. }) => {
+                Err(error @ (Error::CorruptBatch { .. } | Error::Io { .. })) => {
                     self.note_damage(&error);
                     return Err(error);
                 }
                 outcome => return outcome,
             }
+        }
+        if let Error::Io { path, .. } = &last {
+            // No removal or compaction explains that the file stays missing.
+            self.mark_file(path, &last);
         }
         Err(last)
     }
@@ -185,16 +189,19 @@ impl ReadView {
             self.check_gap(&segments, request.offset, &segment, request.mode)?;
         }
         let next_offset = found.header.next_offset();
-        if next_offset > answer.log_end && segment.old.contains(found.position) {
+        if next_offset > answer.log_end && next_offset > self.written_end() {
             let end = answer.log_end;
             let what = format!("a batch ends at {next_offset}, above the log's end {end}");
             return Err(segment.damaged(what));
         }
-        let (bytes, next_offset) = self.read_from(&segment, &found, request, bound)?;
+        let (bytes, whole) = self.read_from(&segment, &found, request, bound)?;
+        if whole.has_gap {
+            self.check_order(&segments, &segment, request.mode)?;
+        }
         if segment.old.contains(found.position) && !bytes.is_empty() {
             self.check_old(&segments, &segment, found.position, &bytes, request.mode)?;
         }
-        if let Some(next_offset) = next_offset {
+        if let Some(next_offset) = whole.next_offset {
             let read = u64::try_from(bytes.len()).expect("a length fits");
             let position = found.position + read;
             let hint =
@@ -236,29 +243,28 @@ impl ReadView {
         Ok(None)
     }
 
-    /// Reads batches from `first` on. Returns the offset after the last one, or `None` if there is
-    /// none.
+    /// Reads batches from `first` on.
     fn read_from(
         &self,
         segment: &Segment,
         first: &FoundBatch,
         request: ReadRequest,
         bound: Offset,
-    ) -> Result<(Bytes, Option<Offset>), Error> {
+    ) -> Result<(Bytes, WholeBatches), Error> {
         let first_bytes = usize::try_from(size_of_batch(&first.header)).unwrap_or(usize::MAX);
         let at_least = if request.at_least_one { first_bytes } else { 0 };
         let available = segment.bytes().saturating_sub(first.position);
         let available = usize::try_from(available).unwrap_or(usize::MAX);
         let bytes = min(request.bytes_max.max(at_least), available);
         if bytes < first_bytes || first.header.next_offset() > bound {
-            return Ok((Bytes::new(), None));
+            return Ok((Bytes::new(), WholeBatches::default()));
         }
         let mut buffer = vec![0; bytes];
         let filled = segment.read_at(&self.files, first.position, &mut buffer, request.mode)?;
         buffer.truncate(filled);
         let mut buffer = Bytes::from(buffer);
-        let (whole, next_offset) = whole_batches(segment, &buffer, bound)?;
-        if next_offset.is_none() {
+        let whole = whole_batches(segment, &buffer, bound)?;
+        if whole.next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.
             return Err(match request.mode {
                 ReadMode::CachedOnly => Error::WouldBlock,
@@ -267,19 +273,25 @@ impl ReadView {
                 }
             });
         }
-        buffer.truncate(whole);
-        Ok((buffer, next_offset))
+        buffer.truncate(whole.bytes);
+        Ok((buffer, whole))
     }
 }
 
-/// How many bytes of `buffer` are whole, undamaged batches below `bound`, and the offset after
-/// them. The batches before a damaged one are served; the next read reports it.
-fn whole_batches(
-    segment: &Segment,
-    buffer: &Bytes,
-    bound: Offset,
-) -> Result<(usize, Option<Offset>), Error> {
-    let mut whole = 0;
+/// The batches at the front of a buffer.
+#[derive(Default)]
+struct WholeBatches {
+    bytes: usize,
+    /// The offset after the last one; `None` if there is none.
+    next_offset: Option<Offset>,
+    /// Whether offsets are missing between two of them.
+    has_gap: bool,
+}
+
+/// The whole, undamaged batches below `bound`. The batches before a damaged one are served; the
+/// next read reports it.
+fn whole_batches(segment: &Segment, buffer: &Bytes, bound: Offset) -> Result<WholeBatches, Error> {
+    let (mut whole, mut has_gap) = (0, false);
     let mut last: Option<BatchHeader> = None;
     while buffer.len() - whole >= HEADER_BYTES {
         let header = match undamaged(buffer, whole, bound) {
@@ -300,10 +312,11 @@ fn whole_batches(
                 last.leader_epoch
             )));
         }
+        has_gap |= last.is_some_and(|last| last.next_offset() < header.base_offset);
         whole += header.size_in_bytes();
         last = Some(header);
     }
-    Ok((whole, last.map(|last| last.next_offset())))
+    Ok(WholeBatches { bytes: whole, next_offset: last.map(|last| last.next_offset()), has_gap })
 }
 
 /// Verifies the batch that begins `at` bytes into `buffer`; `None` if it ends beyond the buffer or
