@@ -209,6 +209,9 @@ class Engine:
 
     def __exit__(self, *error):
         for container in self.containers.values():
+            # `--kill-child` does not reach a process that has changed its user.
+            with contextlib.suppress(OSError, ValueError):
+                container.stop(signal.SIGKILL)
             container.process.kill()
             print(f"--- {container.name}\n{container.process.tail()}")
             shutil.rmtree(container.root, ignore_errors=True)
