@@ -1,6 +1,7 @@
 """The APIs of the Python and the npm package, from their sources."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -128,3 +129,12 @@ def test_javascript_api(tmp_path):
     binary_that_hangs(project)
     subprocess.run(["node", "--test"], cwd=project, env=package_sources.environment(),
                    timeout=140, check=True)
+
+
+def test_example_of_the_readme_passes(tmp_path):
+    (example,) = re.findall(r"(?s)```python\n(.*?)```", (harness.ROOT / "README.md").read_text())
+    (tmp_path / "test_readme.py").write_text(f"import confluent_kafka, pytest\n{example}")
+    done = subprocess.run([sys.executable, "-m", "pytest", "-p", "heliograph.pytest_plugin"],
+                          cwd=tmp_path, env=package_sources.environment(), text=True,
+                          capture_output=True, timeout=90)
+    assert "1 passed" in done.stdout, done.stdout + done.stderr
