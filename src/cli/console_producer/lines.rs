@@ -1,8 +1,8 @@
 //! Reads standard input on a thread of its own, and splits each line into headers, key and value.
 
 use std::io::{ErrorKind, IsTerminal, Read};
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use actors::clock::Clock;
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::{Bytes, BytesMut};
 use protocol::ids::TimestampMs;
@@ -195,8 +195,7 @@ impl LineReader {
         };
         self.rest.extend_from_slice(piece);
         let text = self.rest.split_to(whole).freeze();
-        let elapsed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let now = TimestampMs(i64::try_from(elapsed.as_millis())?);
+        let now = Clock::System.wall_time();
         for line in text.split_inclusive(|byte| *byte == b'\n') {
             let line = line.strip_suffix(b"\n").unwrap_or(line);
             let line = line.strip_suffix(b"\r").unwrap_or(line);

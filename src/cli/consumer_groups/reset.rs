@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use actors::clock::Clock;
 use anyhow::{Context, Error, Result, bail};
 use protocol::ids::TopicPartition;
 
@@ -103,7 +103,7 @@ impl Options {
             return parse_csv(&text, only_group).map(Scenario::File);
         }
         if let Some(text) = &self.by_duration {
-            let now = i64::try_from(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis())?;
+            let now = Clock::System.wall_time().0;
             return Ok(Scenario::Timestamp((now - duration_ms(text)?).max(0)));
         }
         let given = [
