@@ -4,6 +4,7 @@
 pub mod fetch;
 pub mod group;
 pub mod offsets;
+pub mod replicas;
 pub mod topics;
 
 use std::fmt::Debug;

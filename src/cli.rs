@@ -16,6 +16,7 @@ mod features;
 mod guide;
 mod leader_election;
 pub(crate) mod mirrors;
+mod rebalance;
 mod server;
 mod storage_tool;
 mod topics_tool;
@@ -74,6 +75,7 @@ enum Command {
     Server(server::Arguments),
     Demo(demo::Arguments),
     Chaos(chaos::Arguments),
+    Rebalance(rebalance::Arguments),
     #[command(name = "kafka-mirrors", version)]
     KafkaMirrors(mirrors::Arguments),
     #[command(name = "kafka-topics", version)]
@@ -125,6 +127,7 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         Command::Server(arguments) => server::run(&arguments, started),
         Command::Demo(arguments) => demo::run(&arguments),
         Command::Chaos(arguments) => chaos::run(arguments),
+        Command::Rebalance(arguments) => rebalance::run(&arguments),
         Command::KafkaMirrors(arguments) => mirrors::run(&arguments),
         Command::KafkaTopics(arguments) => topics_tool::run(&arguments),
         Command::KafkaConsoleProducer(arguments) => console_producer::run(&arguments),

@@ -136,8 +136,8 @@ fn descriptions(response: MetadataResponse) -> Result<Vec<TopicDescription>> {
     Ok(topics)
 }
 
-/// A topic that is being created has no leader yet.
-fn is_missing(code: i16) -> bool {
+/// Whether an error code says that a topic does not exist, or is still being created.
+pub fn is_missing(code: i16) -> bool {
     matches!(
         ErrorCode::from_code(code),
         ErrorCode::UnknownTopicOrPartition

@@ -27,6 +27,8 @@ enum Guide {
     Dev,
     /// Run a cluster over several processes and machines.
     Cluster,
+    /// Replace a disk or a machine while the cluster serves.
+    Replace,
     /// Run the container image in place of apache/kafka.
     Container,
     /// Secure a cluster with TLS, logins, ACLs and quotas.
@@ -54,6 +56,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Install => include_str!("../guides/install.md"),
         Guide::Dev => include_str!("../guides/dev.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
+        Guide::Replace => include_str!("../guides/replace.md"),
         Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Mirror => include_str!("../guides/mirror.md"),

@@ -1,15 +1,11 @@
 //! `/api/topics` and `/api/topic`: leaders and settings from the metadata, and offsets and sizes
 //! from the leaders of the partitions on the page.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::extract::State;
 use control::Error;
 use futures_util::future::join_all;
 use protocol::ids::{NodeId, PartitionIndex, TopicPartition};
-use protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
-use protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use raft::{PartitionImage, TopicImage};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -18,11 +14,8 @@ use super::query::{Filter, Named, Paging, Parameters};
 use super::survey::Survey;
 use super::{Console, Reply};
 use crate::admin::fetch::Isolation;
-use crate::admin::offsets::{OffsetSpec, by_topic};
-use crate::admin::{self, Admin};
-
-/// Bytes by partition.
-type Sizes = BTreeMap<TopicPartition, i64>;
+use crate::admin::offsets::OffsetSpec;
+use crate::admin::replicas::Sizes;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -208,27 +201,8 @@ fn settings(survey: &Survey<'_>, topic: &str) -> Vec<TopicSetting> {
 async fn sizes(survey: &Survey<'_>, partitions: &[TopicPartition]) -> Sizes {
     let mut queries = Vec::new();
     for (leader, led) in survey.by_leader(partitions) {
-        let query = Box::pin(sizes_at(&survey.admin, leader, led));
+        let query = Box::pin(survey.admin.log_sizes(leader, Some(led)));
         queries.push(survey.ask(format!("the sizes on node {leader}"), query));
     }
     join_all(queries).await.into_iter().flatten().flatten().collect()
-}
-
-async fn sizes_at(admin: &Admin, broker: i32, led: Vec<&TopicPartition>) -> admin::Result<Sizes> {
-    let topics = by_topic(led.into_iter().map(|at| (at, at.partition.0)))
-        .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
-    let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
-    let response: DescribeLogDirsResponse = admin.call(broker, request).await?;
-    admin::check("its logs", response.error_code, None)?;
-    let mut sizes = Sizes::new();
-    for directory in response.results {
-        admin::check(&directory.log_dir, directory.error_code, None)?;
-        for topic in directory.topics {
-            for log in topic.partitions {
-                let partition = TopicPartition::new(&topic.name, log.partition_index);
-                sizes.insert(partition, log.partition_size);
-            }
-        }
-    }
-    Ok(sizes)
 }

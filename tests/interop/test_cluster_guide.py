@@ -45,7 +45,7 @@ class Ports(dict):
         return self[prefix]
 
     def replace(self, text):
-        return re.sub(r"\b9\d9(?=\d\b|\$n)", lambda found: self[found[0]], text)
+        return re.sub(r"\b9\d9(?=\d\b|\$[n1])", lambda found: self[found[0]], text)
 
 
 def assert_takes_writes(address, topic, replication, resolve=str):

@@ -191,9 +191,10 @@ class Workload:
         assert not different, f"{topic}: stored but not read, or the reverse: {different[:10]}"
 
     def _assert_replicas_equal(self):
-        for topic, origin in ((self.local, self.cluster), (self.mirrored, self.source)):
+        for topic, origin, first in ((self.local, self.cluster, min(self.cluster.nodes)),
+                                     (self.mirrored, self.source, 1)):
             for partition in range(PARTITIONS):
-                (original,) = segments.replicas(origin.data(1), topic, partition)
+                (original,) = segments.replicas(origin.data(first), topic, partition)
                 for node in self.cluster.nodes:
                     (replica,) = segments.replicas(self.cluster.data(node), topic, partition)
                     segments.assert_equal(original, replica, f"{topic}-{partition} on {node}")

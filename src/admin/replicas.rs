@@ -1,0 +1,125 @@
+//! The sizes of replicas, and their reassignment to other brokers (KIP-455).
+
+use std::collections::BTreeMap;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    DescribeLogDirsRequest, DescribeLogDirsResponse, ListPartitionReassignmentsRequest,
+    ListPartitionReassignmentsResponse,
+};
+
+use super::offsets::by_topic;
+use super::topics::is_missing;
+use super::{Admin, Result, check};
+
+/// Bytes by partition.
+pub type Sizes = BTreeMap<TopicPartition, i64>;
+
+/// A partition's replicas before and after a reassignment, the preferred leader first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reassignment {
+    pub partition: TopicPartition,
+    pub from: Vec<i32>,
+    pub to: Vec<i32>,
+}
+
+impl Reassignment {
+    /// The brokers that have to copy the partition.
+    pub fn adding(&self) -> impl Iterator<Item = i32> {
+        self.to.iter().copied().filter(|broker| !self.from.contains(broker))
+    }
+}
+
+impl Admin {
+    /// The sizes of some of a broker's logs, or with `None` of all. Sent once.
+    pub async fn log_sizes(
+        &self,
+        broker: i32,
+        partitions: Option<Vec<&TopicPartition>>,
+    ) -> Result<Sizes> {
+        let topics = partitions.map(|partitions| {
+            by_topic(partitions.into_iter().map(|at| (at, at.partition.0)))
+                .map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions })
+                .collect()
+        });
+        let response: DescribeLogDirsResponse =
+            self.call(broker, DescribeLogDirsRequest { topics }).await?;
+        check("its logs", response.error_code, None)?;
+        let mut sizes = Sizes::new();
+        for directory in response.results {
+            check(&directory.log_dir, directory.error_code, None)?;
+            for topic in directory.topics {
+                for log in topic.partitions {
+                    let partition = TopicPartition::new(&topic.name, log.partition_index);
+                    sizes.insert(partition, log.partition_size);
+                }
+            }
+        }
+        Ok(sizes)
+    }
+
+    /// The reassignments in progress, as the controller knows them.
+    pub async fn reassignments(&self) -> Result<Vec<Reassignment>> {
+        let attempt = || async {
+            let request = ListPartitionReassignmentsRequest::default();
+            let response: ListPartitionReassignmentsResponse = self.call_any(request).await?;
+            check("the reassignments", response.error_code, response.error_message.as_deref())?;
+            Ok(response.topics)
+        };
+        let mut running = Vec::new();
+        for topic in self.retry(attempt).await? {
+            running.extend(topic.partitions.iter().map(|it| {
+                let without = |others: &[i32]| {
+                    it.replicas.iter().copied().filter(|id| !others.contains(id)).collect()
+                };
+                Reassignment {
+                    partition: TopicPartition::new(&topic.name, it.partition_index),
+                    from: without(&it.adding_replicas),
+                    to: without(&it.removing_replicas),
+                }
+            }));
+        }
+        Ok(running)
+    }
+
+    /// Starts reassignments to these replicas, or with `None` cancels them. The controller refuses
+    /// a change of the replication factor, which could only come from outdated metadata.
+    /// Partitions that were deleted, or have nothing left to cancel, are skipped.
+    pub async fn reassign(&self, targets: &[(&TopicPartition, Option<&[i32]>)]) -> Result<()> {
+        let partitions = targets.iter().map(|(at, replicas)| {
+            let replicas = replicas.map(<[i32]>::to_vec);
+            (*at, ReassignablePartition { partition_index: at.partition.0, replicas })
+        });
+        let topics =
+            by_topic(partitions).map(|(name, partitions)| ReassignableTopic { name, partitions });
+        let request = AlterPartitionReassignmentsRequest {
+            topics: topics.collect(),
+            allow_replication_factor_change: false,
+            ..AlterPartitionReassignmentsRequest::default()
+        };
+        // Safe to repeat: the same target changes nothing.
+        let attempt = || async {
+            let response: AlterPartitionReassignmentsResponse =
+                self.call_any(request.clone()).await?;
+            check("the reassignment", response.error_code, response.error_message.as_deref())?;
+            for topic in &response.responses {
+                for result in topic.partitions.iter().filter(|it| !is_moot(it.error_code)) {
+                    let partition = TopicPartition::new(&topic.name, result.partition_index);
+                    check(partition, result.error_code, result.error_message.as_deref())?;
+                }
+            }
+            Ok(())
+        };
+        self.retry(attempt).await
+    }
+}
+
+fn is_moot(code: i16) -> bool {
+    is_missing(code) || code == ErrorCode::NoReassignmentInProgress.code()
+}

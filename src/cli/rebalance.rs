@@ -1,0 +1,228 @@
+//! `heliograph rebalance`: spreads replicas and leaders evenly over brokers and racks, or empties
+//! brokers. It uses only Kafka's admin requests and keeps no state, so after an interruption the
+//! same command continues.
+
+mod plan;
+mod report;
+mod throttle;
+mod watch;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicPartition;
+use protocol::messages::elect_leaders_request::TopicPartitions;
+use protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+
+use self::plan::Layout;
+use self::throttle::Throttle;
+use self::watch::Watch;
+use super::cluster::{self, warn};
+use super::progress::with_spinner;
+use super::properties::Properties;
+use super::say;
+use crate::admin::offsets::by_topic;
+use crate::admin::replicas::{Reassignment, Sizes};
+use crate::admin::topics::is_missing;
+use crate::admin::{Admin, check};
+
+/// Partitions that move at once. Bounds the lists of throttled replicas, and the extra disk space.
+const BATCH_PARTITIONS: usize = 500;
+
+const EXAMPLES: &str = "\
+Examples:
+  heliograph rebalance --bootstrap-server localhost:9092 --dry-run
+  heliograph rebalance --bootstrap-server localhost:9092 --throttle 50000000
+  heliograph rebalance --bootstrap-server localhost:9092 --drain 3
+
+Each topic is spread over all running brokers, and each partition over as many
+racks as possible. The plan counts replicas, not bytes. --drain moves only the
+replicas of the brokers that it names, which may be down.
+
+After Ctrl-C, started moves go on and stay throttled. Run the command again to
+finish, or with --cancel. Either way it removes the replication throttles.
+
+Exit codes:
+  0  everything has moved, or nothing had to; also --dry-run and --cancel
+  1  invalid usage, no valid plan, a refused move, or no response";
+
+/// Spread partitions evenly over the brokers, or empty a broker.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES, arg_required_else_help = true)]
+pub struct Arguments {
+    /// Bootstrap servers of the cluster, HOST:PORT[,HOST:PORT…]
+    #[arg(long, value_name = "SERVERS")]
+    bootstrap_server: String,
+    /// Client properties for the connection to the cluster
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// Move all replicas off these brokers
+    #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',')]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    drain: Vec<i32>,
+    /// Bytes per second that each broker sends and receives for the moves [default: no limit]
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
+    throttle: Option<i64>,
+    /// Print every move, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Cancel all reassignments in progress
+    #[arg(long, conflicts_with_all = ["drain", "throttle", "dry_run"])]
+    cancel: bool,
+}
+
+/// A cluster as it will be once its reassignments in progress have ended.
+struct Survey {
+    layout: Layout,
+    running: Vec<Reassignment>,
+    leaderless: BTreeSet<TopicPartition>,
+    /// The largest replica of each partition, among the brokers that responded.
+    sizes: Sizes,
+}
+
+/// Runs the tool.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    cluster::run_tool("Error: ", execute(arguments))
+}
+
+async fn execute(arguments: &Arguments) -> Result<ExitCode> {
+    let settings = Properties::read(arguments.command_config.as_deref(), &[])?;
+    let admin = cluster::connect(&arguments.bootstrap_server, settings, "rebalance", None).await?;
+    if arguments.cancel {
+        return cancel(&admin).await;
+    }
+    let drained: BTreeSet<i32> = arguments.drain.iter().copied().collect();
+    let mut throttle = Throttle::new(&admin, arguments.throttle);
+    // Partitions may be created on a broker while it is drained.
+    while Box::pin(rebalance(&admin, &drained, &mut throttle, arguments.dry_run)).await?
+        && !drained.is_empty()
+    {}
+    if !arguments.dry_run {
+        throttle.remove().await?;
+        say(&report::conclusion(&drained));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Makes one plan, prints it and carries it out. Returns whether anything has moved.
+async fn rebalance(
+    admin: &Admin,
+    drained: &BTreeSet<i32>,
+    throttle: &mut Throttle<'_>,
+    dry_run: bool,
+) -> Result<bool> {
+    let survey = with_spinner("reading the cluster", survey(admin)).await?;
+    let moves = plan::plan(&survey.layout, drained)?;
+    let stuck = |it: &&Reassignment| survey.leaderless.contains(&it.partition);
+    if let Some(stuck) = moves.iter().find(stuck) {
+        bail!(
+            "{} has no leader to copy from. Start one of the brokers {}, or give up its latest \
+             records with kafka-leader-election --election-type unclean.",
+            stuck.partition,
+            report::list(&stuck.from)
+        );
+    }
+    if dry_run {
+        say(&report::moves(&moves, &survey.sizes));
+    }
+    if moves.is_empty() && survey.running.is_empty() {
+        say(if dry_run { "Nothing has to move.\n" } else { "" });
+        return Ok(false);
+    }
+    say(&report::summary(&survey, &moves));
+    if dry_run {
+        say("Dry run: nothing was changed.\n");
+        return Ok(false);
+    }
+    let mut watch = Watch::new(admin, &survey.sizes, survey.running.iter().chain(&moves));
+    let running = survey.running.chunks(BATCH_PARTITIONS).map(|batch| (batch, true));
+    for (batch, is_running) in running.chain(moves.chunks(BATCH_PARTITIONS).map(|it| (it, false)))
+    {
+        throttle.apply(batch).await?;
+        if !is_running {
+            let targets: Vec<_> =
+                batch.iter().map(|it| (&it.partition, Some(it.to.as_slice()))).collect();
+            admin.reassign(&targets).await.context("cannot start a move")?;
+        }
+        watch.wait(batch).await?;
+        elect_preferred_leaders(admin, batch).await?;
+    }
+    watch.finish();
+    Ok(true)
+}
+
+async fn cancel(admin: &Admin) -> Result<ExitCode> {
+    let running = admin.reassignments().await?;
+    for batch in running.chunks(BATCH_PARTITIONS) {
+        let targets: Vec<_> = batch.iter().map(|it| (&it.partition, None)).collect();
+        admin.reassign(&targets).await.context("cannot cancel a move")?;
+    }
+    say(&format!("Cancelled {}.\n", report::count(running.len(), "reassignment")));
+    Throttle::new(admin, None).remove().await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn survey(admin: &Admin) -> Result<Survey> {
+    let brokers = admin.retry(|| admin.brokers()).await?;
+    let view = admin.client().view();
+    let rack = |id: &i32| (*id, view.brokers.get(id).and_then(|it| it.rack.clone()));
+    let racks = brokers.iter().map(rack).collect();
+    let mut sizes = Sizes::new();
+    for broker in brokers {
+        match admin.log_sizes(broker, None).await {
+            Ok(logs) => logs.into_iter().for_each(|(partition, size)| {
+                let largest = sizes.entry(partition).or_default();
+                *largest = size.max(*largest);
+            }),
+            Err(error) => warn(&format!("The sizes on broker {broker} are unknown: {error}")),
+        }
+    }
+    // In this order: a reassignment that ends in between is then known from both.
+    let running = admin.reassignments().await?;
+    let (mut replicas, mut leaderless) = (BTreeMap::new(), BTreeSet::new());
+    for topic in admin.all_topics().await? {
+        for (name, partition) in topic.topic_partitions().zip(&topic.partitions) {
+            if partition.leader.is_none() {
+                leaderless.insert(name.clone());
+            }
+            replicas.insert(name, partition.replicas.clone());
+        }
+    }
+    replicas.extend(running.iter().map(|it| (it.partition.clone(), it.to.clone())));
+    if let Some(hidden) = sizes.keys().find(|partition| !replicas.contains_key(partition)) {
+        warn(&format!(
+            "Topic {} is left out: it was just deleted, or you may not describe it.",
+            hidden.topic
+        ));
+    }
+    Ok(Survey { layout: Layout { racks, replicas }, running, leaderless, sizes })
+}
+
+/// Hands each partition to its first replica. A failure leaves a working leader in place.
+async fn elect_preferred_leaders(admin: &Admin, moved: &[Reassignment]) -> Result<()> {
+    let topics = by_topic(moved.iter().map(|it| (&it.partition, it.partition.partition.0)))
+        .map(|(topic, partitions)| TopicPartitions { topic, partitions });
+    let request = ElectLeadersRequest {
+        topic_partitions: Some(topics.collect()),
+        ..ElectLeadersRequest::default()
+    };
+    let attempt = || async {
+        let response: ElectLeadersResponse = admin.call_any(request.clone()).await?;
+        check("the election", response.error_code, None).map(|()| response)
+    };
+    let response = admin.retry(attempt).await?;
+    let results = response.replica_election_results.iter().flat_map(|it| &it.partition_result);
+    let is_fine = |code| code == 0 || code == ErrorCode::ElectionNotNeeded.code();
+    let failed =
+        results.filter(|it| !is_fine(it.error_code) && !is_missing(it.error_code)).count();
+    if failed > 0 {
+        warn(&format!(
+            "The preferred leader of {} cannot lead yet: run kafka-leader-election later.",
+            report::count(failed, "partition")
+        ));
+    }
+    Ok(())
+}

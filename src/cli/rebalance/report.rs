@@ -1,0 +1,87 @@
+//! The texts of `heliograph rebalance`.
+
+use std::collections::BTreeSet;
+
+use indicatif::DecimalBytes;
+
+use super::{Survey, plan};
+use crate::admin::replicas::{Reassignment, Sizes};
+use crate::cli::columns::{columns, terminal_width};
+
+/// A table of all moves, followed by an empty line; nothing if there is no move.
+pub fn moves(moves: &[Reassignment], sizes: &Sizes) -> String {
+    if moves.is_empty() {
+        return String::new();
+    }
+    let row = |it: &Reassignment| {
+        [it.partition.to_string(), list(&it.from), list(&it.to), bytes(bytes_to_copy(it, sizes))]
+    };
+    let rows: Vec<_> = moves.iter().map(row).collect();
+    columns(["PARTITION", "FROM", "TO", "COPIES"], &rows, &[0], terminal_width()) + "\n"
+}
+
+/// What each broker holds before and after the moves, and how much is to be copied.
+pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
+    let layout = &survey.layout;
+    let (mut before, mut after) = (layout.replicas.clone(), layout.replicas.clone());
+    before.extend(survey.running.iter().map(|it| (it.partition.clone(), it.from.clone())));
+    after.extend(moves.iter().map(|it| (it.partition.clone(), it.to.clone())));
+    let replicas = [&before, &after].map(|all| plan::count(all.values().flatten()));
+    let leaders =
+        [&before, &after].map(|all| plan::count(all.values().filter_map(|it| it.first())));
+    let brokers: BTreeSet<i32> =
+        layout.racks.keys().chain(before.values().flatten()).copied().collect();
+    let row = |id: i32| {
+        let change =
+            |[before, after]: &[plan::Counts; 2]| format!("{} -> {}", before.of(id), after.of(id));
+        let (name, rack) = match layout.racks.get(&id) {
+            Some(rack) => (id.to_string(), rack.as_deref()),
+            None => (format!("{id} (down)"), None),
+        };
+        [name, rack.unwrap_or("-").to_owned(), change(&replicas), change(&leaders)]
+    };
+    let rows: Vec<_> = brokers.into_iter().map(row).collect();
+    let header = ["BROKER", "RACK", "REPLICAS", "PREFERRED-LEADERS"];
+    let all = || survey.running.iter().chain(moves);
+    let running = match survey.running.len() {
+        0 => String::new(),
+        running => format!(" ({running} in progress)"),
+    };
+    format!(
+        "{}\n{}{running}: {} to copy, about {}.\n",
+        columns(header, &rows, &[1], terminal_width()),
+        count(all().count(), "reassignment"),
+        count(all().map(|it| it.adding().count()).sum(), "replica"),
+        bytes(all().map(|it| bytes_to_copy(it, &survey.sizes)).sum()),
+    )
+}
+
+/// The last line of a run that has succeeded.
+pub fn conclusion(drained: &BTreeSet<i32>) -> String {
+    if drained.is_empty() {
+        return "The cluster is balanced.\n".to_owned();
+    }
+    let line = |id| format!("Broker {id} holds no replicas. While it runs, new topics use it.\n");
+    drained.iter().map(line).collect()
+}
+
+/// The partition's size, once for each new replica.
+pub fn bytes_to_copy(reassignment: &Reassignment, sizes: &Sizes) -> i64 {
+    let size = sizes.get(&reassignment.partition).copied().unwrap_or(0);
+    reassignment.adding().map(|_| size).sum()
+}
+
+/// A size such as `1.50 MB`.
+pub fn bytes(bytes: i64) -> String {
+    DecimalBytes(u64::try_from(bytes).unwrap_or(0)).to_string()
+}
+
+/// A number with its noun, such as `2 replicas`.
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Broker ids, separated by commas.
+pub fn list(brokers: &[i32]) -> String {
+    brokers.iter().map(i32::to_string).collect::<Vec<_>>().join(",")
+}

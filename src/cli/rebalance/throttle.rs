@@ -1,0 +1,148 @@
+//! Sets and removes the replication throttles of KIP-73, with the same settings as
+//! `kafka-reassign-partitions`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+
+use super::report;
+use crate::admin::offsets::by_topic;
+use crate::admin::replicas::Reassignment;
+use crate::admin::topics::is_missing;
+use crate::admin::{self, Admin, check};
+use crate::cli::say;
+
+const RATES: [&str; 2] =
+    ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
+const SET: i8 = 0;
+const DELETE: i8 = 1;
+
+/// Topics in one request: the response has all settings of each.
+const TOPICS_PER_REQUEST: usize = 500;
+
+/// The throttle of one run.
+pub struct Throttle<'a> {
+    admin: &'a Admin,
+    /// Bytes per second; `None` sets no throttle.
+    rate: Option<i64>,
+    /// The brokers whose rates this run has set.
+    brokers: BTreeSet<i32>,
+}
+
+impl Throttle<'_> {
+    /// Sets nothing yet.
+    pub fn new(admin: &Admin, rate: Option<i64>) -> Throttle<'_> {
+        Throttle { admin, rate, brokers: BTreeSet::new() }
+    }
+
+    /// Throttles these moves: any old replica may send, and the new ones receive.
+    pub async fn apply(&mut self, moves: &[Reassignment]) -> Result<()> {
+        let copying = || moves.iter().filter(|it| it.adding().next().is_some());
+        let Some(rate) = self.rate.filter(|_| copying().next().is_some()) else { return Ok(()) };
+        for broker in self.admin.retry(|| self.admin.brokers()).await? {
+            if self.brokers.insert(broker) {
+                let rates = RATES.map(|key| (key, Some(rate.to_string())));
+                self.alter_broker(broker, rates).await.context("cannot set the throttle")?;
+            }
+        }
+        let topics = by_topic(copying().map(|it| (&it.partition, it))).map(|(topic, moves)| {
+            let list = |brokers: fn(&Reassignment) -> Vec<i32>| {
+                let entries = moves.iter().flat_map(|it| {
+                    let index = it.partition.partition.0;
+                    brokers(it).into_iter().map(move |broker| format!("{index}:{broker}"))
+                });
+                Some(entries.collect::<Vec<_>>().join(","))
+            };
+            let (senders, receivers) =
+                (list(|it| it.from.clone()), list(|it| it.adding().collect()));
+            resource(TOPIC_RESOURCE, topic, [(REPLICAS[0], senders), (REPLICAS[1], receivers)])
+        });
+        self.alter(None, topics.collect()).await.context("cannot set the throttle")
+    }
+
+    /// Removes the throttles, also those that an interrupted run has left. Leaves them while
+    /// reassignments are in progress, and leaves topics alone that throttle all replicas with `*`.
+    pub async fn remove(&self) -> Result<()> {
+        if !self.admin.reassignments().await?.is_empty() {
+            say("Other reassignments are in progress, so the throttles stay.\n");
+            return Ok(());
+        }
+        let names: Vec<String> =
+            self.admin.all_topics().await?.into_iter().map(|topic| topic.name).collect();
+        let mut throttled = Vec::new();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let topics = self.admin.topic_settings(names).await;
+            for (topic, settings) in topics.context("cannot check for throttles")? {
+                let mut lists =
+                    REPLICAS.iter().filter_map(|key| settings.get(*key)?.value.as_ref());
+                if lists.any(|list| list.contains(':')) {
+                    throttled.push(resource(
+                        TOPIC_RESOURCE,
+                        topic,
+                        REPLICAS.map(|key| (key, None)),
+                    ));
+                }
+            }
+        }
+        if throttled.is_empty() && self.brokers.is_empty() {
+            return Ok(());
+        }
+        // The rates first: only the topics show a later run that there is something to remove.
+        for broker in self.admin.retry(|| self.admin.brokers()).await? {
+            let rates = RATES.map(|key| (key, None));
+            self.alter_broker(broker, rates).await.context("cannot remove the throttle")?;
+        }
+        for topics in throttled.chunks(TOPICS_PER_REQUEST) {
+            self.alter(None, topics.to_vec()).await.context("cannot remove the throttle")?;
+        }
+        let topics = report::count(throttled.len(), "topic");
+        say(&format!("Removed the throttles of the running brokers and of {topics}.\n"));
+        Ok(())
+    }
+
+    async fn alter_broker(&self, broker: i32, settings: Settings) -> admin::Result<()> {
+        self.alter(Some(broker), vec![resource(BROKER_RESOURCE, broker.to_string(), settings)])
+            .await
+    }
+
+    /// A broker's own settings must be sent to that broker.
+    async fn alter(
+        &self,
+        broker: Option<i32>,
+        resources: Vec<AlterConfigsResource>,
+    ) -> admin::Result<()> {
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        let attempt = || async {
+            let response: IncrementalAlterConfigsResponse = match broker {
+                Some(broker) => self.admin.call(broker, request.clone()).await?,
+                None => self.admin.call_any(request.clone()).await?,
+            };
+            let mut results = response.responses.iter().filter(|it| !is_missing(it.error_code));
+            results.try_for_each(|it| {
+                check(&it.resource_name, it.error_code, it.error_message.as_deref())
+            })
+        };
+        self.admin.retry(attempt).await
+    }
+}
+
+/// The leader's and the follower's setting; `None` deletes one.
+type Settings = [(&'static str, Option<String>); 2];
+
+fn resource(resource_type: i8, resource_name: String, settings: Settings) -> AlterConfigsResource {
+    let configs = settings.map(|(key, value)| AlterableConfig {
+        name: key.to_owned(),
+        config_operation: if value.is_some() { SET } else { DELETE },
+        value,
+    });
+    AlterConfigsResource { resource_type, resource_name, configs: configs.into() }
+}

@@ -1,0 +1,160 @@
+"""Machines are replaced while the cluster serves: `heliograph rebalance`, Kafka's tools for the
+quorum, and the guide "Replace a machine"."""
+
+import collections
+import contextlib
+import os
+import re
+import shlex
+import signal
+
+import harness
+import load
+import pytest
+import servers
+from confluent_kafka import Producer
+from confluent_kafka.admin import ConfigResource
+from test_cluster_guide import Ports, blocks
+from test_rehearsal import Shell
+from workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600)]
+
+
+def rebalance(cluster, *options, code=0):
+    done = servers.run("rebalance", "--bootstrap-server", cluster.bootstrap, *options, timeout=180)
+    assert done.returncode == code, done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def assignment(cluster):
+    partitions = servers.metadata(cluster.bootstrap.split(",")[0]).partitions
+    return {name: list(partition.replicas) for name, partition in partitions.items()}
+
+
+def throttles(cluster, topic):
+    """The throttle settings of the topic and of all brokers."""
+    admin = harness.admin(cluster.bootstrap)
+    resources = [("topic", topic), *(("broker", str(node)) for node in cluster.nodes)]
+    found = {}
+    for kind, name in resources:
+        (settings,) = admin.describe_configs([ConfigResource(kind, name)]).values()
+        found.update({(name, key): entry.value for key, entry in settings.result().items()
+                      if ".replication.throttled." in key and not entry.is_default
+                      and entry.value is not None})
+    return found
+
+
+@pytest.mark.promise_acknowledged_is_kept
+@pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.parametrize("timeouts", TIMEOUTS)
+def test_all_machines_are_replaced_under_load(timeouts, source, unique, tmp_path):
+    with servers.Cluster(overrides=CLUSTER_SETTINGS, timeouts=timeouts, dynamic=True) as cluster:
+        with Workload(cluster, source, unique("replaced")) as workload:
+            for old in (1, 2, 3):
+                new = cluster.add_node(roles=servers.COMBINED).id
+                cluster.start(new)
+                cluster.add_controller(new)
+                assert f"Broker {old} holds no replicas" in rebalance(
+                    cluster, "--drain", old, "--throttle", 10_000_000)
+                cluster.remove_controller(old)
+                cluster.stop(old)
+                cluster.forget(old)
+                harness.tool("ClusterTool", "unregister", "--bootstrap-server", cluster.bootstrap,
+                             "--id", old)
+                workload.wait_progress()
+            assert sorted(cluster.voters()) == [4, 5, 6]
+            # What the new machines have on their disks is enough.
+            cluster.kill()
+            cluster.start()
+        settings = tmp_path / "source.properties"
+        settings.write_text(f"bootstrap.servers={source.bootstrap}\n")
+        verified = cluster.mirrors().must("--verify", "--mirror", workload.name,
+                                          "--mirror-config", settings)
+        assert len(re.findall(r"\bEQUAL\b", verified)) == PARTITIONS, verified
+        assert {node for nodes in assignment(cluster).values() for node in nodes} == {4, 5, 6}
+
+
+def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
+    with servers.Cluster([servers.COMBINED, *[servers.BROKER] * 3], start=False) as cluster:
+        nodes = dict(cluster.nodes)
+        for node, rack in zip(nodes.values(), "aabb", strict=True):
+            node.settings["broker.rack"] = rack
+        cluster.nodes = {at: nodes[at] for at in (1, 2)}
+        harness.create_topic(cluster.start(), "orders", 8, 2)
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "batch.size": 20_000})
+        for index in range(800):
+            producer.produce("orders", os.urandom(10_000), partition=index % 8)
+        assert producer.flush(60) == 0
+        assert "has 2 replicas, but only 1" in rebalance(cluster, "--drain", 2, code=1)
+        cluster.nodes = nodes
+        cluster.start().wait_in_sync()
+        before = assignment(cluster)
+
+        plan = rebalance(cluster, "--dry-run")
+        assert re.search(r"(?m)^3 +b +0 -> 4 +0 -> 2$", plan), plan
+        assert re.search(r"8 replicas to copy, about 8\.\d\d MB", plan), plan
+        assert max(map(len, plan.splitlines())) <= 80
+        assert assignment(cluster) == before
+
+        def interrupt_slow_rebalance(name):
+            command = [harness.heliograph_binary(), "rebalance", "--bootstrap-server",
+                       cluster.bootstrap, "--throttle", "1000"]
+            tool = harness.Process(command, tmp_path / name)
+            try:
+                harness.eventually(lambda: " of 8 partitions" in tool.log.read_text())
+            finally:
+                tool.child.send_signal(signal.SIGINT)
+                tool.child.wait(30)
+            harness.eventually(lambda: len(throttles(cluster, "orders")) == 2 + 2 * 4)
+
+        interrupt_slow_rebalance("first")
+        assert re.search(r"Cancelled [1-8] reassignment", rebalance(cluster, "--cancel"))
+        harness.eventually(lambda: not throttles(cluster, "orders"))
+        harness.eventually(lambda: {len(it) for it in assignment(cluster).values()} == {2})
+
+        interrupt_slow_rebalance("second")
+        output = rebalance(cluster, "--throttle", 100_000_000)
+        assert "in progress" in output and output.endswith("The cluster is balanced.\n"), output
+        harness.eventually(lambda: not throttles(cluster, "orders"))
+
+        def is_even():
+            partitions = servers.metadata(cluster.address(1)).partitions.values()
+            assert all(sorted(node > 2 for node in it.replicas) == [False, True]
+                       for it in partitions), "one replica in each rack"
+            replicas = collections.Counter(node for it in partitions for node in it.replicas)
+            assert replicas == dict.fromkeys(nodes, 4)
+            return {it.leader for it in partitions} == set(nodes)
+        harness.eventually(is_even)
+        assert "Nothing has to move." in rebalance(cluster, "--dry-run")
+
+        cluster.kill(4)
+        harness.eventually(lambda: 4 not in servers.metadata(cluster.address(1)).brokers)
+        harness.eventually(lambda: "Broker 4 holds orders-" in rebalance(cluster, code=1))
+        assert "Broker 4 holds no replicas" in rebalance(cluster, "--drain", 4)
+        assert len(load.read_all(cluster.address(1), "orders", 8)) == 800
+
+
+def test_commands_of_the_guide_replace_a_machine_and_a_disk(tmp_path):
+    guide, ports = servers.run("guide", "replace").stdout, Ports()
+    *commands, last = blocks("sh", ports.replace(guide))
+    with contextlib.closing(Shell(tmp_path)) as shell:
+        for script, tool in [("kafka-metadata-quorum.sh", "MetadataQuorumCommand"),
+                             ("kafka-cluster.sh", "ClusterTool")]:
+            java = shlex.join(harness.java_command(harness.TOOLS + tool))
+            (tmp_path / "bin" / script).write_text(f'#!/bin/sh\nexec {java} "$@"\n')
+            (tmp_path / "bin" / script).chmod(0o755)
+        shell.run("set -E; trap 'echo \"command failed: $BASH_COMMAND\"' ERR")
+        for block in commands:
+            output = shell.run(block, 120)
+            assert "command failed" not in output, output
+        status = shell.run("kafka-metadata-quorum.sh --bootstrap-server $cluster describe --status")
+        voters = re.search(r"CurrentVoters:.*", status)[0]
+        assert sorted(re.findall(r'"id": (\d)', voters)) == ["2", "3", "4"], status
+        address = ports.replace("127.0.0.1:9195")
+        partitions = servers.metadata(address).partitions.values()
+        replicas = collections.Counter(node for it in partitions for node in it.replicas)
+        assert replicas == dict.fromkeys((2, 3, 4, 5), 6)
+        found = load.read_all(address, "orders", 8)
+        assert sorted(int(value) for *_, value in found) == [*range(1, 1001)]
+        assert "command failed" not in shell.run(last)
