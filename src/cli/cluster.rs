@@ -16,6 +16,7 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 
 use super::columns::{paragraph, printable, terminal_width};
+use super::node_settings::read_properties;
 use super::progress::with_spinner;
 use super::properties::Properties;
 use crate::admin::{Admin, RETRY_PAUSE, failure_text};
@@ -81,13 +82,6 @@ fn addresses(option: &str, servers: &str) -> std::result::Result<Vec<String>, St
         None => Err(format!("{option} must be specified")),
         Some(server) => Err(format!("{option} {server} has no port: give HOST:PORT")),
     }
-}
-
-/// Reads a properties file.
-pub fn read_properties(path: &Path) -> Result<BTreeMap<String, String>> {
-    let text = std::fs::read_to_string(path)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    config::parse_properties(&text).with_context(|| path.display().to_string())
 }
 
 /// What a tool calls itself, and how it logs in.

@@ -331,7 +331,7 @@ fn success(output: String) -> Outcome {
 }
 
 async fn create(admin: &MirrorAdmin, mirror: &str, config: &Path) -> Result<Outcome> {
-    let settings = cluster::read_properties(config)?;
+    let settings = super::node_settings::read_properties(config)?;
     let note = admin.create(mirror, &settings).await?;
     let note = note.map(|note| paragraph(&note, terminal_width()).trim_end().to_owned());
     let notes = note.into_iter().collect();

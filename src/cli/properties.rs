@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 
-use super::cluster::{read_properties, warn};
+use super::cluster::warn;
+use super::node_settings::read_properties;
 
 /// The properties that have not been taken yet.
 #[derive(Debug, Default)]

@@ -239,7 +239,7 @@ fn changes(arguments: &Arguments) -> Result<(BTreeMap<String, String>, Vec<Strin
             bail!("Only one of --add-config and --add-config-file can be specified")
         }
         (Some(text), None) => parse_settings(text)?,
-        (None, Some(file)) => cluster::read_properties(file)?,
+        (None, Some(file)) => crate::cli::node_settings::read_properties(file)?,
         (None, None) => BTreeMap::new(),
     };
     let delete = arguments.delete_config.as_deref().map(split_list).unwrap_or_default();

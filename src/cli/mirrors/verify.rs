@@ -28,8 +28,8 @@ use super::count::Count;
 use super::plan::TopicArguments;
 use super::render::PartitionRow;
 use super::selection::{Scope, select};
-use crate::cli::cluster::read_properties;
 use crate::cli::columns::{columns, paragraph, terminal_width};
+use crate::cli::node_settings::read_properties;
 use crate::cli::progress::Progress;
 use crate::cli::topic::Topic;
 
