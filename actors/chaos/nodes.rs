@@ -108,7 +108,9 @@ impl Nodes {
                 id: id.0,
                 state: state_of(&node),
                 address: node.address.map(|address| address.to_string()),
-                voter: node.config.roles.controller,
+                voter: node
+                    .broker()
+                    .map_or(node.config.roles.controller, |it| it.host.voters().contains(&id)),
                 failure: self.cluster.why_ended(id).await,
             });
         }

@@ -47,7 +47,7 @@ finish, or with --cancel. Either way it removes the replication throttles.
 
 Exit codes:
   0  everything has moved, or nothing had to; also --dry-run and --cancel
-  1  invalid usage, no valid plan, a refused move, or no response";
+  1  invalid usage, no valid plan, something could not move, or no response";
 
 /// Spread partitions evenly over the brokers, or empty a broker.
 #[derive(clap::Args, Debug)]
@@ -63,7 +63,10 @@ pub struct Arguments {
     #[arg(long, value_name = "ID[,ID…]", value_delimiter = ',')]
     #[arg(value_parser = clap::value_parser!(i32).range(0..))]
     drain: Vec<i32>,
-    /// Bytes per second that each broker sends and receives for the moves [default: no limit]
+    /// Bytes per second and broker for the moving partitions [default: no limit]
+    ///
+    /// Their ordinary replication counts too: choose more than what they receive, times their
+    /// replication factor.
     #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(i64).range(1..))]
     throttle: Option<i64>,
     /// Print every move, and change nothing
@@ -79,6 +82,8 @@ struct Survey {
     layout: Layout,
     running: Vec<Reassignment>,
     leaderless: BTreeSet<TopicPartition>,
+    /// Topics that have logs, but are not in the metadata that this user sees.
+    hidden: BTreeSet<String>,
     /// The largest replica of each partition, among the brokers that responded.
     sizes: Sizes,
 }
@@ -96,51 +101,57 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
     }
     let drained: BTreeSet<i32> = arguments.drain.iter().copied().collect();
     let mut throttle = Throttle::new(&admin, arguments.throttle);
-    // Partitions may be created on a broker while it is drained.
-    while Box::pin(rebalance(&admin, &drained, &mut throttle, arguments.dry_run)).await?
-        && !drained.is_empty()
-    {}
-    if !arguments.dry_run {
-        throttle.remove().await?;
-        say(&report::conclusion(&drained));
+    let mut is_first = true;
+    loop {
+        let mut survey = with_spinner("reading the cluster", survey(&admin)).await?;
+        let (moves, stuck) = next_moves(&mut survey, &drained)?;
+        // Partitions may be created on a broker while it is drained, so a drain plans again.
+        let is_due = is_first || !drained.is_empty();
+        if arguments.dry_run {
+            say(&report::dry_run(&survey, &moves));
+        } else if is_due && !(moves.is_empty() && survey.running.is_empty()) {
+            say(&report::summary(&survey, &moves));
+            Box::pin(carry_out(&admin, &survey, &moves, &mut throttle)).await?;
+            is_first = false;
+            continue;
+        } else {
+            throttle.remove().await?;
+        }
+        if let Some(obstacles) = report::obstacles(&stuck, &survey.hidden) {
+            bail!(obstacles);
+        }
+        if !arguments.dry_run {
+            say(&report::conclusion(&drained));
+        }
+        return Ok(ExitCode::SUCCESS);
     }
-    Ok(ExitCode::SUCCESS)
 }
 
-/// Makes one plan, prints it and carries it out. Returns whether anything has moved.
-async fn rebalance(
-    admin: &Admin,
+/// The moves to start, and those that have no leader to copy from. A move replaces a reassignment
+/// in progress of the same partition, whose target may be down.
+fn next_moves(
+    survey: &mut Survey,
     drained: &BTreeSet<i32>,
+) -> Result<(Vec<Reassignment>, Vec<Reassignment>)> {
+    let mut moves = plan::plan(&survey.layout, drained)?;
+    survey.running.retain(|running| {
+        let found = moves.binary_search_by(|it| it.partition.cmp(&running.partition));
+        found.map(|at| moves[at].from.clone_from(&running.from)).is_err()
+    });
+    Ok(moves.into_iter().partition(|it| !survey.leaderless.contains(&it.partition)))
+}
+
+/// Waits for the reassignments in progress, then runs the moves.
+async fn carry_out(
+    admin: &Admin,
+    survey: &Survey,
+    moves: &[Reassignment],
     throttle: &mut Throttle<'_>,
-    dry_run: bool,
-) -> Result<bool> {
-    let survey = with_spinner("reading the cluster", survey(admin)).await?;
-    let moves = plan::plan(&survey.layout, drained)?;
-    let stuck = |it: &&Reassignment| survey.leaderless.contains(&it.partition);
-    if let Some(stuck) = moves.iter().find(stuck) {
-        bail!(
-            "{} has no leader to copy from. Start one of the brokers {}, or give up its latest \
-             records with kafka-leader-election --election-type unclean.",
-            stuck.partition,
-            report::list(&stuck.from)
-        );
-    }
-    if dry_run {
-        say(&report::moves(&moves, &survey.sizes));
-    }
-    if moves.is_empty() && survey.running.is_empty() {
-        say(if dry_run { "Nothing has to move.\n" } else { "" });
-        return Ok(false);
-    }
-    say(&report::summary(&survey, &moves));
-    if dry_run {
-        say("Dry run: nothing was changed.\n");
-        return Ok(false);
-    }
-    let mut watch = Watch::new(admin, &survey.sizes, survey.running.iter().chain(&moves));
+) -> Result<()> {
+    let mut watch = Watch::new(admin, &survey.sizes, survey.running.iter().chain(moves));
     let running = survey.running.chunks(BATCH_PARTITIONS).map(|batch| (batch, true));
-    for (batch, is_running) in running.chain(moves.chunks(BATCH_PARTITIONS).map(|it| (it, false)))
-    {
+    let new = moves.chunks(BATCH_PARTITIONS).map(|batch| (batch, false));
+    for (batch, is_running) in running.chain(new) {
         throttle.apply(batch).await?;
         if !is_running {
             let targets: Vec<_> =
@@ -151,7 +162,7 @@ async fn rebalance(
         elect_preferred_leaders(admin, batch).await?;
     }
     watch.finish();
-    Ok(true)
+    Ok(())
 }
 
 async fn cancel(admin: &Admin) -> Result<ExitCode> {
@@ -192,13 +203,9 @@ async fn survey(admin: &Admin) -> Result<Survey> {
         }
     }
     replicas.extend(running.iter().map(|it| (it.partition.clone(), it.to.clone())));
-    if let Some(hidden) = sizes.keys().find(|partition| !replicas.contains_key(partition)) {
-        warn(&format!(
-            "Topic {} is left out: it was just deleted, or you may not describe it.",
-            hidden.topic
-        ));
-    }
-    Ok(Survey { layout: Layout { racks, replicas }, running, leaderless, sizes })
+    let hidden = sizes.keys().filter(|partition| !replicas.contains_key(partition));
+    let hidden = hidden.map(|partition| partition.topic.to_string()).collect();
+    Ok(Survey { layout: Layout { racks, replicas }, running, leaderless, hidden, sizes })
 }
 
 /// Hands each partition to its first replica. A failure leaves a working leader in place.

@@ -22,8 +22,9 @@ Examples:
   heliograph kafka-storage format -t \"$id\" -c server.properties --standalone
   heliograph kafka-storage info -c server.properties
 
-Formatting is optional: 'heliograph server' does it at the first start. Only the
-first controllers of a cluster without 'controller.quorum.voters' need it.
+Formatting is optional: 'heliograph server' does it at the first start. It is
+needed for the first controllers of a cluster without static voters, and
+for a new 'log.dirs' beside an existing 'metadata.log.dir'.
 
 Exit codes:
   0  success; also --help

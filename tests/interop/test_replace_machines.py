@@ -13,7 +13,7 @@ import load
 import pytest
 import servers
 from confluent_kafka import Producer
-from confluent_kafka.admin import ConfigResource
+from confluent_kafka.admin import ConfigResource, NewTopic
 from test_cluster_guide import Ports, blocks
 from test_rehearsal import Shell
 from workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
@@ -97,12 +97,12 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
         assert max(map(len, plan.splitlines())) <= 80
         assert assignment(cluster) == before
 
-        def interrupt_slow_rebalance(name):
+        def interrupt_slow_rebalance(name, *options):
             command = [harness.heliograph_binary(), "rebalance", "--bootstrap-server",
-                       cluster.bootstrap, "--throttle", "1000"]
+                       cluster.bootstrap, "--throttle", "1000", *options]
             tool = harness.Process(command, tmp_path / name)
             try:
-                harness.eventually(lambda: " of 8 partitions" in tool.log.read_text())
+                harness.eventually(lambda: " partitions, " in tool.log.read_text())
             finally:
                 tool.child.send_signal(signal.SIGINT)
                 tool.child.wait(30)
@@ -128,10 +128,18 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
         harness.eventually(is_even)
         assert "Nothing has to move." in rebalance(cluster, "--dry-run")
 
+        # The broker that is to receive the replicas of broker 3 dies, with a topic of its own.
+        admin = harness.admin(cluster.bootstrap)
+        admin.create_topics([NewTopic("alone", 1, replica_assignment=[[4]])])["alone"].result()
+        interrupt_slow_rebalance("third", "--drain", "3")
         cluster.kill(4)
-        harness.eventually(lambda: 4 not in servers.metadata(cluster.address(1)).brokers)
-        harness.eventually(lambda: "Broker 4 holds orders-" in rebalance(cluster, code=1))
-        assert "Broker 4 holds no replicas" in rebalance(cluster, "--drain", 4)
+        harness.eventually(lambda: all(4 not in servers.metadata(cluster.address(node)).brokers
+                                       for node in (1, 2, 3)))
+        assert "Broker 4 holds " in rebalance(cluster, code=1)
+        output = rebalance(cluster, "--drain", "3,4", "--throttle", 100_000_000, code=1)
+        assert "1 partition cannot move, for lack of a leader; the first is alone-0" in output
+        assert {node for (topic, _), nodes in assignment(cluster).items() for node in nodes
+                if topic == "orders"} <= {1, 2}
         assert len(load.read_all(cluster.address(1), "orders", 8)) == 800
 
 

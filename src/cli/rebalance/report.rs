@@ -8,16 +8,40 @@ use super::{Survey, plan};
 use crate::admin::replicas::{Reassignment, Sizes};
 use crate::cli::columns::{columns, terminal_width};
 
-/// A table of all moves, followed by an empty line; nothing if there is no move.
-pub fn moves(moves: &[Reassignment], sizes: &Sizes) -> String {
-    if moves.is_empty() {
-        return String::new();
+/// A table of all moves, and their summary.
+pub fn dry_run(survey: &Survey, moves: &[Reassignment]) -> String {
+    if moves.is_empty() && survey.running.is_empty() {
+        return "Nothing has to move.\n".to_owned();
     }
+    let sizes = &survey.sizes;
     let row = |it: &Reassignment| {
         [it.partition.to_string(), list(&it.from), list(&it.to), bytes(bytes_to_copy(it, sizes))]
     };
-    let rows: Vec<_> = moves.iter().map(row).collect();
-    columns(["PARTITION", "FROM", "TO", "COPIES"], &rows, &[0], terminal_width()) + "\n"
+    let rows: Vec<_> = survey.running.iter().chain(moves).map(row).collect();
+    let table = columns(["PARTITION", "FROM", "TO", "COPIES"], &rows, &[0], terminal_width());
+    format!("{table}\n{}Dry run: nothing was changed.\n", summary(survey, moves))
+}
+
+/// What the plan has to leave out, and what to do about it.
+pub fn obstacles(leaderless: &[Reassignment], hidden: &BTreeSet<String>) -> Option<String> {
+    let leaderless = leaderless.first().map(|first| {
+        format!(
+            "{} cannot move, for lack of a leader; the first is {}. Start one of its brokers \
+             ({}), elect another replica with 'kafka-leader-election --election-type unclean', \
+             or delete the topic.",
+            count(leaderless.len(), "partition"),
+            first.partition,
+            list(&first.from)
+        )
+    });
+    let hidden = hidden.first().map(|first| {
+        format!(
+            "The plan leaves out {} that you may not describe, or that someone has just deleted; \
+             the first is {first}.",
+            count(hidden.len(), "topic")
+        )
+    });
+    leaderless.into_iter().chain(hidden).reduce(|first, second| format!("{first}\n{second}"))
 }
 
 /// What each broker holds before and after the moves, and how much is to be copied.
@@ -25,6 +49,7 @@ pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
     let layout = &survey.layout;
     let (mut before, mut after) = (layout.replicas.clone(), layout.replicas.clone());
     before.extend(survey.running.iter().map(|it| (it.partition.clone(), it.from.clone())));
+    before.extend(moves.iter().map(|it| (it.partition.clone(), it.from.clone())));
     after.extend(moves.iter().map(|it| (it.partition.clone(), it.to.clone())));
     let replicas = [&before, &after].map(|all| plan::count(all.values().flatten()));
     let leaders =

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -38,6 +38,14 @@ pub struct Throttle<'a> {
     brokers: BTreeSet<i32>,
 }
 
+#[derive(Default)]
+struct ThrottledTopics {
+    /// Those that list single replicas, as a reassignment does.
+    listed: Vec<String>,
+    /// One of those that throttle all replicas with `*`. The brokers' rates are then an operator's.
+    permanent: Option<String>,
+}
+
 impl Throttle<'_> {
     /// Sets nothing yet.
     pub fn new(admin: &Admin, rate: Option<i64>) -> Throttle<'_> {
@@ -48,6 +56,14 @@ impl Throttle<'_> {
     pub async fn apply(&mut self, moves: &[Reassignment]) -> Result<()> {
         let copying = || moves.iter().filter(|it| it.adding().next().is_some());
         let Some(rate) = self.rate.filter(|_| copying().next().is_some()) else { return Ok(()) };
+        if self.brokers.is_empty()
+            && let Some(topic) = self.throttled_topics().await?.permanent
+        {
+            bail!(
+                "Topic {topic} throttles all its replicas with '*', and --throttle would replace \
+                 the rates for that. Leave the option out, or delete the topic's throttle."
+            );
+        }
         for broker in self.admin.retry(|| self.admin.brokers()).await? {
             if self.brokers.insert(broker) {
                 let rates = RATES.map(|key| (key, Some(rate.to_string())));
@@ -70,43 +86,53 @@ impl Throttle<'_> {
     }
 
     /// Removes the throttles, also those that an interrupted run has left. Leaves them while
-    /// reassignments are in progress, and leaves topics alone that throttle all replicas with `*`.
+    /// reassignments are in progress, and leaves permanent ones alone.
     pub async fn remove(&self) -> Result<()> {
         if !self.admin.reassignments().await?.is_empty() {
             say("Other reassignments are in progress, so the throttles stay.\n");
             return Ok(());
         }
-        let names: Vec<String> =
-            self.admin.all_topics().await?.into_iter().map(|topic| topic.name).collect();
-        let mut throttled = Vec::new();
-        for names in names.chunks(TOPICS_PER_REQUEST) {
-            let topics = self.admin.topic_settings(names).await;
-            for (topic, settings) in topics.context("cannot check for throttles")? {
-                let mut lists =
-                    REPLICAS.iter().filter_map(|key| settings.get(*key)?.value.as_ref());
-                if lists.any(|list| list.contains(':')) {
-                    throttled.push(resource(
-                        TOPIC_RESOURCE,
-                        topic,
-                        REPLICAS.map(|key| (key, None)),
-                    ));
-                }
-            }
-        }
-        if throttled.is_empty() && self.brokers.is_empty() {
+        let ThrottledTopics { listed, permanent } = self.throttled_topics().await?;
+        if listed.is_empty() && self.brokers.is_empty() {
             return Ok(());
         }
         // The rates first: only the topics show a later run that there is something to remove.
-        for broker in self.admin.retry(|| self.admin.brokers()).await? {
-            let rates = RATES.map(|key| (key, None));
-            self.alter_broker(broker, rates).await.context("cannot remove the throttle")?;
+        if permanent.is_none() {
+            for broker in self.admin.retry(|| self.admin.brokers()).await? {
+                let rates = RATES.map(|key| (key, None));
+                self.alter_broker(broker, rates).await.context("cannot remove the throttle")?;
+            }
         }
-        for topics in throttled.chunks(TOPICS_PER_REQUEST) {
-            self.alter(None, topics.to_vec()).await.context("cannot remove the throttle")?;
+        for topics in listed.chunks(TOPICS_PER_REQUEST) {
+            let cleared = |topic: &String| {
+                resource(TOPIC_RESOURCE, topic.clone(), REPLICAS.map(|key| (key, None)))
+            };
+            let resources = topics.iter().map(cleared).collect();
+            self.alter(None, resources).await.context("cannot remove the throttle")?;
         }
-        let topics = report::count(throttled.len(), "topic");
-        say(&format!("Removed the throttles of the running brokers and of {topics}.\n"));
+        let brokers = if permanent.is_none() { "the running brokers and of " } else { "" };
+        let topics = report::count(listed.len(), "topic");
+        say(&format!("Removed the throttles of {brokers}{topics}.\n"));
         Ok(())
+    }
+
+    async fn throttled_topics(&self) -> Result<ThrottledTopics> {
+        let names: Vec<String> =
+            self.admin.all_topics().await?.into_iter().map(|topic| topic.name).collect();
+        let mut found = ThrottledTopics::default();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let topics = self.admin.topic_settings(names).await;
+            for (topic, settings) in topics.context("cannot check for throttles")? {
+                let lists = REPLICAS.map(|key| settings.get(key).and_then(|it| it.value.clone()));
+                let any_has = |mark: char| lists.iter().flatten().any(|list| list.contains(mark));
+                if any_has('*') {
+                    found.permanent = Some(topic);
+                } else if any_has(':') {
+                    found.listed.push(topic);
+                }
+            }
+        }
+        Ok(found)
     }
 
     async fn alter_broker(&self, broker: i32, settings: Settings) -> admin::Result<()> {

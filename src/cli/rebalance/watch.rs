@@ -10,7 +10,7 @@ use super::report::{bytes, bytes_to_copy, list};
 use crate::admin::offsets::topic_names;
 use crate::admin::replicas::{Reassignment, Sizes};
 use crate::admin::{Admin, RETRY_PAUSE, topics};
-use crate::cli::cluster::RetryNotice;
+use crate::cli::cluster::{RetryNotice, warn};
 use crate::cli::progress::Progress;
 use crate::cli::say;
 
@@ -18,6 +18,8 @@ use crate::cli::say;
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The pause between two lines of progress, if the output is not a terminal.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
+/// How long nothing may be copied before the user gets a hint.
+const STALL_MAX: Duration = Duration::from_secs(30);
 /// How long a broker's metadata may lag behind the controller's.
 const METADATA_LAG_MAX: Duration = Duration::from_secs(30);
 
@@ -31,7 +33,7 @@ pub struct Watch<'a> {
     queued: Amount,
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, PartialEq)]
 struct Amount {
     partitions: i64,
     bytes: i64,
@@ -69,6 +71,7 @@ impl<'a> Watch<'a> {
     pub async fn wait(&mut self, batch: &[Reassignment]) -> Result<()> {
         self.queued = self.queued.minus(Amount::of(batch, self.sizes));
         let (mut pause, mut notice) = (RETRY_PAUSE, RetryNotice::default());
+        let (mut last_change, mut last_done) = (Some(Instant::now()), Amount::default());
         loop {
             let running: BTreeSet<TopicPartition> =
                 self.admin.reassignments().await?.into_iter().map(|it| it.partition).collect();
@@ -83,6 +86,11 @@ impl<'a> Watch<'a> {
             done = done.minus(Amount::of(moving.iter().copied(), self.sizes));
             done.bytes += self.copied(&moving, &mut notice).await;
             self.show(done);
+            if std::mem::replace(&mut last_done, done) != done {
+                last_change = Some(Instant::now());
+            } else if last_change.take_if(|at| at.elapsed() > STALL_MAX).is_some() {
+                warn("No progress for 30 s. If there is a throttle, run again with a higher one.");
+            }
             tokio::time::sleep(pause).await;
             pause = POLL_PAUSE_MAX.min(pause * 2);
         }
