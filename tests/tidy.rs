@@ -811,7 +811,7 @@ fn a_function_that_only_tests_call_is_found() {
 #[test]
 fn readme_holds_what_it_says() {
     let exists = |path: &str| root().join(path).exists();
-    assert_tidy(&each(&["README.md"], |path, text| match path {
+    assert_tidy(&each(&["README.md", "TRACES.md"], |path, text| match path {
         "README.md" => check_readme(text, exists),
         _ => check_paths(path, text, exists),
     }));
