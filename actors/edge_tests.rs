@@ -109,8 +109,8 @@ async fn a_controller_listener_tells_of_its_own_keys_and_of_no_private_one() {
     assert_eq!(answer.error_code, 0);
     let keys: Vec<i16> = answer.api_keys.iter().map(|key| key.api_key).collect();
     let served = [
-        17, 18, 19, 20, 29, 30, 31, 32, 33, 36, 37, 43, 44, 46, 49, 51, 55, 56, 57, 60, 62, 63,
-        64, 67, 105,
+        17, 18, 19, 20, 29, 30, 31, 32, 33, 36, 37, 43, 44, 45, 46, 49, 51, 55, 56, 57, 60, 62,
+        63, 64, 67, 80, 81, 105,
     ];
     assert_eq!(keys, served);
 }

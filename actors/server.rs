@@ -171,7 +171,7 @@ async fn waiting_for(host: &Host) -> Option<String> {
                  this broker"
             ),
             _ => format!(
-                "controller {leader} to admit this broker. After a restart, it first waits up to \
+                "controller {leader} to admit this broker. After a power cut, it may wait up to \
                  'broker.session.timeout.ms' for the other brokers"
             ),
         });

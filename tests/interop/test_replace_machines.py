@@ -13,7 +13,7 @@ import load
 import pytest
 import servers
 from confluent_kafka import Producer
-from confluent_kafka.admin import ConfigResource, NewTopic
+from confluent_kafka.admin import ConfigResource
 from test_cluster_guide import Ports, blocks
 from test_rehearsal import Shell
 from workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
@@ -63,10 +63,10 @@ def test_all_machines_are_replaced_under_load(timeouts, source, unique, tmp_path
                 harness.tool("ClusterTool", "unregister", "--bootstrap-server", cluster.bootstrap,
                              "--id", old)
                 workload.wait_progress()
-            assert sorted(cluster.voters()) == [4, 5, 6]
-            # What the new machines have on their disks is enough.
-            cluster.kill()
-            cluster.start()
+        # What the new machines have on their disks is enough.
+        cluster.kill()
+        cluster.start().wait_in_sync()
+        assert sorted(cluster.voters()) == [4, 5, 6]
         settings = tmp_path / "source.properties"
         settings.write_text(f"bootstrap.servers={source.bootstrap}\n")
         verified = cluster.mirrors().must("--verify", "--mirror", workload.name,
@@ -81,7 +81,7 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
         for node, rack in zip(nodes.values(), "aabb", strict=True):
             node.settings["broker.rack"] = rack
         cluster.nodes = {at: nodes[at] for at in (1, 2)}
-        harness.create_topic(cluster.start(), "orders", 8, 2)
+        harness.create_topic(cluster.start(), "orders", 8)
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "batch.size": 20_000})
         for index in range(800):
             producer.produce("orders", os.urandom(10_000), partition=index % 8)
@@ -129,8 +129,7 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
         assert "Nothing has to move." in rebalance(cluster, "--dry-run")
 
         # The broker that is to receive the replicas of broker 3 dies, with a topic of its own.
-        admin = harness.admin(cluster.bootstrap)
-        admin.create_topics([NewTopic("alone", 1, replica_assignment=[[4]])])["alone"].result()
+        harness.create_topic(cluster, "alone", 1, [[4]])
         interrupt_slow_rebalance("third", "--drain", "3")
         cluster.kill(4)
         harness.eventually(lambda: all(4 not in servers.metadata(cluster.address(node)).brokers
@@ -156,7 +155,8 @@ def test_commands_of_the_guide_replace_a_machine_and_a_disk(tmp_path):
         for block in commands:
             output = shell.run(block, 120)
             assert "command failed" not in output, output
-        status = shell.run("kafka-metadata-quorum.sh --bootstrap-server $cluster describe --status")
+        status = shell.run("kafka-metadata-quorum.sh --bootstrap-server $cluster "
+                           "describe --status")
         voters = re.search(r"CurrentVoters:.*", status)[0]
         assert sorted(re.findall(r'"id": (\d)', voters)) == ["2", "3", "4"], status
         address = ports.replace("127.0.0.1:9195")
