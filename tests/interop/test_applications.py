@@ -116,7 +116,7 @@ class Connect:
 
 
 @pytest.mark.long
-def test_connect_copies_a_file_and_goes_on_after_a_restart(cluster, tmp_path):
+def test_connect_copies_a_file_and_resumes_after_a_restart(cluster, tmp_path):
     source, sink = tmp_path / "source.txt", tmp_path / "sink.txt"
     written = []
 

@@ -175,7 +175,7 @@ def clusters(source, single):
 
 
 @pytest.mark.parametrize("name", cases())
-def test_a_bad_batch_gets_kafkas_code(clusters, unique, name):
+def test_invalid_batch_gets_kafkas_error_code(clusters, unique, name):
     topic = unique("bad")
     for cluster in clusters:
         admin = harness.admin(cluster.bootstrap)
@@ -207,7 +207,7 @@ def answered(cluster, key, version):
 NAMED = {76, 77, 78, 79, 88, 89}
 
 
-def test_keys_and_versions_that_are_not_served(clusters):
+def test_unsupported_api_keys_and_versions_are_handled_as_in_kafka(clusters):
     """They are treated as Kafka treats keys and versions that it does not serve."""
     kafka, ours = clusters
     served = {}

@@ -47,7 +47,7 @@ def topic(sut):
         return name, wire.topic_id(connection, name), leader, address
 
 
-def test_requests_of_brokers_are_neither_listed_nor_served(topic):
+def test_inter_broker_apis_are_neither_listed_nor_served_to_clients(topic):
     name, identity, _, address = topic
     bump = identity.bytes + wire.compact_array([struct.pack(">ii", 0, 999_999) + wire.TAGS])
     asked = {
@@ -64,7 +64,7 @@ def test_requests_of_brokers_are_neither_listed_nor_served(topic):
             connection.ask(key, 0, body)
 
 
-def test_a_client_does_not_pass_for_a_follower(topic):
+def test_client_cannot_impersonate_a_follower(topic):
     """It can neither push the real follower out of the ISR nor acknowledge a write for it."""
     name, identity, leader, address = topic
     with wire.Connection(address) as connection:

@@ -75,7 +75,7 @@ def test_with_a_token_every_api_route_needs_it(guarded):
     harness.eventually(lambda: all(request(guarded, path)[0] == 200 for path in PAGES))
 
 
-def test_kafka_apis_neither_show_nor_change_the_settings(guarded):
+def test_kafka_apis_neither_show_nor_change_chaos_settings(guarded):
     client = harness.admin(guarded.bootstrap)
     (described,) = client.describe_configs([ConfigResource("broker", "1")]).values()
     assert "node.id" in described.result(20)

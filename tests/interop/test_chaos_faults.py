@@ -74,7 +74,7 @@ def test_a_one_way_cut_between_processes_loses_responses():
             eventually(lambda: len(isr_at(cluster, controller, topic)) == 2)
 
 
-def test_faults_of_clients_hit_open_connections_and_outlive_a_restart(cluster, unique):
+def test_client_faults_hit_open_connections_and_survive_a_restart(cluster, unique):
     writer = Writer(cluster, create_topic(cluster, unique("t"), 1, [[1]]), enable_idempotence=True)
     assert writer.send().outcome() == 0
     faults = [("cut", {}), ("slow", {"delay_ms": HOUR_MS}), ("cut", {"reset": True})]
@@ -118,7 +118,7 @@ def test_links_that_do_not_exist_are_refused(cluster):
 
 
 @pytest.mark.parametrize("fault", ["full", "failing", "slow"])
-def test_writes_wait_for_a_bad_disk_and_resume_by_themselves(cluster, unique, fault):
+def test_writes_block_on_a_faulty_disk_and_resume_automatically(cluster, unique, fault):
     writer = Writer(cluster, create_topic(cluster, unique("t"), 1, [[3]]), enable_idempotence=True)
     assert writer.send().outcome() == 0
     delay_ms = HOUR_MS if fault == "slow" else None
@@ -129,7 +129,7 @@ def test_writes_wait_for_a_bad_disk_and_resume_by_themselves(cluster, unique, fa
 
 
 @pytest.mark.parametrize("command", ["crash", "stop"])
-def test_a_node_ends_while_its_disk_hangs(cluster, unique, command):
+def test_node_can_stop_while_its_disk_hangs(cluster, unique, command):
     writer = Writer(cluster, create_topic(cluster, unique("t"), 1, [[3]]), enable_idempotence=True)
     assert writer.send().outcome() == 0
     cluster.chaos("disk", node=3, fault="slow", delay_ms=HOUR_MS)
@@ -163,7 +163,7 @@ def test_removing_a_rule_releases_the_request_that_it_delays(cluster, unique):
     assert writer.outcome() == 1
 
 
-def test_clients_report_injected_errors_and_replication_goes_on(cluster, unique):
+def test_clients_report_injected_errors_and_replication_continues(cluster, unique):
     topic, denied = unique("t"), unique("denied")
     error, code = {"error": "TOPIC_AUTHORIZATION_FAILED"}, KafkaError.TOPIC_AUTHORIZATION_FAILED
     admin = harness.admin(cluster.bootstrap)

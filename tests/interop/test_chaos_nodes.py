@@ -75,7 +75,7 @@ def test_a_frozen_controller_is_replaced_and_responds_only_after_the_thaw(cluste
         assert connection.receive(4)
 
 
-def test_a_coordinator_is_the_node_that_clients_find(cluster):
+def test_coordinator_target_resolves_to_the_node_that_clients_find(cluster):
     client = harness.admin(cluster.bootstrap)
     for group, described in client.describe_consumer_groups(["a", "b", "c:d"]).items():
         assert described.result(30).coordinator.id == resolve(cluster, f"coordinator:{group}")
@@ -133,7 +133,7 @@ def test_a_shutdown_includes_a_node_that_is_restarting(restarting):
     assert has_stopped_cleanly(restarting, 3)
 
 
-def test_undo_leaves_no_leader_to_move_under_the_next_test():
+def test_undo_leaves_no_pending_leader_change():
     overrides = {"leader.imbalance.check.interval.seconds": 3600}
     with harness.Heliograph(nodes=3, overrides=overrides) as cluster:
         harness.create_topic(cluster, "orders", 1, replicas=[[1, 2, 3]])
@@ -156,7 +156,7 @@ def test_killing_an_actor_of_a_stopped_node_names_the_reason(cluster):
     ("start", 2, "failed: nothing to start: node 2 is running"),
     ("thaw", "all", "no-match: nothing to thaw"),
 ])
-def test_a_command_that_hits_nothing_is_an_error(shared, command, node, message):
+def test_command_without_a_matching_target_is_an_error(shared, command, node, message):
     with pytest.raises(harness.ChaosError, match=message):
         shared.chaos(command, node=node)
 

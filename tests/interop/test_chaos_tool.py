@@ -147,7 +147,7 @@ def test_several_processes_act_as_one_cluster():
         assert states(cluster) == ["running"] * 3 and chaos(cluster, "rules") == []
 
 
-def test_commands_of_the_readme_and_the_guide(tmp_path):
+def test_commands_in_the_readme_and_the_guide_work(tmp_path):
     """As written, except for the ports and the length of the run."""
     readme = (harness.ROOT / "README.md").read_text().split("\n## Break it\n")[1].split("\n## ")[0]
     text = readme.replace("60s", "1s") + servers.run("guide", "chaos").stdout
@@ -166,7 +166,7 @@ def test_commands_of_the_readme_and_the_guide(tmp_path):
 @pytest.mark.timeout(2 * LONG_RUN_S + 600)
 @pytest.mark.promise_acknowledged_is_kept
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_random_faults_over_three_processes_with_a_mirror(source, unique):
+def test_random_faults_over_three_processes_with_a_mirror_lose_nothing(source, unique):
     partitions = 3
     topic = harness.create_topic(source, unique("mirrored"), partitions)
     with servers.Cluster(overrides=servers.CHAOS) as cluster:

@@ -138,7 +138,7 @@ def quick(sut):
         yield cluster
 
 
-def test_old_records_go_and_new_ones_stay(quick, unique):
+def test_retention_deletes_old_records_and_keeps_new_ones(quick, unique):
     by_age = create(quick, unique("age"), partitions=1, **{"retention.ms": "1000"})
     by_size = create(quick, unique("size"), partitions=1,
                      **{"retention.bytes": "1500000", "segment.bytes": "1048576"})
@@ -205,7 +205,7 @@ def wait_compacted(cluster, topic, expected):
 
 @pytest.mark.promise_acknowledged_is_kept
 @pytest.mark.long
-def test_compaction_leaves_what_a_real_kafka_leaves(quick, unique):
+def test_compaction_keeps_the_same_records_as_kafka(quick, unique):
     """The same records, twice: only the latest of each key stay, at their offsets."""
     topic = unique("compacted")
     with harness.Kafka(nodes=1, overrides=QUICK) as kafka:
@@ -226,7 +226,7 @@ def test_compaction_leaves_what_a_real_kafka_leaves(quick, unique):
             assert sum("| offset: " in line for line in lines) < 200, "1,000 and more were written"
 
 
-def test_tombstones_go_after_their_time(quick, unique):
+def test_tombstones_are_removed_after_delete_retention(quick, unique):
     topic = create(quick, unique("forgotten"), partitions=1, **COMPACTED,
                    **{"delete.retention.ms": "0"})
     client = Producer({"bootstrap.servers": quick.bootstrap, "log_level": 0})
@@ -244,7 +244,7 @@ def test_tombstones_go_after_their_time(quick, unique):
 
 @pytest.mark.mirroring
 @pytest.mark.promise_acknowledged_is_kept
-def test_internal_topics_shrink_and_nothing_is_forgotten(source, unique):
+def test_internal_topics_are_compacted_without_losing_state(source, unique):
     """Offsets of many groups, and the states of many mirror partitions: after a restart, one topic
     is still failed over, and the others are mirrored."""
     settings = {**QUICK, "offsets.topic.num.partitions": 2, "mirror.topic.num.partitions": 2}
@@ -330,7 +330,7 @@ def transact(kafka, keyed, topic):
 @pytest.mark.mirroring
 @pytest.mark.promise_stop_never_needs_the_source
 @pytest.mark.long
-def test_a_mirror_keeps_what_its_source_keeps(unique):
+def test_mirror_retention_follows_the_source(unique):
     with harness.Kafka(nodes=1, overrides=QUICK) as source, \
             harness.Heliograph(nodes=3, overrides=QUICK) as destination:
         compacted = create(source, "compacted", partitions=1, **COMPACTED)
@@ -392,7 +392,7 @@ def fail_back(old, new, topic, start=0):
 
 @pytest.mark.mirroring
 @pytest.mark.promise_acknowledged_is_kept
-def test_a_failback_below_what_compaction_read_copies_everything(two, unique):
+def test_failback_below_the_compaction_point_copies_everything_again(two, unique):
     """The old primary has lost the older record of a key to a newer one that is cut now."""
     old, new = two
     topic = create(old, unique("orders"), partitions=1, **COMPACTED)

@@ -72,7 +72,7 @@ def test_produced_records_are_read_back(sut, unique, compression, idempotent):
 
 
 @pytest.mark.parametrize("acks", ["0", "1"])
-def test_weaker_acks(sut, unique, acks):
+def test_records_produced_with_weaker_acks_are_consumed(sut, unique, acks):
     topic = create(sut, unique("acks"), partitions=1)
     # Without acks, the client would not notice that a new topic has no leader yet.
     produce(sut, topic, 1, prefix="first-", acks="1")
@@ -122,7 +122,7 @@ def test_a_group_rebalances_and_resumes_from_its_commit(sut, unique, strategy):
     later.close()
 
 
-def test_static_members_and_a_dead_member(sut, unique):
+def test_static_member_is_described_with_its_instance_id(sut, unique):
     topic, group = create(sut, unique("static"), partitions=2), unique("group")
     short = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
     first = consumer(sut, group, **{"group.instance.id": "one", **short})
@@ -159,7 +159,7 @@ def test_groups_are_listed_and_their_offsets_altered(sut, unique):
     again.close()
 
 
-def test_offsets_by_time_and_watermarks(sut, unique):
+def test_offsets_are_listed_by_timestamp_and_watermark(sut, unique):
     topic = create(sut, unique("times"), partitions=1)
     client = producer(sut)
     for i in range(100):
@@ -180,7 +180,7 @@ def test_offsets_by_time_and_watermarks(sut, unique):
 
 
 @pytest.mark.quick
-def test_admin_calls(sut, unique):
+def test_admin_client_calls_succeed(sut, unique):
     admin = harness.admin(sut.bootstrap)
     topic = create(sut, unique("admin"), partitions=2, **{"max.message.bytes": "123456"})
     admin.create_partitions([NewPartitions(topic, 4)])[topic].result(10)
@@ -207,7 +207,7 @@ ACTUAL_BEHAVIOUR = {"compression.gzip.level": "-1", "remote.storage.enable": "fa
 
 
 @pytest.mark.quick
-def test_settings_that_nothing_acts_on_are_refused(sut, unique):
+def test_settings_without_effect_are_refused(sut, unique):
     """They would silently have no effect, so neither new nor existing topics accept them."""
     if sut.name == "kafka":
         pytest.skip("Kafka acts on them")
@@ -227,7 +227,7 @@ def test_settings_that_nothing_acts_on_are_refused(sut, unique):
             assert f"'{key}' is not built yet" in error.str(), error
 
 
-def test_bad_writes_get_kafkas_codes(sut, unique):
+def test_invalid_writes_get_kafkas_error_codes(sut, unique):
     topic = create(sut, unique("small"), partitions=1, **{"max.message.bytes": "2000"})
     errors = []
     client = producer(sut, **{"message.max.bytes": 1_000_000})

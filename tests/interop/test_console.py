@@ -275,7 +275,7 @@ def test_refresh_keeps_input_focus_and_selection_and_stops_in_a_hidden_tab(clust
         page.evaluate(set_hidden, False)
 
 
-def test_wrong_token_is_refused_and_the_right_one_leaves_the_address(page):
+def test_wrong_token_is_refused_and_a_valid_one_is_removed_from_the_url(page):
     page.expected_errors += ["401"]
     settings = {"console.token": TOKEN}
     with harness.Heliograph(nodes=1, overrides=settings) as guarded, closing(page):

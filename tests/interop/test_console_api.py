@@ -91,7 +91,7 @@ def write(cluster, topic, values, partition=0, settings=None, **record):
     assert producer.flush(30) == 0 and not failures
 
 
-def test_dev_names_its_console_which_cannot_be_framed(cluster, console):
+def test_dev_prints_the_console_url_and_the_page_cannot_be_framed(cluster, console):
     assert cluster.ready["console"] == f"{cluster.http}/"
     eventually(lambda: f"Console: {cluster.http}/\n" in cluster.process.log.read_text())
     page = console.request("/")[1]
@@ -119,7 +119,7 @@ def test_another_web_page_can_neither_read_nor_fail_over(console):
     ("topic?name=none", 404), ("records?topic=orders&partition=3", 404), ("group?name=..", 404),
     ("mirror?name=none", 404), ("nothing", 404), ("topics?limit=1001", 400),
     ("records?topic=orders&limit=101", 400), ("actors?offset=-1", 400), ("records", 400)])
-def test_bad_requests_get_a_sentence(console, route, status):
+def test_bad_requests_get_an_error_message(console, route, status):
     found, text, _ = console.request(f"/api/{route}")
     assert found == status and json.loads(text)["message"]
 
@@ -300,7 +300,7 @@ def test_a_server_has_no_console_without_its_token():
 
 
 @pytest.mark.long
-def test_rights_that_a_broker_lacks_in_other_processes_are_a_stated_problem():
+def test_missing_broker_rights_in_other_processes_are_reported():
     authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
     overrides = {"console.token": TOKEN, "allow.everyone.if.no.acl.found": "true",
                  "authorizer.class.name": authorizer}
@@ -318,7 +318,7 @@ def test_rights_that_a_broker_lacks_in_other_processes_are_a_stated_problem():
         assert "node 2" in problem
 
 
-def test_other_processes_are_read_and_may_be_silent(processes):
+def test_other_processes_are_queried_and_may_be_unresponsive(processes):
     console = Console(f"http://{processes.nodes[1].http}", TOKEN)
     write(processes, "orders", [b"elsewhere"], partition=1)
     assert [node["local"] for node in console.get("cluster")["nodes"]] == [True, False]

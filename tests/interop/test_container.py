@@ -79,7 +79,7 @@ def test_image_is_under_50_mb(image):
     assert image.archive.stat().st_size < 50_000_000
 
 
-def test_without_variables_it_serves_as_an_ordinary_user_and_keeps_its_data(engine):
+def test_default_container_runs_as_non_root_and_keeps_its_data(engine):
     volumes = {DATA: engine.volume("data", DATA)}
     first = engine.run("first", volumes=volumes, ports={9092: 9092}).wait_healthy()
     status = Path(f"/proc/{first.pid}/status").read_text()
@@ -149,7 +149,7 @@ def test_kafkas_start_script_takes_a_file_and_overrides(engine):
     use(at(9092))
 
 
-def test_data_goes_to_a_volume_at_the_path_of_another_image(engine):
+def test_data_is_stored_in_a_volume_at_the_path_of_another_image(engine):
     volume = engine.volume("data", "/bitnami/kafka")
     engine.run("kafka", volumes={"/bitnami/kafka": volume}).wait_healthy()
     assert (volume / "data" / "meta.properties").exists()
@@ -207,7 +207,7 @@ def test_scram_user_from_testcontainers_is_refused(engine):
     assert kafka.wait() == 1 and "kafka-configs" in kafka.logs()
 
 
-def test_tls_from_the_secrets_directory_and_a_mounted_file(engine, tmp_path):
+def test_tls_works_from_the_secrets_directory_and_a_mounted_file(engine, tmp_path):
     secrets, config = engine.volume("secrets", SECRETS), tmp_path / "config"
     issuer = Issuer(secrets)
     (secrets / "store").write_text(f"{STORE_PASSWORD}\n")
@@ -236,7 +236,7 @@ def test_tls_from_the_secrets_directory_and_a_mounted_file(engine, tmp_path):
     assert read(at(9094), "orders", 5, **client) == written
 
 
-def test_it_mirrors_a_kafka_over_tls_with_the_systems_authorities(engine, tmp_path):
+def test_container_mirrors_kafka_over_tls_with_the_system_truststore(engine, tmp_path):
     issuer, host = Issuer(tmp_path), namespaces.CLIENT_HOST
     source = harness.Kafka(host=host)
     listeners = f"PLAINTEXT://{source.bootstrap},SSL://{host}:9093"
@@ -263,7 +263,7 @@ def test_it_mirrors_a_kafka_over_tls_with_the_systems_authorities(engine, tmp_pa
         standby.output(*mirrors, "--verify", "--complete", "--mirror-config", "/tmp/source")
 
 
-def test_compose_file_of_one_node(engine):
+def test_single_node_compose_file_works(engine):
     engine.compose_up(SCRIPTS / "one-node.yaml")["kafka"].wait_healthy()
     use(at(9092))
     client = engine.run("client", command=["kafka-topics", "--bootstrap-server", "kafka:19092",
@@ -274,7 +274,7 @@ def test_compose_file_of_one_node(engine):
         console(9404, "wrong")
 
 
-def test_compose_file_of_three_nodes_survives_one_and_is_unhealthy_without_two(engine):
+def test_three_node_compose_survives_one_failure_and_is_unhealthy_after_two(engine):
     nodes = [node.wait_healthy()
              for node in engine.compose_up(SCRIPTS / "three-nodes.yaml").values()]
     cluster = at(9092, 9093, 9094)

@@ -137,7 +137,7 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
 
 
-def test_drain_waits_for_members_here_that_block_the_copy(source, destination, unique, tmp_path):
+def test_drain_waits_for_members_that_block_the_offset_sync(source, destination, unique, tmp_path):
     mirrored = Mirrored(source, destination, unique("moved"))
     topic, manual = mirrored.topic, {"enable.auto.commit": False}
     with member(destination, topic, **manual) as here:
@@ -189,7 +189,7 @@ def test_stop_reports_misspelt_names_and_repetition(source, destination, unique)
     assert f"These topics were stopped already: {topic}" in mirrored.json("--stop")["notes"]
 
 
-def test_without_the_source_a_drain_times_out_and_loss_is_a_minimum(destination, unique):
+def test_drain_without_the_source_times_out_and_loss_is_a_lower_bound(destination, unique):
     began = time.time()
     with harness.Heliograph(nodes=1) as source:
         mirrored = Mirrored(source, destination, unique("lost"))

@@ -33,7 +33,7 @@ def number(text, before):
     return int(re.search(rf"{before}\s+([\d,]+)", text).group(1).replace(",", ""))
 
 
-def test_an_own_primary_crashes_on_a_terminal_of_80_columns(tmp_path):
+def test_demo_with_its_own_primary_reports_the_loss_within_80_columns(tmp_path):
     """The report separates records missing at the loss of the source from those written later."""
     ours, theirs = pty.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
@@ -60,14 +60,14 @@ def test_an_own_primary_crashes_on_a_terminal_of_80_columns(tmp_path):
     assert re.search(found, " ".join(text.replace("│", " ").split())), text
 
 
-def test_the_link_to_a_real_kafka_is_cut(tmp_path, source):
+def test_demo_with_a_real_kafka_cuts_the_link_to_it(tmp_path, source):
     assert "The link to the source is cut" in demo(tmp_path, "--source", source.bootstrap)
     assert source.alive()
     topics = harness.admin(source.bootstrap).list_topics(timeout=5).topics
     assert not [name for name in topics if name.startswith("heliograph-demo-")], topics
 
 
-def test_a_source_that_is_not_there(tmp_path):
+def test_demo_with_an_unreachable_source_fails_and_leaves_no_files(tmp_path):
     """Repeated, to catch a node that still writes while the folder is removed."""
     port = harness.free_ports(1)[0]
     command = [str(harness.heliograph_binary()), "demo", "--source", f"127.0.0.1:{port}"]
@@ -82,7 +82,7 @@ def test_a_source_that_is_not_there(tmp_path):
 
 
 @pytest.mark.parametrize("after_s", [0.2, 3])
-def test_it_is_interrupted(tmp_path, after_s):
+def test_interrupted_demo_fails_and_leaves_no_files(tmp_path, after_s):
     command = [str(harness.heliograph_binary()), "demo"]
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     with subprocess.Popen(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE,

@@ -34,7 +34,7 @@ def assert_one_sentence(done, *words):
         assert word in lines[0], lines[0]
 
 
-def test_ready_file_and_ctrl_c(tmp_path):
+def test_ready_file_describes_the_cluster_and_ctrl_c_exits_cleanly(tmp_path):
     with harness.Heliograph(nodes=3) as cluster:
         ready = cluster.ready
         assert set(ready) >= {"bootstrap", "cluster_id", "nodes", "ready_ms"}
@@ -47,7 +47,7 @@ def test_ready_file_and_ctrl_c(tmp_path):
 
 
 @pytest.mark.parametrize("ending", ["Ctrl-C", "the terminal closes"])
-def test_a_temporary_folder_goes_with_it(ending, tmp_path):
+def test_temporary_directory_is_deleted_on_exit(ending, tmp_path):
     ready = tmp_path / "ready.json"
     log = tmp_path / "log"
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
@@ -62,7 +62,7 @@ def test_a_temporary_folder_goes_with_it(ending, tmp_path):
     assert set(os.listdir(tmp_path)) <= {"ready.json", "log"}
 
 
-def test_a_port_in_use(tmp_path):
+def test_port_in_use_fails_the_start(tmp_path):
     with socket.socket() as holder:
         holder.bind(("127.0.0.1", harness.free_ports(1)[0]))
         holder.listen()
@@ -71,14 +71,14 @@ def test_a_port_in_use(tmp_path):
         assert_one_sentence(done, str(port))
 
 
-def test_a_locked_folder():
+def test_locked_directory_fails_the_start():
     with harness.Heliograph(nodes=1) as cluster:
         done = dev("--nodes", "1", "--port", "0", "--dir", cluster.folder / "data")
         assert_one_sentence(done, f"{cluster.folder / 'data'}", "is locked by another process",
                             "stop that one or use another folder")
 
 
-def test_a_corrupt_store():
+def test_corrupt_metadata_store_fails_the_start_with_advice():
     with harness.Heliograph(nodes=1) as cluster:
         cluster.kill()
         stores = [path for path in cluster.folder.rglob("*") if path.is_file()
@@ -95,20 +95,20 @@ def test_a_corrupt_store():
 @pytest.mark.parametrize("override", ["no.such.setting=1", "log.segment.bytes=many",
                                       "listeners=SASL_SSL://127.0.0.1:0", "nonsense",
                                       "authorizer.class.name=a.B"])
-def test_a_setting_that_cannot_be_kept(override):
+def test_invalid_override_fails_the_start(override):
     done = dev("--nodes", "1", "--port", "0", "--override", override)
     assert_one_sentence(done, override.split("=")[0])
 
 
 @pytest.mark.parametrize("override", ["default.replication.factor=5",
                                       "offsets.topic.replication.factor=4"])
-def test_more_replicas_than_nodes(override):
+def test_more_replicas_than_nodes_fails_the_start(override):
     key, value = override.split("=")
     done = dev("--nodes", "3", "--port", "0", "--override", override)
     assert_one_sentence(done, key, f"is {value}", "3 node(s)")
 
 
-def test_a_nodes_folder_was_taken_away(tmp_path):
+def test_missing_node_directory_fails_the_start(tmp_path):
     for node in (1, 3):
         (tmp_path / f"node-{node}").mkdir()
     done = dev("--nodes", "3", "--port", "0", "--dir", tmp_path)
@@ -116,14 +116,14 @@ def test_a_nodes_folder_was_taken_away(tmp_path):
 
 
 @pytest.mark.parametrize("links", ["local", "tcp"])
-def test_both_kinds_of_link_serve(links, unique):
+def test_cluster_serves_over_local_and_tcp_links(links, unique):
     from test_confluent import create, produce
     with harness.Heliograph(nodes=3, links=links) as cluster:
         topic = create(cluster, unique("linked"))
         assert len(produce(cluster, topic, 200)) == 200
 
 
-def test_it_mirrors_at_once(source, unique):
+def test_mirror_from_starts_mirroring_at_startup(source, unique):
     from test_mirror import create_topic, produce, wait_equal
     topic = create_topic(source, unique("at-once"), 2)
     produce(source, topic, 50)
@@ -132,7 +132,7 @@ def test_it_mirrors_at_once(source, unique):
         wait_equal(source, cluster, topic, 2)
 
 
-def test_a_restart_leaves_a_failover_alone_and_needs_no_source(unique):
+def test_restart_keeps_a_failover_and_needs_no_source(unique):
     from test_mirror import create_topic, produce, wait_equal
     with harness.Kafka(nodes=1) as source:
         over, going = (create_topic(source, unique(name), 1) for name in ("over", "going"))
@@ -159,7 +159,7 @@ def test_a_restart_leaves_a_failover_alone_and_needs_no_source(unique):
             assert cluster.alive()
 
 
-def test_a_deleted_mirror_does_not_start_over_local_records(unique):
+def test_deleted_mirror_is_not_restarted_on_top_of_local_records(unique):
     from test_mirror import create_topic, produce
     with harness.Heliograph(nodes=1) as source:
         topic = create_topic(source, unique("kept"), 1)
@@ -179,7 +179,7 @@ def test_a_deleted_mirror_does_not_start_over_local_records(unique):
             assert len(load.read_all(cluster.bootstrap, topic, 1)) == 71
 
 
-def test_a_source_that_does_not_answer_is_waited_for():
+def test_mirror_from_waits_for_an_unresponsive_source():
     port = harness.free_ports(1)[0]
     arguments = ["--mirror-from", f"127.0.0.1:{port}", "--topics", "late-.*"]
     with harness.Heliograph(nodes=1, arguments=arguments) as cluster:
@@ -196,7 +196,7 @@ def test_a_source_that_does_not_answer_is_waited_for():
         assert not (cluster.folder / "ready.json").exists(), "the cluster was never ready"
 
 
-def test_a_topic_that_the_source_lacks_is_waited_for(unique):
+def test_mirror_from_waits_for_a_topic_missing_at_the_source(unique):
     from test_mirror import create_topic
     here, later = unique("here"), unique("later")
     with harness.Heliograph(nodes=1) as source:
@@ -290,7 +290,7 @@ def running(tmp_path, *arguments, binary=None, environment=None):
         process.kill()
 
 
-def test_topics_exist_when_it_is_ready_and_survive_a_restart(tmp_path):
+def test_initial_topics_exist_when_ready_and_survive_a_restart(tmp_path):
     for orders in ("orders:6", "orders:2"):
         with running(tmp_path, "--port", 0, "--dir", tmp_path / "kept", "--topic", orders,
                      "--topic", "audit") as (ready, process):
@@ -301,7 +301,7 @@ def test_topics_exist_when_it_is_ready_and_survive_a_restart(tmp_path):
     assert_one_sentence(dev("--nodes", 1, "--port", 0, "--topic", "a/b"), "topic 'a/b'")
 
 
-def test_it_outlives_its_nodes_and_ends_cleanly_with_its_input(tmp_path):
+def test_process_outlives_its_nodes_and_exits_when_stdin_closes(tmp_path):
     kept = tmp_path / "kept"
     with running(tmp_path, "--nodes", 1, "--port", 0, "--dir", kept,
                  "--until-stdin-closes") as (ready, process):
@@ -325,7 +325,7 @@ def test_the_next_start_removes_the_directories_of_killed_runs_only(tmp_path):
         assert all(path.exists() for path in alive)
 
 
-def test_the_default_ports_are_kafkas(tmp_path):
+def test_default_ports_match_kafka(tmp_path):
     ports = (9092, 9093, 9094)
     for port in ports:
         with socket.socket() as probe:
@@ -341,7 +341,7 @@ def test_the_default_ports_are_kafkas(tmp_path):
         assert process.interrupt(10) == 0
 
 
-def test_the_table_and_the_commands_it_says_to_try(tmp_path):
+def test_banner_lists_the_nodes_and_its_suggested_commands_work(tmp_path):
     with running(tmp_path, "--port", "0") as (ready, process):
         harness.eventually(lambda: "Ctrl-C stops it." in process.tail(), 10, "the whole table")
         printed = process.log.read_text()
@@ -364,7 +364,7 @@ FAILPOINTS = os.environ.get("HELIOGRAPH_FAILPOINTS_BIN")
 
 
 @pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
-def test_a_second_ctrl_c_ends_it_at_once(tmp_path):
+def test_second_ctrl_c_exits_immediately(tmp_path):
     """The clean shutdown is held, so that the process would never end without a second signal."""
     held = {"FAILPOINTS": "dev-end-in-order=return(hold)"}
     with running(tmp_path, "--port", "0", binary=FAILPOINTS, environment=held) as (_, process):
@@ -380,7 +380,7 @@ def test_a_second_ctrl_c_ends_it_at_once(tmp_path):
 
 
 @pytest.mark.skipif(not FAILPOINTS, reason="HELIOGRAPH_FAILPOINTS_BIN is not set")
-def test_it_ends_when_the_log_writer_of_its_only_node_fails(tmp_path):
+def test_process_exits_when_the_log_writer_of_its_only_node_fails(tmp_path):
     broken = {"FAILPOINTS": "log-writer-1=panic"}
     with running(tmp_path, "--nodes", "1", "--port", "0", binary=FAILPOINTS,
                  environment=broken) as (_, process):

@@ -145,7 +145,7 @@ def test_records_keep_their_keys_headers_and_nulls_in_every_codec(tools, unique)
     assert "no partition 4" in tools.refusal("console-consumer", f"--topic {topic} --partition 4")
 
 
-def test_keys_go_to_the_partitions_that_murmur2_gives(tools, unique):
+def test_keys_are_partitioned_by_murmur2(tools, unique):
     ours, theirs = (tools.create(unique(name), 7) for name in ("hash-a", "hash-b"))
     keys = ["", *("é" * (number % 5) + str(number * 37) for number in range(60))]
     tools("console-producer", f"--topic {ours} {KEYS}", "".join(f"{key}:\n" for key in keys))
@@ -158,7 +158,7 @@ def test_keys_go_to_the_partitions_that_murmur2_gives(tools, unique):
     assert len(set(lines.splitlines())) == len(keys)
 
 
-def test_producer_splits_large_batches_and_fails_at_what_cannot_be_written(tools, unique):
+def test_producer_splits_large_batches_and_fails_on_unwritable_records(tools, unique):
     topic = tools.create(unique("small"), 1, "--config max.message.bytes=2000")
     write = f"--topic {topic}"
     tools("console-producer", write, numbers(1000))
@@ -346,7 +346,7 @@ def test_unsupported_options_are_refused_with_a_reason(heliograph, tool, options
     assert reason in Tools(heliograph).refusal(tool, options)
 
 
-def test_what_kafkas_tools_ignore_is_accepted(heliograph, unique):
+def test_options_that_kafkas_tools_ignore_are_accepted(heliograph, unique):
     tools, group = Tools(heliograph), unique("lenient")
     topic = tools.create(unique("lenient"), 1)
     written = tools.run("console-producer", f"--topic {topic} --property acks=1 "
@@ -427,7 +427,7 @@ def test_output_equals_that_of_kafkas_tools(request, cluster, unique, tmp_path):
 @pytest.mark.long
 @pytest.mark.parametrize("protocol, leader", [("classic", True), ("classic", False),
                                               ("consumer", True)])
-def test_consumer_shares_a_group_with_kafkas(heliograph, unique, tmp_path, protocol, leader):
+def test_consumer_shares_a_group_with_kafkas_tool(heliograph, unique, tmp_path, protocol, leader):
     share_a_topic(Tools(heliograph), Tools(heliograph, java=True), unique, tmp_path,
                   (protocol, protocol), leader)
 

@@ -23,7 +23,7 @@ COMMANDS = {
 
 
 @pytest.mark.parametrize("language", COMMANDS)
-def test_example(language, tmp_path):
+def test_example_passes(language, tmp_path):
     (tmp_path / "heliograph").symlink_to(harness.heliograph_binary().resolve())
     environment = {**package_sources.environment(), "PATH": f"{tmp_path}:{os.environ['PATH']}",
                    "CGO_ENABLED": "0", "GOPROXY": "off", "no_proxy": "127.0.0.1"}

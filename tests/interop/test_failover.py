@@ -75,7 +75,7 @@ def assert_failed_over(source, destination, topic, acknowledged, rows):
 @pytest.mark.quick
 @pytest.mark.promise_stop_never_needs_the_source
 @pytest.mark.promise_acknowledged_is_kept
-def test_failover_with_the_source_killed_under_load(pair):
+def test_failover_succeeds_with_the_source_killed_under_load(pair):
     source, destination = pair
     cli = destination.mirrors()
     topic = create_topic(source, "orders", PARTITIONS)
@@ -102,7 +102,7 @@ def test_failover_with_the_source_killed_under_load(pair):
 
 
 @pytest.mark.promise_stop_never_needs_the_source
-def test_stop_with_the_source_dead_and_the_destination_restarted(pair):
+def test_stop_completes_with_the_source_dead_and_the_destination_restarted(pair):
     """Regression test: the topic used to stay read-only until the source came back."""
     source, destination = pair
     cli = destination.mirrors()
@@ -129,7 +129,7 @@ def test_stop_with_the_source_dead_and_the_destination_restarted(pair):
 
 @pytest.mark.promise_stop_never_needs_the_source
 @pytest.mark.long
-def test_stop_of_empty_partitions(pair):
+def test_stop_makes_empty_partitions_writable(pair):
     source, destination = pair
     cli = destination.mirrors()
     topic = create_topic(source, "empty", PARTITIONS)
@@ -144,7 +144,7 @@ def test_stop_of_empty_partitions(pair):
 
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.long
-def test_destination_killed_again_and_again_while_mirroring(pair):
+def test_repeated_kills_of_the_destination_lose_no_record(pair):
     source, destination = pair
     cli = destination.mirrors()
     topic = create_topic(source, "orders", PARTITIONS, **{"segment.bytes": "1048576"})
@@ -165,7 +165,7 @@ def test_destination_killed_again_and_again_while_mirroring(pair):
 
 
 @pytest.mark.long
-def test_failed_retry(pair):
+def test_failed_partitions_resume_when_the_source_returns(pair):
     """FAILED 30 s after the source dies, and MIRRORING again by itself once it is back."""
     source, destination = pair
     cli = destination.mirrors()

@@ -73,14 +73,14 @@ def kill_partitions(cluster, topic, turn):
 @pytest.mark.promise_acknowledged_is_kept
 @pytest.mark.parametrize("links", ["local", "tcp"])
 @pytest.mark.long
-def test_a_node_crashed_and_started_again_50_times(links):
+def test_cluster_survives_50_node_crashes(links):
     run(links, crash_and_start)
 
 
 @pytest.mark.promise_acknowledged_is_kept
 @pytest.mark.parametrize("links", ["local", "tcp"])
 @pytest.mark.long
-def test_a_partition_actor_killed_50_times(links):
+def test_cluster_survives_50_kills_of_a_partition_actor(links):
     run(links, kill_partitions)
 
 
@@ -112,7 +112,7 @@ def test_an_idempotent_producer_outlives_the_leaders_of_a_failed_over_topic(sour
         load.assert_kept(acknowledged, local, topic)
 
 
-def test_a_node_that_was_away_sets_aside_what_was_deleted_meanwhile():
+def test_returning_node_marks_logs_of_deleted_topics_as_stray():
     with harness.Heliograph(nodes=len(NODES)) as cluster:
         gone, kept = (create_topic(cluster, name, PARTITIONS) for name in ("gone", "kept"))
         with load.Load(cluster.bootstrap, gone) as steady:

@@ -45,7 +45,7 @@ def both(cluster, *arguments):
     return ours.stdout
 
 
-def test_both_tools_agree(single):
+def test_output_matches_kafka_features(single):
     described = both(single, "describe")
     assert "SupportedMinVersion: 3.3-IV3 " in described
     assert re.search(r"heliograph.version\s.*FinalizedVersionLevel: 1\s", described)
@@ -59,7 +59,7 @@ def test_both_tools_agree(single):
     assert level(single) == "1"
 
 
-def test_the_first_version_of_the_request(single):
+def test_update_features_version_0_is_served(single):
     """Version 0 has no upgrade types, and its response a result for each feature."""
     def update(level, allow_downgrade):
         row = (wire.compact_string("mirror.version") + struct.pack(">h?", level, allow_downgrade)
@@ -81,7 +81,7 @@ def test_the_first_version_of_the_request(single):
     assert update(1, False) == done and level(single) == "1"
 
 
-def test_mirroring_is_off_until_it_is_enabled_again(single, source):
+def test_disabled_mirroring_stays_off_until_it_is_enabled_again(single, source):
     mirrors = single.mirrors()
     mirrors.create("blocking", source.bootstrap)
     refused = run(single, "downgrade", "--feature", "mirror.version=0")

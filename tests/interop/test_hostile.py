@@ -120,7 +120,7 @@ def test_announced_frames_cost_no_memory(single):
 
 
 @pytest.mark.parametrize("length", [-1, -2**31, 0, 1, 7, 2**31 - 1])
-def test_absurd_lengths(single, length):
+def test_broker_survives_absurd_frame_lengths(single, length):
     with wire.Connection(address(single)) as connection:
         connection.send_raw(struct.pack(">i", length) + b"\0" * 64)
         closed_or_quiet(connection.socket)
@@ -128,7 +128,7 @@ def test_absurd_lengths(single, length):
 
 
 @pytest.mark.quick
-def test_random_bytes(single):
+def test_broker_survives_random_bytes(single):
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
     chance = random.Random(seed)
@@ -146,7 +146,7 @@ def test_random_bytes(single):
     assert_serves(single)
 
 
-def test_cut_and_flipped_requests(single):
+def test_broker_survives_truncated_and_corrupted_requests(single):
     """Valid requests with flipped or missing bytes, so that lengths in the body are wrong."""
     seed = random.randrange(1 << 32)
     print(f"seed {seed}")
@@ -176,7 +176,7 @@ def test_cut_and_flipped_requests(single):
     assert_serves(single)
 
 
-def test_idle_session_with_500_partitions_answers_little(single, unique):
+def test_idle_fetch_session_with_500_partitions_gets_a_small_response(single, unique):
     admin = harness.admin(single.bootstrap)
     topic = unique("idle")
     admin.create_topics([NewTopic(topic, 500, 1)])[topic].result(60)
@@ -200,7 +200,7 @@ def test_idle_session_with_500_partitions_answers_little(single, unique):
         assert partitions == [] and size < 200, size
 
 
-def test_a_version_of_api_versions_that_nobody_serves(single):
+def test_unsupported_api_versions_request_gets_a_version_0_response(single):
     """The response is in version 0, so that the client learns the supported versions."""
     with wire.Connection(address(single)) as connection:
         connection.send_raw(connection.frame(wire.API_VERSIONS, 99, b""))
@@ -212,7 +212,7 @@ def test_a_version_of_api_versions_that_nobody_serves(single):
 
 
 @pytest.mark.mirroring  # a real Kafka repeats the answer
-def test_what_is_named_often_is_answered_once(single, busy_topic):
+def test_repeated_items_appear_once_in_the_response(single, busy_topic):
     resource = b"\2" + wire.compact_string(busy_topic) + b"\0" + wire.TAGS
     group = wire.compact_string("g") + b"\0" + wire.TAGS
     with wire.Connection(address(single)) as connection:
@@ -228,7 +228,7 @@ def test_what_is_named_often_is_answered_once(single, busy_topic):
         assert often == once
 
 
-def test_many_groups_with_short_names(single):
+def test_offset_fetch_for_many_short_group_names_is_served(single):
     """A valid request, although it takes much more memory than bytes."""
     groups = [wire.compact_string(f"{number:x}") + b"\0" + wire.TAGS for number in range(20_000)]
     with wire.Connection(address(single)) as connection:
@@ -240,7 +240,7 @@ def test_many_groups_with_short_names(single):
 
 
 @pytest.mark.mirroring  # it reads the log of Heliograph
-def test_a_clients_text_does_not_fill_the_log(single):
+def test_client_supplied_text_does_not_flood_the_log(single):
     log = single.process.log
     before = log.stat().st_size
     name = wire.compact_string("x\n" * 15_000)

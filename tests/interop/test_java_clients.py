@@ -8,13 +8,13 @@ pytestmark = pytest.mark.client_timing(
 
 
 @pytest.mark.quick
-def test_admin_client(sut, unique):
+def test_java_admin_client_works(sut, unique):
     lines = harness.java("AdminRound", sut.bootstrap, unique("admin"), sut.replication)
     assert lines.count("ok ") >= 25, lines
 
 
 @pytest.mark.quick
-def test_producer_and_consumer(sut, unique):
+def test_java_producer_and_consumer_work(sut, unique):
     lines = harness.java("ClientRound", sut.bootstrap, unique("round"), sut.replication)
     assert lines.count("ok ") == 10, lines
 

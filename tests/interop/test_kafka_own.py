@@ -26,11 +26,11 @@ ONE = ("pass", "a.Served", "one", "one [1] Isolated")
 CLASSIC = ("pass", "a.Served", "two", "two(String).groupProtocol=classic")
 
 
-def test_the_list_is_written_as_it_was_read():
+def test_expected_results_file_round_trips():
     assert kafka_own.Expected(LIST).text() == LIST
 
 
-def test_worse_results_fail():
+def test_regressions_fail_the_comparison():
     assert compare(ONE, CLASSIC) == ([], [])
     worst = ("fail", "a.Served", "one", "one [2] Isolated, another cluster")
     assert compare(ONE, worst, CLASSIC) == (["a.Served#one: because"], [])
@@ -39,7 +39,7 @@ def test_worse_results_fail():
     assert compare(CLASSIC) == (["a.Served#one: it did not run"], [])
 
 
-def test_either_result_is_right_where_chance_decides():
+def test_flaky_test_may_pass_or_fail():
     for outcome in ("pass", "fail"):
         luck = (outcome, "a.Served", "luck", "luck [1] Isolated")
         assert compare(ONE, CLASSIC, luck) == ([], [])
@@ -53,7 +53,7 @@ def test_a_test_marked_not_run_is_left_out_even_if_its_class_is_named():
         assert r"--exclude-methodname=a\.Other#(far)" in plan.junit_arguments(classes)
 
 
-def test_better_results_belong_into_the_list():
+def test_improvements_are_reported_and_written_to_the_expected_results():
     better = ("pass", "a.Other", "three", "three [1] Isolated")
     _, sentences = compare(ONE, CLASSIC, better)
     assert sentences and "a.Other#three passes" in sentences[0], sentences

@@ -54,7 +54,7 @@ def test_produced_records_are_read_back(sut, topic, unique, idempotent):
     client.close()
 
 
-def test_admin_calls(sut, topic):
+def test_admin_client_calls_succeed(sut, topic):
     admin = KafkaAdminClient(bootstrap_servers=sut.bootstrap)
     assert topic in admin.list_topics()
     described = admin.describe_topics([topic])[0]

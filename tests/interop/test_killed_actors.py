@@ -86,7 +86,7 @@ def wait_level(cluster, kind, before):
 @pytest.mark.parametrize("kills", [
     pytest.param(20, marks=pytest.mark.timeout(400)),
     pytest.param(1000, marks=[pytest.mark.long, pytest.mark.timeout(3600)])])
-def test_every_kind_of_actor_returns_and_leaks_nothing(kills):
+def test_every_kind_of_actor_restarts_and_leaks_nothing(kills):
     with harness.Heliograph(nodes=1) as source, Cluster(overrides=SETTINGS) as cluster, \
             Workload(cluster, source, "kills") as load:
         topic = harness.create_topic(cluster, "in-transaction", 1)

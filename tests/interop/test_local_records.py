@@ -20,7 +20,7 @@ def failed_over():
 
 
 @pytest.mark.promise_acknowledged_is_kept
-def test_local_records_are_in_the_way_until_they_are_saved(failed_over, tmp_path):
+def test_local_records_block_a_start_until_they_are_exported(failed_over, tmp_path):
     source, destination, cli, topic = failed_over
     start = ("--start", "--mirror", "standby", "--topics", topic)
     for arguments in (start, (*start, "--dry-run")):

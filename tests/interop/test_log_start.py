@@ -83,7 +83,7 @@ def wait_equal(source, destination, topic, start):
 
 @pytest.mark.quick
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_records_are_deleted_at_the_source_while_mirroring(source, destination, cli, unique):
+def test_log_start_follows_deletions_at_the_source(source, destination, cli, unique):
     topic = create_topic(source, unique("trimmed"), 1, **{"segment.bytes": "1048576"})
     produce(source, topic, 3000, size=1000)
     cli.start("a-to-b", topic)
@@ -103,7 +103,7 @@ def test_records_are_deleted_at_the_source_while_mirroring(source, destination, 
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_retention_that_passed_the_copy_leaves_a_reported_gap(source, destination, cli, unique):
+def test_retention_overtaking_the_copy_leaves_a_reported_gap(source, destination, cli, unique):
     topic = create_topic(source, unique("overtaken"), 1)
     produce(source, topic, 100)
     cli.start("a-to-b", topic)
@@ -122,7 +122,7 @@ def test_retention_that_passed_the_copy_leaves_a_reported_gap(source, destinatio
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_all_records_are_deleted_at_the_source(source, destination, cli, unique):
+def test_mirroring_continues_after_all_records_are_deleted(source, destination, cli, unique):
     topic = create_topic(source, unique("emptied"), 1)
     produce(source, topic, 500)
     cli.start("a-to-b", topic)
@@ -141,7 +141,7 @@ def test_all_records_are_deleted_at_the_source(source, destination, cli, unique)
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_records_are_deleted_again_and_again_under_load(source, destination, cli, unique):
+def test_logs_converge_after_repeated_deletions_under_load(source, destination, cli, unique):
     """Records deleted before they are copied leave a gap, later deletions are followed: in the end
     both logs have the same start and end."""
     topic = create_topic(source, unique("chased"), 1, **{"segment.bytes": "1048576"})

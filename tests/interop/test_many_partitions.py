@@ -25,7 +25,7 @@ def silence(source):
         process.send_signal(signal.SIGCONT)
 
 
-def test_the_link_to_the_source_of_many_partitions_flaps():
+def test_many_partitions_recover_from_a_flapping_link_to_the_source():
     """Short interruptions, then one after which every partition has FAILED. All go on by
     themselves, and nothing is lost."""
     settings = {"default.replication.factor": 1}

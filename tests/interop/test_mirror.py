@@ -54,7 +54,7 @@ def mirrors(source, destination):
 
 @pytest.mark.quick
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_replication_before_and_while_mirroring(source, destination, mirrors, unique):
+def test_records_from_before_and_during_mirroring_are_copied(source, destination, mirrors, unique):
     """50 + 50 records arrive, the second half while mirroring."""
     topic = create_topic(source, unique("orders"))
     produce(source, topic, 50)
@@ -85,7 +85,7 @@ def test_the_copy_has_the_topic_id_and_configs(source, destination, mirrors, uni
     assert "mirror.name" not in described
 
 
-def test_a_pre_created_topic(source, destination, mirrors, unique):
+def test_topic_created_with_the_sources_id_can_be_mirrored(source, destination, mirrors, unique):
     """CreateTopics v8 with the source's topic id, then 50 records arrive."""
     topic = create_topic(source, unique("precreated"), 1)
     produce(source, topic, 50)
@@ -125,7 +125,7 @@ def test_patterns_are_resolved_on_the_source(source, destination, mirrors, uniqu
 
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("compression", ["none", "gzip", "snappy", "lz4", "zstd"])
-def test_every_compression_arrives_untouched(source, destination, mirrors, unique, compression):
+def test_every_compression_is_copied_unchanged(source, destination, mirrors, unique, compression):
     topic = create_topic(source, unique(f"packed-{compression}"), 1)
     produce(source, topic, 200, size=500, **{"compression.type": compression})
     mirrors.start("shared", topic)
@@ -134,7 +134,7 @@ def test_every_compression_arrives_untouched(source, destination, mirrors, uniqu
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_many_segments_under_load(source, destination, mirrors, unique):
+def test_copy_catches_up_across_many_segments_under_load(source, destination, mirrors, unique):
     """Segments roll on both sides, and records are written while the copy catches up."""
     topic = create_topic(source, unique("rolling"), 3, **{"segment.bytes": "1048576"})
     produce(source, topic, 6000, size=1000)
@@ -148,7 +148,7 @@ def test_many_segments_under_load(source, destination, mirrors, unique):
     assert len(acknowledged) > 3000
 
 
-def test_batches_above_the_fetch_limits(source, destination, mirrors, unique):
+def test_batches_above_the_fetch_limits_are_copied(source, destination, mirrors, unique):
     """Above mirror.fetch.max.bytes, mirror.fetch.response.max.bytes, and what topics accept."""
     topic = create_topic(source, unique("large"), 1, **{"max.message.bytes": "15000000"})
     for size in (6_000_000, 12_000_000, 100):
@@ -158,7 +158,7 @@ def test_batches_above_the_fetch_limits(source, destination, mirrors, unique):
     wait_equal(source, destination, topic, 1)
 
 
-def test_a_source_whose_log_starts_later(source, destination, mirrors, unique):
+def test_first_copy_begins_at_the_sources_log_start_offset(source, destination, mirrors, unique):
     """Records deleted before the first copy leave no gap: it starts where the source does."""
     topic = create_topic(source, unique("started-late"), 1)
     produce(source, topic, 100)
@@ -203,7 +203,7 @@ def test_a_mirror_topic_refuses_writes(source, destination, mirrors, unique, ide
 
 
 @pytest.mark.promise_read_only_is_read_only
-def test_pause_and_resume(source, destination, mirrors, unique):
+def test_paused_topic_catches_up_after_resume(source, destination, mirrors, unique):
     """A paused topic stands still and stays read-only; resumed, it catches up."""
     topic = create_topic(source, unique("paused"), 1)
     produce(source, topic, 3)
@@ -222,7 +222,7 @@ def test_pause_and_resume(source, destination, mirrors, unique):
 
 
 @pytest.mark.promise_read_only_is_read_only
-def test_a_mirror_topic_refuses_partitions(source, destination, mirrors, unique):
+def test_mirror_topic_refuses_new_partitions(source, destination, mirrors, unique):
     topic = create_topic(source, unique("fixed"), 1)
     mirrors.start("shared", topic)
     mirrors.wait_state("shared", topic, "MIRRORING")

@@ -79,7 +79,7 @@ def test_a_stored_password_is_not_sent_elsewhere(users):
     operator.set("m", "mirror.groups.sync.interval.ms=1000")
 
 
-def test_only_an_admin_chooses_where_acls_come_from(users):
+def test_only_an_admin_can_change_the_source_of_acls(users):
     admin, operator = users
     operator.create("m", ["bootstrap.servers=127.0.0.1:1"])
     operator.set("m", "bootstrap.servers=127.0.0.1:2")
@@ -89,7 +89,7 @@ def test_only_an_admin_chooses_where_acls_come_from(users):
     operator.set("m", "mirror.acl.include", CLUSTER, option="--delete-config")
 
 
-def test_patterns_start_and_stop_only_topics_that_the_caller_may(users, single, unique):
+def test_patterns_start_and_stop_only_authorized_topics(users, single, unique):
     admin, operator = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
     operator.create("m", [f"bootstrap.servers={single.bootstrap}"])
@@ -109,7 +109,7 @@ def test_patterns_start_and_stop_only_topics_that_the_caller_may(users, single, 
     operator.set("m", "mirror.topics.include=newer-.*", CLUSTER)
 
 
-def test_another_source_needs_the_rights_on_all_topics_of_the_mirror(users, single, unique):
+def test_changing_the_source_requires_rights_on_all_topics_of_the_mirror(users, single, unique):
     admin, operator = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
     elsewhere = "bootstrap.servers=127.0.0.1:1"

@@ -74,11 +74,11 @@ def wait_setting(cluster, topic, key, value):
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
-def test_group_offsets_follow_and_a_stopped_mirror_leaves_them(source, synced, unique, protocol):
+def test_group_offsets_are_synced_until_the_mirror_stops(source, synced, unique, protocol):
     check_group(source, synced, unique, protocol)
 
 
-def test_topics_partitions_and_settings_follow(source, synced, unique):
+def test_topics_partitions_and_settings_are_synced(source, synced, unique):
     check_following(source, synced, unique)
 
 
@@ -170,7 +170,7 @@ def catalog(source, synced, unique):
     return Catalog(source, synced, unique)
 
 
-def test_topics_include_regex_merge(catalog):
+def test_include_patterns_discover_topics_even_when_added_later(catalog):
     """Topics are discovered without a start, also by a pattern that is added later."""
     us, click = catalog.add("orders-us", 30), catalog.add("events-click", 20)
     orders, events = f"{catalog.stem}-orders-.*", f"{catalog.stem}-events-.*"
@@ -182,7 +182,7 @@ def test_topics_include_regex_merge(catalog):
 
 
 @pytest.mark.parametrize("excluded", ["internal", "__internal"])
-def test_topics_exclude(catalog, excluded):
+def test_excluded_and_internal_topics_are_not_mirrored(catalog, excluded):
     """By a pattern of the mirror, and internal topics by default. The topic that was created later
     shows that there was another sync."""
     user = catalog.add("user", 25)
@@ -195,7 +195,7 @@ def test_topics_exclude(catalog, excluded):
     catalog.assert_only(user, later)
 
 
-def test_topics_include_mixed_literal_and_regex(catalog):
+def test_include_list_mixes_literal_names_and_patterns(catalog):
     payments, us = catalog.add("payments", 20), catalog.add("orders-us", 15)
     catalog.add("logs-app", 5)
     catalog.create(include=f"{payments},{catalog.stem}-orders-.*")
@@ -218,7 +218,7 @@ def test_a_stop_prevents_rediscovery(catalog):
     assert catalog.count(eu) == 20
 
 
-def test_topics_filtering(catalog):
+def test_patterns_of_a_start_apply_to_new_topics(catalog):
     """The patterns of a start are kept, and apply to new topics."""
     us, payments = catalog.add("orders-us", 3), catalog.add("payments", 3)
     catalog.add("orders-internal", 3)
@@ -238,7 +238,7 @@ def test_topics_filtering(catalog):
     catalog.assert_only(us, japan, payments)
 
 
-def test_topic_properties_exclude(source, synced, unique):
+def test_excluded_topic_settings_are_not_synced(source, synced, unique):
     topic, mirror = unique("properties"), unique("properties")
     kept = {"retention.bytes": "77000000", "min.insync.replicas": "2"}
     create_topic(source, topic, 1, **kept, **{"retention.ms": "88000000"})
@@ -253,7 +253,7 @@ def test_topic_properties_exclude(source, synced, unique):
     assert not set(usual.items()) & set(kept.items())
 
 
-def test_groups_filtering(source, synced, unique):
+def test_offsets_are_synced_only_for_matching_groups_and_mirrored_topics(source, synced, unique):
     """Only the offsets of matching groups are copied, and only for mirrored topics."""
     topic, other, mirror = (unique(name) for name in ("read", "unmirrored", "groups"))
     for cluster, name in (source, topic), (source, other), (synced, other):
@@ -277,7 +277,7 @@ def test_groups_filtering(source, synced, unique):
 @pytest.mark.promise_read_only_is_read_only
 @pytest.mark.promise_acknowledged_is_kept
 @pytest.mark.long
-def test_a_topic_deleted_at_the_source_fails_for_good(source, unique):
+def test_topic_deleted_at_the_source_fails_permanently(source, unique):
     """It keeps its records and stays read-only, also after a restart, until it is stopped."""
     refresh = {"mirror.metadata.refresh.interval.ms": 1000}
     topic = create_topic(source, unique("deleted"), 2)

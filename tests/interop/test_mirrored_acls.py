@@ -68,7 +68,7 @@ def move(bootstrap, destination):
                        what="the same rights as at the source")
 
 
-def test_failover_and_failback_between_secured_clusters():
+def test_failover_and_failback_work_between_secured_clusters():
     with heliograph(TOPICS) as main, heliograph() as standby:
         for right in RIGHTS:
             User(main, "admin").run(f"acls --add {right}")

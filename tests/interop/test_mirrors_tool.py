@@ -54,7 +54,7 @@ def test_an_empty_cluster_has_nothing_to_show(cli):
     assert cli.must("--describe", "--json") == "[]\n"
 
 
-def test_the_tool_answers_under_its_other_names(tmp_path):
+def test_tool_runs_under_its_aliases(tmp_path):
     for name in ("kafka-mirrors", "kafka-mirrors.sh"):
         link = tmp_path / name
         os.symlink(harness.heliograph_binary(), link)
@@ -63,7 +63,7 @@ def test_the_tool_answers_under_its_other_names(tmp_path):
         assert run_as(link).returncode == 1
 
 
-def test_checks_come_in_order(cli, tmp_path):
+def test_option_errors_are_reported_in_a_fixed_order(cli, tmp_path):
     binary = harness.heliograph_binary()
     bare = run_as(binary, "kafka-mirrors")
     assert bare.returncode == 1
@@ -87,7 +87,7 @@ def test_checks_come_in_order(cli, tmp_path):
     assert alone.returncode == 1 and "--bootstrap-server must be specified" in alone.stderr
 
 
-def test_create_refuses_what_it_cannot_keep(cli, source, destination, tmp_path):
+def test_create_refuses_invalid_names_and_settings(cli, source, destination, tmp_path):
     def create(name, code, *words, **settings):
         file = tmp_path / "mirror.properties"
         file.write_text("".join(f"{key.replace('_', '.')}={value}\n"
@@ -168,7 +168,7 @@ def read_terminal(reader):
     return text.decode()
 
 
-def test_names_give_way_to_a_narrow_terminal(cli):
+def test_names_are_shortened_on_a_narrow_terminal(cli):
     name = "left-end-" + "m" * 40 + "-right-end"
     bootstrap = ",".join(f"127.0.0.1:{port}" for port in harness.free_ports(3))
     cli.create(name, bootstrap)
@@ -183,7 +183,7 @@ def test_names_give_way_to_a_narrow_terminal(cli):
     assert any(name in line and bootstrap in line for line in on_a_terminal(160, *command))
 
 
-def test_what_does_not_exist_is_an_error(cli, source):
+def test_unknown_mirror_or_topic_is_an_error(cli, source):
     assert "no-such-mirror" in refused(cli, "--describe", "--mirror", "no-such-mirror",
                                        code=UNKNOWN_MIRROR)
     refused(cli, "--start", "--mirror", "no-such-mirror", "--topics", "t", code=UNKNOWN_MIRROR)
@@ -194,7 +194,7 @@ def test_what_does_not_exist_is_an_error(cli, source):
             cli, action, "--mirror", "alone", "--topics", "no-such-topic", code=UNKNOWN_TOPIC)
 
 
-def test_a_mirror_with_a_wrong_address_is_seen_and_deleted(cli, source, tmp_path):
+def test_mirror_with_an_unreachable_source_can_be_created_and_deleted(cli, source, tmp_path):
     """--create accepts an unreachable source, and says so; the mirror can be deleted and created
     again."""
     port = harness.free_ports(1)[0]
@@ -220,7 +220,7 @@ def test_a_mirror_with_a_wrong_address_is_seen_and_deleted(cli, source, tmp_path
     assert source.bootstrap in cli.must("--list")
 
 
-def test_mirror_deletion(source, unique):
+def test_delete_is_refused_while_mirroring_and_later_removes_all_state(source, unique):
     """Refused while a topic is mirrored. Afterwards, its settings and states are gone too."""
     with harness.Heliograph(nodes=1) as destination:
         cli, topic = destination.mirrors(), create_topic(source, unique("held"), 1)
@@ -295,7 +295,7 @@ def test_a_stop_before_the_first_copy_is_complete_warns(unique):
             done.stderr)
 
 
-def test_patterns_mean_the_mirrors_own_topics(cli, source, unique):
+def test_patterns_match_only_the_mirrors_own_topics(cli, source, unique):
     """Requests to pause and resume carry names, so the tool looks them up."""
     stem = unique("patterns")
     names = [create_topic(source, f"{stem}-{part}", 1) for part in ("eu", "us")]
@@ -314,7 +314,7 @@ def test_patterns_mean_the_mirrors_own_topics(cli, source, unique):
         f"Pattern 'nothing.*' matches no topic of mirror {mirror}.\n")
 
 
-def test_stop_waits_and_sums_up(cli, source, unique):
+def test_stop_waits_and_prints_a_summary(cli, source, unique):
     topic = create_topic(source, unique("summed"), 2)
     produce(source, topic, 100)
     cli.create("summing", source.bootstrap)
@@ -337,7 +337,7 @@ def test_stop_waits_and_sums_up(cli, source, unique):
     assert [row["state"] for row in cli.rows("summing", topic)] == ["STOPPED"] * 2
 
 
-def test_start_waits_and_sums_up(cli, source, unique):
+def test_start_waits_and_prints_a_summary(cli, source, unique):
     topic, mirror = create_topic(source, unique("awaited"), 2), unique("waiting")
     produce(source, topic, 20_000, size=1000)
     cli.create(mirror, source.bootstrap)
@@ -355,7 +355,7 @@ def test_start_waits_and_sums_up(cli, source, unique):
     assert sum(row["destinationOffset"] for row in rows) == 40_000, rows
 
 
-def test_ctrl_c_ends_only_the_waiting(cli, source, unique):
+def test_ctrl_c_cancels_only_the_wait(cli, source, unique):
     topic, mirror = create_topic(source, unique("slow"), 1), unique("waiting")
     produce(source, topic, 4000, size=1000, **{"batch.size": 16384})
     throttled = {"mirror.replication.throttled.replicas": "*"}
@@ -378,7 +378,7 @@ def test_ctrl_c_ends_only_the_waiting(cli, source, unique):
     cli.wait_state(mirror, topic, "MIRRORING", lag=0)
 
 
-def test_watch_on_a_pipe_and_on_a_terminal(cli, source, unique):
+def test_watch_works_on_a_pipe_and_on_a_terminal(cli, source, unique):
     """A block per look, or one table that is drawn again in place; Ctrl-C is a success."""
     topic = create_topic(source, unique("watched"), 30)
     produce(source, topic, 300)
@@ -423,7 +423,7 @@ def test_a_cluster_without_mirroring_is_recognised(source):
     assert "UNSUPPORTED_VERSION (35): " in done.stderr and "MirrorMaker 2" in done.stderr
 
 
-def test_a_server_that_is_not_there(tmp_path):
+def test_unreachable_server_is_an_error(tmp_path):
     port = harness.free_ports(1)[0]
     done = run_as(harness.heliograph_binary(), "kafka-mirrors", "--bootstrap-server",
                   f"127.0.0.1:{port}", "--list")

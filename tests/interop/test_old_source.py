@@ -80,14 +80,14 @@ def old(request):
         yield kafka
 
 
-def test_groups_topics_and_settings_of_an_old_source_follow(old, synced, unique):  # noqa: F811
+def test_groups_topics_and_settings_of_an_old_source_are_synced(old, synced, unique):  # noqa: F811
     check_group(old, synced, unique, "classic")
     check_following(old, synced, unique)
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("away", [True, False])
-def test_what_an_unclean_election_took_from_an_old_source_goes_here_too(
+def test_unclean_election_at_an_old_source_truncates_the_copy(
         old, destination, unique, away):
     topic = unique("unclean")
     placed = NewTopic(topic, 1, replica_assignment=[[1, 2]])

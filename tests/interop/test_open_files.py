@@ -26,7 +26,7 @@ def soft_limit(files):
 
 
 @pytest.mark.mirroring  # a JVM raises its limit too, and needs far more memory for this
-def test_more_logs_than_the_soft_limit_allows_files(unique):
+def test_open_file_soft_limit_is_raised_for_many_logs(unique):
     """600 replicas, half of them of internal topics: the process raises its soft limit."""
     with soft_limit(SOFT), harness.Heliograph(nodes=3) as cluster:
         topic = unique("many")

@@ -123,7 +123,7 @@ def test_cluster_ends_with_its_parent_and_leaves_no_files(language, ending, tmp_
     harness.eventually(lambda: not list(tmp_path.iterdir()), what="the cluster ends")
 
 
-def test_javascript_api(tmp_path):
+def test_javascript_api_tests_pass(tmp_path):
     tests = [Path(__file__).parent / "javascript" / "package.test.mjs"]
     project = package_sources.javascript_project(tmp_path, tests)
     binary_that_hangs(project)

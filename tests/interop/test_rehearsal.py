@@ -84,7 +84,7 @@ class Shell:
 
 
 @pytest.mark.promise_stop_never_needs_the_source
-def test_a_reader_rehearses_a_disaster_and_comes_home(tmp_path):
+def test_failover_guide_runs_through_failover_and_failback(tmp_path):
     main, standby = harness.free_ports(3)[0], harness.free_ports(3)[0]
     shell = Shell(tmp_path)
     try:

@@ -201,7 +201,7 @@ def alter(destination, mirror, **settings):
 
 
 @pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
-def test_a_password_and_every_form_of_truststore(source, destination, issuer, unique, mechanism):
+def test_password_works_with_every_truststore(source, destination, issuer, unique, mechanism):
     settings = login(issuer, mechanism)
     if mechanism == "PLAIN":
         settings["ssl.truststore.location"] = issuer.truststore("PKCS12")
@@ -213,7 +213,7 @@ def test_a_password_and_every_form_of_truststore(source, destination, issuer, un
     assert_mirrors(source, destination, unique, source.listener("SASL"), settings)
 
 
-def test_a_token(source, destination, issuer, unique, endpoint):
+def test_mirror_authenticates_with_an_oauth_token(source, destination, issuer, unique, endpoint):
     settings = token_login(issuer, endpoint) | {
         "sasl.jaas.config": f"{MODULES}oauthbearer.OAuthBearerLoginModule required "
                             f'clientId="app" clientSecret="{SECRET}" scope="kafka";',
@@ -226,7 +226,7 @@ def test_a_token(source, destination, issuer, unique, endpoint):
 
 
 @pytest.mark.parametrize("form", ["PKCS12", "PEM with an encrypted key"])
-def test_a_certificate(source, destination, issuer, unique, form):
+def test_mirror_authenticates_with_a_client_certificate(source, destination, issuer, unique, form):
     settings = {"security.protocol": "SSL", "ssl.truststore.location": issuer.file}
     if form == "PKCS12":
         settings |= {"ssl.keystore.location": issuer.keystore("alice"),
@@ -237,7 +237,7 @@ def test_a_certificate(source, destination, issuer, unique, form):
     assert_mirrors(source, destination, unique, source.listener("MUTUAL"), settings)
 
 
-def test_a_missing_certificate_is_named(source, destination, issuer, unique):
+def test_missing_client_certificate_is_reported(source, destination, issuer, unique):
     mirror = unique("mirror")
     settings = {"security.protocol": "SSL", "ssl.truststore.location": issuer.file}
     destination.mirrors().create(mirror, source.listener("MUTUAL"), **settings)
@@ -245,7 +245,7 @@ def test_a_missing_certificate_is_named(source, destination, issuer, unique):
     assert "does not accept our certificate" in text, text
 
 
-def test_a_password_that_changes(source, destination, issuer, unique):
+def test_wrong_password_fails_partitions_until_corrected(source, destination, issuer, unique):
     """A wrong password fails the partitions with a reason; the right one resumes them at once."""
     servers = source.listener("SASL")
     mirror, topic = assert_mirrors(source, destination, unique, servers, login(issuer))
@@ -266,14 +266,14 @@ def test_a_password_that_changes(source, destination, issuer, unique):
     wait_equal(source, destination, topic, 2)
 
 
-def test_a_missing_protocol_is_suspected(source, destination, unique):
+def test_missing_security_protocol_gets_a_hint(source, destination, unique):
     mirror = unique("mirror")
     destination.mirrors().create(mirror, source.listener("SASL"))
     text = refusal(destination, mirror, "any")
     assert "check the port and security.protocol" in text, text
 
 
-def test_a_restart_keeps_the_login(source, destination, issuer, unique):
+def test_source_credentials_survive_a_restart(source, destination, issuer, unique):
     servers = source.listener("SASL")
     mirror, topic = assert_mirrors(source, destination, unique, servers, login(issuer))
     destination.kill()
@@ -283,7 +283,7 @@ def test_a_restart_keeps_the_login(source, destination, issuer, unique):
     wait_equal(source, destination, topic, 2)
 
 
-def test_a_host_that_the_certificate_does_not_name(source, destination, issuer, unique):
+def test_host_name_mismatch_is_refused_unless_unchecked(source, destination, issuer, unique):
     mirror, servers = unique("mirror"), source.listener("SASL", host="127.0.0.1")
     destination.mirrors().create(mirror, servers, **login(issuer))
     text = refusal(destination, mirror, "any")
@@ -324,7 +324,7 @@ def connected_ports(port):
 
 
 @pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "OAUTHBEARER"])
-def test_a_session_is_renewed(source, destination, issuer, unique, endpoint, mechanism):
+def test_mirror_renews_its_sasl_session(source, destination, issuer, unique, endpoint, mechanism):
     """The source ends a connection whose session is over, unless the user has logged in again.
     The first tokens expire meanwhile."""
     servers, port = source.listener("BRIEF"), source.secured["BRIEF"]
@@ -365,7 +365,7 @@ def test_secrets_are_not_described(source, destination, issuer, unique):
 @pytest.mark.long
 @pytest.mark.parametrize("right", [right for right in RIGHTS if right[1] == ResourceType.TOPIC],
                          ids=user_without)
-def test_a_missing_right_is_named(source, destination, issuer, unique, right):
+def test_missing_right_at_the_source_is_reported(source, destination, issuer, unique, right):
     user, (operation, _) = user_without(right), right
     source.set_rights(user, RIGHTS)
     source.set_rights(user, [right], AclPermissionType.DENY)
@@ -382,7 +382,7 @@ def test_a_missing_right_is_named(source, destination, issuer, unique, right):
 
 
 @pytest.mark.long
-def test_a_missing_right_on_groups_is_a_problem_of_their_sync(source, issuer, unique):
+def test_missing_right_on_groups_is_reported_by_the_group_sync(source, issuer, unique):
     """Kafka hides the groups instead of refusing. Topics are copied all the same."""
     right = next(right for right in RIGHTS if right[1] == ResourceType.GROUP)
     user = user_without(right)
@@ -405,7 +405,7 @@ def test_a_missing_right_on_groups_is_a_problem_of_their_sync(source, issuer, un
                            "a sync with the right")
 
 
-def test_an_advertised_address_that_cannot_be_reached_is_named(source, destination, unique):
+def test_unreachable_advertised_address_is_reported(source, destination, unique):
     """As with a Kafka in a container whose bootstrap address works, but not the one it names."""
     cli, near, far = destination.mirrors(), unique("near"), unique("far")
     known, new = (create_topic(source, unique(name), 2) for name in ("known", "new"))

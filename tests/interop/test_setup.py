@@ -59,7 +59,7 @@ def machine():
     ("brew", "  brew install openjdk maven "),
     (None, "Install them"),
 ])
-def test_ordinary_user_learns_all_that_is_missing_at_once(machine, manager, command):
+def test_non_root_user_gets_all_missing_tools_listed_at_once(machine, manager, command):
     if manager:
         machine.program(manager)
     done = machine.run("setup.sh")

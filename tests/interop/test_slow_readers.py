@@ -47,7 +47,7 @@ def ends_early(connection):
 
 
 @pytest.mark.mirroring  # Kafka sends from files, and holds no response in memory
-def test_answers_that_nobody_reads_hold_bounded_memory(single, unique):
+def test_unread_responses_hold_bounded_memory(single, unique):
     topic = unique("unread")
     admin = harness.admin(single.bootstrap)
     wanted = NewTopic(topic, 1, 1, config={"max.message.bytes": "2000000"})
@@ -85,7 +85,7 @@ def test_answers_that_nobody_reads_hold_bounded_memory(single, unique):
 
 
 @pytest.mark.mirroring  # Kafka has other limits
-def test_a_padded_request_does_not_hold_the_controller(single, unique):
+def test_padded_request_does_not_block_the_controller(single, unique):
     """One topic and 20 MB of padding: refused at once, while other clients are served."""
     padding = wire.varint(1) + wire.varint(99) + wire.varint(20_000_000) + bytes(20_000_000)
     topic = (wire.compact_string(unique("padded")) + struct.pack(">ih", 1, 1)
@@ -142,7 +142,7 @@ def test_large_requests_that_wait_leave_memory_to_others(single, unique):
 
 
 @pytest.mark.mirroring  # Kafka closes the connection at once
-def test_a_client_that_left_while_it_waited_costs_nothing(single, unique):
+def test_disconnect_during_a_long_poll_frees_the_socket(single, unique):
     topic = unique("left")
     admin = harness.admin(single.bootstrap)
     admin.create_topics([NewTopic(topic, 1, 1)])[topic].result(10)

@@ -159,7 +159,7 @@ def assert_equal(source, cli, topics, folder):
     pytest.param(30, marks=pytest.mark.timeout(400)),
     pytest.param(20 * 60, marks=pytest.mark.timeout(2400))])
 @pytest.mark.long
-def test_a_mirror_equals_its_source_after_a_while(seconds, tmp_path):
+def test_mirror_equals_its_source_after_a_soak_run(seconds, tmp_path):
     with harness.Kafka(nodes=NODES, overrides=SOURCE) as source, \
             harness.Heliograph(nodes=NODES, overrides=DESTINATION) as destination:
         topics = []

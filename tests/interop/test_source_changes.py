@@ -47,7 +47,7 @@ def wait_equal(source, destination, topic, partitions):
                        f"equal copies of {topic}")
 
 
-def test_new_partitions_are_followed(source, destination, cli, unique):
+def test_partitions_added_at_the_source_are_mirrored(source, destination, cli, unique):
     topic = create_topic(source, unique("growing"), 2)
     produce(source, topic, 50)
     cli.start("a-to-b", topic)
@@ -60,7 +60,7 @@ def test_new_partitions_are_followed(source, destination, cli, unique):
     assert len(load.read_all(destination.bootstrap, topic, 5)) == 250
 
 
-def test_config_update(source, destination, unique):
+def test_running_mirror_switches_to_new_bootstrap_servers(source, destination, unique):
     """A running mirror turns to another broker of its source."""
     cli, mirror, topic = destination.mirrors(), unique("moved"), unique("moved")
     create_topic(source, topic, 1)
@@ -112,7 +112,7 @@ class Election:
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_log_convergence_after_unclean_elections(source, destination, cli, unique):
+def test_logs_converge_after_unclean_elections(source, destination, cli, unique):
     """Records that the source loses go here too: while it is mirrored, and when a failed-over
     topic is mirrored again."""
     topic = unique("unclean")
@@ -141,7 +141,7 @@ def test_log_convergence_after_unclean_elections(source, destination, cli, uniqu
 
 
 @pytest.mark.promise_acknowledged_is_kept
-def test_a_source_with_a_new_disk_empties_no_copy(destination, unique):
+def test_wiped_source_does_not_empty_the_copy(destination, unique):
     cli, mirror = destination.mirrors(), unique("wiped")
     with harness.Kafka(nodes=1) as lost:
         topic = create_topic(lost, unique("wiped"), 1)
@@ -204,7 +204,7 @@ def restarted(source):
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_log_convergence(source, restarted):
+def test_logs_converge_after_rolling_restarts(source, restarted):
     destination, acknowledged = restarted
     for mirror, topics in CONVERGING.items():
         for topic in topics:
@@ -216,7 +216,7 @@ def test_log_convergence(source, restarted):
             assert acknowledged[topic].keys() <= {key for _, _, key, _ in found}, topic
 
 
-def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
+def test_restarted_consumer_resumes_after_an_epoch_bump(restarted):
     """The source's leader epochs rose above the first ones here, and consumers check them."""
     destination, _ = restarted
     copied = segments.replicas(destination.data(), "left-1", 0)[0]
@@ -229,7 +229,7 @@ def test_a_restarted_consumer_goes_on_after_an_epoch_bump(restarted):
     assert not set(read[0]) & set(read[1]), "read twice"
 
 
-def test_failover_after_rolling_restarts(source, restarted):
+def test_failover_succeeds_after_rolling_restarts(source, restarted):
     destination, _ = restarted
     cli = destination.mirrors()
     cli.wait_state("right", "right-1", "MIRRORING", partitions=2, lag=0)

@@ -94,7 +94,7 @@ def assert_mirrored_again(source, destination, cli, topic):
 
 @pytest.mark.quick
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_a_stopped_topic_started_again_keeps_its_prefix(source, destination):
+def test_restarting_a_stopped_topic_keeps_its_mirrored_prefix(source, destination):
     cli, topic = mirrored_then_failed_over(source, destination)
     cli.start("standby", topic, discard=True)
     assert_mirrored_again(source, destination, cli, topic)
@@ -108,7 +108,7 @@ def test_a_stopped_topic_started_again_keeps_its_prefix(source, destination):
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("links", ["local", "tcp"])
 @pytest.mark.long
-def test_a_node_is_down_while_it_is_mirrored_again(source, links):
+def test_node_that_missed_a_mirror_restart_catches_up(source, links):
     """Each node leads one partition and follows two: both kinds of replicas come back."""
     with harness.Heliograph(nodes=3, links=links,
                             environment=LOGGING) as destination:

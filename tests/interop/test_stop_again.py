@@ -29,7 +29,7 @@ def stopped(cli, mirror, topic):
 
 @pytest.mark.promise_stop_never_needs_the_source
 @pytest.mark.long
-def test_a_second_stop_with_the_source_dead_keeps_the_first_ones_point():
+def test_second_stop_with_the_source_dead_keeps_the_first_stop_point():
     """Failed over, written to, started again by a client that knew the topic id, and stopped: the
     last mirrored offset is still the first stop's, and records written here stay."""
     with harness.Kafka(nodes=1) as source, harness.Heliograph(nodes=3) as destination:
@@ -57,7 +57,7 @@ def test_a_second_stop_with_the_source_dead_keeps_the_first_ones_point():
 
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("written", [0, 20])
-def test_a_topic_stopped_while_it_was_empty_becomes_a_copy(source, destination, unique, written):
+def test_topic_stopped_while_empty_can_be_mirrored_again(source, destination, unique, written):
     topic, mirror = create_topic(source, unique("empty"), 1), unique("again")
     cli = destination.mirrors()
     cli.create(mirror, source.bootstrap)
@@ -78,7 +78,7 @@ def test_a_topic_stopped_while_it_was_empty_becomes_a_copy(source, destination, 
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
-def test_records_that_never_came_from_a_mirror_never_become_a_copy(source, destination, unique):
+def test_stop_never_marks_local_records_as_mirrored(source, destination, unique):
     """A topic created here with the source's id and written to: stopping it after its start failed
     does not turn its records into mirrored ones."""
     topic, mirror = create_topic(source, unique("own"), 1), unique("never")

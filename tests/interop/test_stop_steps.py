@@ -124,7 +124,7 @@ def kinds_on_disk(destination):
 @pytest.mark.parametrize("step", [
     pytest.param(step, marks=pytest.mark.long if index % 6 else ())
     for index, step in enumerate(steps())])
-def test_a_crash_inside_a_step_of_stop(step):
+def test_stop_completes_after_a_crash_in_any_step(step):
     assert step != "none", "actors/ names no fail point of the stop flow"
     with harness.Kafka(nodes=1) as source:
         ledger = Ledger(source)

@@ -47,7 +47,7 @@ def wait_copied(mirrors, mirror, topic, count):
                        f"{count} records of {topic}", interval=0.2)
 
 
-def test_the_own_rate_is_set_changed_and_removed_while_mirroring(source, destination, unique):
+def test_mirror_rate_is_set_changed_and_removed_while_mirroring(source, destination, unique):
     mirrors = destination.mirrors()
     mirrors.create("rate", source.bootstrap)
     slow, fast = (create_topic(source, unique(name), 3) for name in ("slow", "fast"))

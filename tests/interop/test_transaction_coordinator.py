@@ -133,7 +133,7 @@ def test_marker_that_is_fenced_is_left_to_the_next_coordinator(cluster, unique):
 
 
 @pytest.mark.long
-def test_outcome_that_too_few_replicas_have_gets_no_markers():
+def test_under_replicated_outcome_gets_no_markers():
     with harness.Heliograph(nodes=3, overrides={**ONE_COORDINATOR,
                                                 "transaction.state.log.min.isr": 3}) as cluster:
         client = producer(cluster, "few")

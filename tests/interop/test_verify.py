@@ -55,7 +55,7 @@ def test_a_copy_is_equal_while_both_sides_are_in_use(source, cli, unique):
     assert below == []
 
 
-def test_a_copy_that_was_written_to_differs(source, destination, cli, unique):
+def test_locally_written_copy_fails_verification(source, destination, cli, unique):
     topic = create_topic(source, unique("written"), 1)
     produce(source, topic, 100)
     cli.start("verified", topic)
@@ -72,7 +72,7 @@ def test_a_copy_that_was_written_to_differs(source, destination, cli, unique):
     assert below[0].endswith("(mirroring stopped after offset 99)"), below
 
 
-def test_deleted_records_are_no_difference(source, cli, unique):
+def test_deleted_records_pass_verification(source, cli, unique):
     """Deleted in the middle of a batch, before the first copy and after the last one."""
     topic = create_topic(source, unique("deleted"), 1)
     produce(source, topic, 200, **{"linger.ms": 200})
@@ -89,7 +89,7 @@ def test_deleted_records_are_no_difference(source, cli, unique):
 
 
 @pytest.mark.long
-def test_compaction_on_one_side_is_no_difference(unique):
+def test_compaction_on_one_side_passes_verification(unique):
     """Here, only the latest record of each key is left; the source still has all."""
     with harness.Kafka(nodes=1, overrides={"log.cleaner.enable": "false"}) as source, \
             harness.Heliograph(nodes=1, overrides=QUICK) as destination:
@@ -116,7 +116,7 @@ def test_compaction_on_one_side_is_no_difference(unique):
         assert "on: another timestamp, key" in below[0], below
 
 
-def test_a_copy_that_is_behind_a_compaction_is_no_difference(unique):
+def test_copy_lagging_behind_a_compaction_passes_verification(unique):
     """The source has removed a record because of one that is not copied yet."""
     with harness.Heliograph(nodes=1, overrides=QUICK) as source, \
             harness.Heliograph(nodes=1) as destination:
@@ -148,7 +148,7 @@ def test_a_copy_that_is_behind_a_compaction_is_no_difference(unique):
         verify(cli, source, "there", topic, EQUAL)
 
 
-def test_a_partition_that_only_the_source_has_is_named(source, cli, unique):
+def test_partition_that_only_the_source_has_is_reported(source, cli, unique):
     topic = create_topic(source, unique("wider"), 2)
     produce(source, topic, 100)
     cli.start("verified", topic)
@@ -186,7 +186,7 @@ def assert_ends_equal(running):
     assert output.splitlines()[1].split()[2:4] == ["EQUAL", "0-5999"], output
 
 
-def test_a_cluster_that_restarts_is_waited_for(unique):
+def test_verify_waits_for_a_restarting_cluster(unique):
     """Every leader is gone for a while, and the comparison goes on where it was."""
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=3) as destination:
         running = begin(source, destination, unique("slow"))
@@ -197,7 +197,7 @@ def test_a_cluster_that_restarts_is_waited_for(unique):
         assert_ends_equal(running)
 
 
-def test_a_leader_that_moves_and_comes_back_is_followed(source, unique):
+def test_verify_follows_leader_changes(source, unique):
     """The leader here dies, another one takes over, and the first one gets its role back, until
     the comparison is done."""
     quick = {"leader.imbalance.check.interval.seconds": 1}
@@ -215,7 +215,7 @@ def test_a_leader_that_moves_and_comes_back_is_followed(source, unique):
         assert_ends_equal(running)
 
 
-def test_what_cannot_be_compared_fails(source, cli, unique):
+def test_verify_fails_with_a_wrong_or_unreachable_source(source, cli, unique):
     port = harness.free_ports(1)[0]
     done = cli.run(*command(cli.cluster, "verified", "any"))
     assert done.returncode == 1 and "but the source of mirror verified is" in done.stderr, done
