@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_whole_answer_is_lent_for_or_refused() {
+    fn lend_all_grants_the_whole_size_or_nothing() {
         let budget = ResponseBudget::new(1_000);
         let first = budget.lend_all(900);
         assert!(first.is_some() && budget.has_waiters());
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_shorter_the_budget_the_less_is_lent() {
+    fn loans_shrink_as_the_budget_runs_out() {
         let budget = ResponseBudget::new(1_600);
         let first = budget.lend(1_000);
         assert_eq!(first.bytes(), 400);
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn records_carry_their_loan() {
+    fn loan_is_released_when_its_records_are_dropped() {
         let budget = ResponseBudget::new(1_600);
         let records = budget.lend(300).settle(Bytes::from(vec![7; 100]));
         assert_eq!(budget.lent.load(Ordering::Acquire), 100);

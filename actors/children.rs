@@ -432,7 +432,7 @@ mod tests {
     use crate::tree::ActorTree;
 
     #[test]
-    fn a_failed_start_is_reported_in_the_parts_own_words() {
+    fn nested_spawn_error_reports_the_innermost_message() {
         let inner = SpawnErr::StartupFailed("port 9092 is in use".into());
         let outer = SpawnErr::StartupFailed(Box::new(inner));
         assert_eq!(why_not_started(&outer), "port 9092 is in use");
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_child_that_ends_is_due_again_however_early_it_ended() {
+    async fn child_is_due_for_restart_however_early_it_exits() {
         let (parent, mut changes) = parent().await;
         for start in [Start::Failing, Start::NotReady, Start::EndingAtOnce] {
             parent.cast(ParentMsg::Start(start)).unwrap();
@@ -596,7 +596,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_child_that_was_forgotten_while_it_started_is_not_reported() {
+    async fn child_removed_during_startup_is_not_reported() {
         let (parent, mut changes) = parent().await;
         parent.cast(ParentMsg::Start(Start::EndingAtOnce)).unwrap();
         parent.cast(ParentMsg::Forget).unwrap();

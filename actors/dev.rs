@@ -547,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn only_client_listeners_leave_loopback() {
+    fn only_client_listeners_bind_beyond_loopback() {
         let clients = ClientAccess {
             listen: Some("0.0.0.0".to_owned()),
             advertise: Some("laptop".to_owned()),

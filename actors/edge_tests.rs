@@ -100,7 +100,7 @@ fn read_answer(frame: Vec<u8>, key: ApiKey, version: i16) -> (i32, Response) {
 }
 
 #[tokio::test]
-async fn a_controller_listener_tells_of_its_own_keys_and_of_no_private_one() {
+async fn controller_listener_advertises_its_own_apis_but_no_private_ones() {
     let broker = broker(60_000);
     let sockets = Arc::default();
     let _edge = edge(&broker, &sockets).await;
@@ -128,7 +128,7 @@ async fn clients_are_refused_until_the_ports_open() {
 }
 
 #[tokio::test]
-async fn a_version_to_come_is_answered_and_an_unknown_key_ends_the_connection() {
+async fn future_version_gets_a_response_and_unknown_api_key_disconnects() {
     let broker = broker(60_000);
     let sockets = Arc::default();
     let _edge = edge(&broker, &sockets).await;
@@ -146,7 +146,7 @@ async fn a_version_to_come_is_answered_and_an_unknown_key_ends_the_connection() 
 }
 
 #[tokio::test]
-async fn a_killed_listener_and_a_killed_edge_end_no_connection() {
+async fn connections_survive_a_killed_listener_and_a_killed_edge() {
     let broker = broker(60_000);
     let sockets = Arc::default();
     let first = edge(&broker, &sockets).await;
@@ -170,7 +170,7 @@ async fn a_killed_listener_and_a_killed_edge_end_no_connection() {
 }
 
 #[tokio::test]
-async fn an_edge_that_is_asked_to_stop_gives_its_ports_back_and_ends_connections() {
+async fn stopped_edge_releases_its_ports_and_closes_connections() {
     let broker = broker(60_000);
     let sockets = Arc::default();
     let edge = edge(&broker, &sockets).await;
@@ -193,7 +193,7 @@ async fn an_idle_connection_is_closed() {
 }
 
 #[tokio::test]
-async fn kafkas_unregister_controller_is_refused_as_not_served() {
+async fn unregister_controller_is_refused_as_unsupported() {
     let broker = broker(60_000);
     let (mut client, server) = TcpPair::connected().await;
     let connection = crate::connection::Connection {

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_seed_gives_one_sequence() {
+    fn same_seed_gives_the_same_sequence() {
         let (left, right) = (Entropy::seeded(7), Entropy::seeded(7));
         for _ in 0..10 {
             assert_eq!(left.next_uuid(), right.next_uuid());

@@ -37,7 +37,7 @@ fn requested(request: &FetchRequest) -> Vec<(i32, i64)> {
 }
 
 #[test]
-fn an_incremental_request_names_only_what_moved() {
+fn incremental_request_lists_only_changed_partitions() {
     let mut session = FetchSession::default();
     session.set(id(1, 0), at(0));
     session.set(id(1, 1), at(0));
@@ -54,7 +54,7 @@ fn an_incremental_request_names_only_what_moved() {
 }
 
 #[test]
-fn what_is_removed_or_held_is_forgotten() {
+fn removed_and_held_partitions_are_sent_as_forgotten() {
     let mut session = FetchSession::default();
     session.set(id(1, 0), at(0));
     session.set(id(2, 1), at(0));
@@ -74,7 +74,7 @@ fn what_is_removed_or_held_is_forgotten() {
 }
 
 #[test]
-fn without_a_place_in_the_cache_every_request_is_full() {
+fn requests_stay_full_when_the_broker_creates_no_session() {
     let mut session = FetchSession::default();
     session.set(id(1, 0), at(0));
     session.next_request(LIMITS);
@@ -85,7 +85,7 @@ fn without_a_place_in_the_cache_every_request_is_full() {
 }
 
 #[test]
-fn a_session_that_starts_over_closes_the_one_before() {
+fn session_reset_closes_the_previous_session() {
     let mut session = FetchSession::default();
     session.set(id(1, 0), at(0));
     session.next_request(LIMITS);

@@ -63,7 +63,7 @@ fn directory_in_another_format_is_refused() {
 }
 
 #[test]
-fn a_folder_of_apache_kafka_is_left_as_it_is() {
+fn apache_kafka_directory_is_left_untouched() {
     let kraft = "#\n#Thu Dec 17 08:00:00 UTC 2026\ncluster.id=5L6g3nShT-eMCtK--X86sw\n\
                  directory.id=AAAAAAAAAAAAAAAAAAAABw\nnode.id=1\nversion=1\n";
     for text in [kraft, "version=0\nbroker.id=1\ncluster.id=5L6g3nShT-eMCtK--X86sw\n"] {
@@ -78,7 +78,7 @@ fn a_folder_of_apache_kafka_is_left_as_it_is() {
 }
 
 #[test]
-fn a_used_folder_without_its_file_is_refused() {
+fn used_directory_without_meta_properties_is_refused() {
     let disk = written("");
     disk.remove(&Path::new(FOLDER).join(FILE)).unwrap();
     let refused = open(&disk).unwrap_err().to_string();

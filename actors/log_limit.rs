@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_is_written_once_in_a_while_and_says_what_was_left_out() {
+    fn log_line_is_rate_limited_and_counts_suppressed_lines() {
         let limit = LogLimit::default();
         let mut written = Vec::new();
         for now in [0, 1, 9_999, 10_000, 10_001, 30_000] {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clients_text_stays_short_and_on_its_line() {
+    fn client_text_is_truncated_and_kept_on_one_line() {
         assert_eq!(format!("{:?}", Shortened("a\nb")), r#""a\nb""#);
         let long = "é".repeat(30_000);
         let shown = format!("{:?}", Shortened(&long));

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_has_its_own_settings_then_the_clusters_then_the_nodes() {
+    fn topic_settings_override_cluster_settings_which_override_node_settings() {
         let node = NodeId(1);
         let mut image = MetadataImage::default();
         let first = Settings::fixed(broker()).of_image(&image, node);

@@ -20,20 +20,20 @@ fn partition_restarts_ten_times_and_then_goes_offline() {
 }
 
 #[test]
-fn partition_restarts_for_ever_when_failures_are_rare() {
+fn partition_restarts_indefinitely_when_failures_are_rare() {
     let verdicts = ends(RestartPolicy::ThenOffline, 50, Duration::from_secs(7));
     assert!(verdicts.iter().all(|v| matches!(v, Verdict::Restart(_))));
 }
 
 #[test]
-fn fetchers_and_mirrors_never_give_up() {
+fn fetchers_and_mirrors_restart_without_limit() {
     let verdicts = ends(RestartPolicy::Always, 100, Duration::from_millis(1));
     assert!(verdicts.iter().all(|v| matches!(v, Verdict::Restart(_))));
     assert_eq!(verdicts[99], Verdict::Restart(Duration::from_secs(1)));
 }
 
 #[test]
-fn other_parts_escalate_after_five_in_thirty_seconds() {
+fn other_parts_escalate_after_five_failures_in_thirty_seconds() {
     let verdicts = ends(RestartPolicy::ThenEscalate, 6, Duration::from_secs(1));
     assert!(verdicts[..5].iter().all(|v| matches!(v, Verdict::Restart(_))));
     assert_eq!(verdicts[5], Verdict::Escalate);
@@ -52,7 +52,7 @@ fn backoff_grows_from_zero_to_a_second() {
 }
 
 #[test]
-fn backoff_starts_over_after_a_quiet_minute() {
+fn backoff_resets_after_a_minute_without_failures() {
     let verdicts = ends(RestartPolicy::Always, 3, Duration::from_secs(61));
     assert!(verdicts.iter().all(|v| *v == Verdict::Restart(Duration::ZERO)));
 }

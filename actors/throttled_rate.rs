@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn the_average_is_close_to_the_rate_whether_small_or_large() {
+    fn average_throughput_matches_small_and_large_rates() {
         let time = Duration::from_secs(100);
         for rate in [100, 1_000, 50_000, 10_000_000, 1_000_000_000] {
             for batch in [70, 10_000, 1_000_000] {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_rate_forgets_what_was_fetched_before() {
+    fn rate_change_resets_the_usage() {
         let mut budget = Budget::new(1, BURST);
         budget.spend(1_000_000, BURST);
         assert!(budget.pause(BURST) > Duration::from_secs(900_000));
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_change_ends_the_wait() {
+    async fn rate_change_wakes_a_waiting_fetcher() {
         let rate = ThrottledRate::new(0);
         let change = async {
             tokio::time::sleep(Duration::from_secs(5)).await;

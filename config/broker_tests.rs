@@ -30,7 +30,7 @@ fn in_force(more: &[(&str, &str)]) -> DynamicConfig {
 }
 
 #[test]
-fn defaults_are_kafkas() {
+fn defaults_match_kafka() {
     let config = broker(&[]);
     assert_eq!(
         config.timing,
@@ -48,7 +48,7 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn the_brokers_topic_defaults_equal_the_topics_own() {
+fn broker_topic_defaults_match_the_topic_defaults() {
     let all: BTreeMap<String, String> = topic_keys()
         .iter()
         .filter_map(|key| Some((key.name.to_owned(), key.default?.to_owned())))
@@ -58,7 +58,7 @@ fn the_brokers_topic_defaults_equal_the_topics_own() {
 }
 
 #[test]
-fn the_dev_profile_is_the_dev_timing() {
+fn dev_profile_uses_the_dev_timing() {
     let config = BrokerConfig::from_settings(minimal(&[]), Profile::Dev).unwrap();
     assert_eq!(config.timing, Timing::dev());
 }
@@ -72,7 +72,7 @@ fn the_sample_file_is_valid() {
 }
 
 #[test]
-fn every_fault_is_reported_at_once() {
+fn all_config_errors_are_reported_together() {
     let error = BrokerConfig::from_settings(
         settings(&[
             ("process.roles", "broker"),
@@ -113,7 +113,7 @@ fn dynamic_connection_limit_that_admits_nobody_is_reported_and_not_applied() {
 }
 
 #[test]
-fn dynamic_values_come_before_static_ones() {
+fn dynamic_values_override_static_ones() {
     let config = DynamicConfig::with_changes(
         &broker(&[("message.max.bytes", "2000")]),
         settings(&[("message.max.bytes", "3000"), ("log.segment.bytes", "2097152")]),
@@ -130,7 +130,7 @@ fn dynamic_values_come_before_static_ones() {
 }
 
 #[test]
-fn start_settings_cannot_change_at_run_time() {
+fn static_settings_cannot_change_at_run_time() {
     let fault = validate_broker_change(ChangeScope::Broker, "node.id", "2").unwrap_err();
     assert!(matches!(fault, Fault::ReadOnly { .. }));
     let fault = validate_broker_change(ChangeScope::Broker, "log.preallocate", "true");
@@ -172,7 +172,7 @@ fn topic_settings_are_checked_one_by_one() {
 }
 
 #[test]
-fn what_nothing_acts_on_is_copied_from_a_source_and_refused_to_clients() {
+fn inert_settings_are_copied_from_a_source_but_refused_from_clients() {
     for (name, value) in [
         ("compression.gzip.level", "2"),
         ("compression.lz4.level", "2"),
@@ -198,7 +198,7 @@ fn retention_is_in_milliseconds_minutes_or_hours() {
 }
 
 #[test]
-fn the_shortest_compaction_lag_is_below_the_longest() {
+fn min_compaction_lag_must_not_exceed_max_compaction_lag() {
     let lags = |shortest, longest| {
         let lags = [("min.compaction.lag.ms", shortest), ("max.compaction.lag.ms", longest)];
         check_topic_settings(&settings(&lags))
@@ -209,7 +209,7 @@ fn the_shortest_compaction_lag_is_below_the_longest() {
 }
 
 #[test]
-fn a_topic_shows_where_its_values_come_from() {
+fn described_topic_settings_include_their_source() {
     let config = in_force(&[("log.segment.bytes", "2097152"), ("log.roll.hours", "2")]);
     let own = settings(&[("retention.ms", "1000")]);
     let shown = describe_topic(&own, &config);
@@ -239,7 +239,7 @@ fn dump(config: &BrokerConfig) -> String {
 }
 
 #[test]
-fn what_is_described_reads_back() {
+fn dumped_config_round_trips() {
     let config = broker(&[("message.max.bytes", "2000")]);
     let again =
         BrokerConfig::from_settings(parse_properties(&dump(&config)).unwrap(), Profile::Server)
@@ -250,7 +250,7 @@ fn what_is_described_reads_back() {
 }
 
 #[test]
-fn every_default_in_the_tables_is_of_its_type() {
+fn every_default_parses_as_its_type() {
     for name in crate::broker_keys::names() {
         let key = crate::broker_keys::find(name).unwrap();
         let _ = key.default_value();
@@ -265,7 +265,7 @@ fn every_default_in_the_tables_is_of_its_type() {
 
 /// A newer version may have written values that this one cannot read.
 #[test]
-fn what_cannot_be_read_deletes_nothing() {
+fn unparsable_retention_setting_disables_deletion() {
     let broker = broker(&[]);
     let readable = DynamicConfig::at_start(&broker);
     let deletes = |name: &str, value: &str, broker: &DynamicConfig| {

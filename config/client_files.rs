@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn client_keys_and_javas_spellings_change_nothing() {
+    fn client_only_keys_and_java_spellings_have_no_effect() {
         let file = "security.protocol=ssl\nssl.truststore.type=jks\nacks=all\nclient.id=x\n\
                     ssl.endpoint.identification.algorithm=HTTPS\nbasic.auth.user.info=a:b\n\
                     ssl.enabled.protocols=TLSv1.2,TLSv1.1,TLSv1";

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn server_addresses_take_every_form_that_kafka_takes() {
+    fn server_address_accepts_every_kafka_format() {
         for (text, expected) in [
             (":9094", "localhost:9094"),
             ("PLAINTEXT://a:1", "a:1"),
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_and_prints_addresses() {
+    fn addresses_parse_and_print() {
         for text in ["localhost:9092", "127.0.0.1:0", ":9092", "[::1]:9092"] {
             assert_eq!(text.parse::<HostPort>().unwrap().to_string(), text);
         }

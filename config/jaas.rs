@@ -118,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_java_reads() {
+    fn jaas_config_parses_as_in_java() {
         let module = parse(
             "org.example.Plain required\n  username=\"al=ice;\"\tpassword='q\"\\\\\\'\\101' n=1;",
         )
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_fault_and_never_the_text() {
+    fn errors_describe_the_problem_without_quoting_the_input() {
         for (text, expected) in [
             ("", "class name"),
             ("a.B username=hunter2;", "'required'"),

@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn all_faults_come_together() {
+    fn all_config_errors_are_reported_together() {
         let error = MirrorConfig::from_settings(&settings(&[
             ("sasl.mechanism", "GSSAPI"),
             ("security.protocol", "SASL"),

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_kafka_reads() {
+    fn properties_parse_as_in_kafka() {
         let text = "# comment\n! too\n\nnode.id=1\n listeners = A://:1,\\\n   B://:2\n\
                     a\\=b: c\\td\nflag\n";
         let read = parse_properties(text).unwrap();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_every_bad_line() {
+    fn every_malformed_line_is_reported() {
         let error = parse_properties("a=1\n=2\n=3\n").unwrap_err();
         assert_eq!(
             error.to_string(),

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn committed_copy_is_current() {
+    fn committed_settings_reference_is_up_to_date() {
         let copy = concat!(env!("CARGO_MANIFEST_DIR"), "/SETTINGS.md");
         golden::Golden::of(env!("CARGO_MANIFEST_DIR")).check(copy, &settings_reference());
     }

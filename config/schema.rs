@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_know_their_width() {
+    fn numbers_are_checked_against_their_range() {
         let key = Key::new("n", Kind::Short, Some("3"), "").at_least(1);
         assert_eq!(key.parse(" 7 ").unwrap(), Value::Number(7));
         assert!(key.parse("0").unwrap_err().to_string().contains("at least 1"));
@@ -354,14 +354,14 @@ mod tests {
     }
 
     #[test]
-    fn secrets_stay_out_of_faults() {
+    fn error_messages_omit_secrets() {
         let key = Key::new("p", Kind::Password, None, "").valid(Valid::OneOf(&["x"]));
         let fault = key.parse("hunter2").unwrap_err().to_string();
         assert!(!fault.contains("hunter2"), "{fault}");
     }
 
     #[test]
-    fn unbuilt_settings_pass_only_at_their_default() {
+    fn unimplemented_settings_are_accepted_only_at_their_default() {
         let key = Key::new("n", Kind::Int, Some("8"), "").not_built();
         assert!(key.refuse_if_not_built(" 8").is_ok());
         assert!(key.refuse_if_not_built("9").is_err());
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_settings_are_for_copies_only() {
+    fn stored_only_settings_are_accepted_only_when_mirrored() {
         let key = Key::new("n", Kind::Long, Some("8"), "").stored();
         assert!(key.refuse_if_not_built("9").is_ok());
         assert!(key.refuse_if_not_acted_on("9").is_err());

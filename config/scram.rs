@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_fault_and_never_the_password() {
+    fn errors_describe_the_problem_without_quoting_the_password() {
         for (text, expected) in [
             ("hunter2", "must begin with"),
             ("SCRAM-SHA-256=[password=hunter2]", "needs a name"),

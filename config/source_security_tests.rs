@@ -34,7 +34,7 @@ fn tls_needs_nothing_but_the_protocol() {
 }
 
 #[test]
-fn tls_settings_become_plain_data() {
+fn tls_settings_are_parsed() {
     let tls = config(&[
         ("security.protocol", "SSL"),
         ("ssl.protocol", "TLSv1.2"),
@@ -58,7 +58,7 @@ fn tls_settings_become_plain_data() {
 }
 
 #[test]
-fn every_mechanism_gets_its_user() {
+fn credentials_are_parsed_for_every_mechanism() {
     let credentials =
         Credentials { username: "alice".to_owned(), password: Secret::new("hunter2") };
     for (mechanism, jaas, expected) in [
@@ -155,7 +155,7 @@ fn settings_without_effect_are_refused() {
 }
 
 #[test]
-fn settings_of_java_pass_only_if_they_change_nothing() {
+fn java_specific_settings_are_accepted_only_if_they_change_nothing() {
     for (name, same, other) in [
         ("ssl.provider", "", "SunJSSE"),
         ("ssl.engine.factory.class", "", "org.example.Factory"),

@@ -53,7 +53,7 @@ mod tests {
     use crate::schema::split_list;
 
     #[test]
-    fn pairs_name_single_replicas_and_a_star_all_of_them() {
+    fn pair_matches_one_replica_and_wildcard_matches_all() {
         let read = |raw: &str| ThrottledReplicas::parse(&split_list(raw));
         let listed = read("0:4, 1:5").unwrap();
         assert!(listed.contains(0, 4) && listed.contains(1, 5));

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_definition_holds_together() {
+    fn clap_definition_is_valid() {
         <Arguments as clap::CommandFactory>::command().debug_assert();
     }
 
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tools_own_names_are_understood() {
+    fn kafka_tool_names_are_recognised() {
         assert_eq!(named(&["/a/kafka-mirrors.sh", "--list"])[1..], ["kafka-mirrors", "--list"]);
         assert_eq!(named(&["kafka-mirrors"])[1..], ["kafka-mirrors"]);
         assert_eq!(named(&["kafka-dump-log.sh"])[1..], ["kafka-dump-log"]);

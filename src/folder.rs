@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_temporary_folder_goes_and_a_named_one_stays() {
+    fn temporary_directory_is_deleted_and_a_named_one_is_kept() {
         let temporary = Folder::open(None, "test").unwrap();
         let path = temporary.path().to_owned();
         assert!(path.is_dir());
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_three_nodes_takes_three_or_more() {
+    fn directory_of_three_nodes_requires_at_least_three() {
         let folder = Folder::open(None, "test").unwrap();
         folder.check_nodes(1, 1).unwrap();
         for id in 1..=3 {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn logs_without_any_metadata_make_no_new_cluster() {
+    fn logs_without_metadata_do_not_form_a_new_cluster() {
         let folder = Folder::open(None, "test").unwrap();
         for id in 1..=3 {
             std::fs::create_dir_all(folder.path().join(format!("node-{id}/data/t-0"))).unwrap();
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_taken_away_is_named() {
+    fn missing_node_directory_is_reported() {
         let folder = Folder::open(None, "test").unwrap();
         for id in [1, 3] {
             std::fs::create_dir(folder.path().join(format!("node-{id}"))).unwrap();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_may_count_from_zero_but_not_from_elsewhere_later() {
+    fn first_node_id_may_be_zero_but_cannot_change_later() {
         let folder = Folder::open(None, "test").unwrap();
         for id in 0..3 {
             std::fs::create_dir(folder.path().join(format!("node-{id}"))).unwrap();

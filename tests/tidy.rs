@@ -695,17 +695,17 @@ fn root_and_tests_hold_only_what_belongs_there() {
 }
 
 #[test]
-fn names_say_what_a_file_owns() {
+fn file_names_are_specific() {
     assert_tidy(&tree().iter().flat_map(|file| check_name(&file.path)).collect::<Vec<_>>());
 }
 
 #[test]
-fn nothing_strays_into_the_repository() {
+fn repository_has_no_stray_files() {
     assert_tidy(&tree().iter().flat_map(check_stray).collect::<Vec<_>>());
 }
 
 #[test]
-fn every_source_opens_with_what_it_owns() {
+fn every_source_file_has_a_header_comment() {
     let mut faults = each(&[".rs"], check_head);
     let tables = |path: &str, text: &str| match path.contains("/schemas/") {
         true => check_schema_head(path, text),
@@ -716,7 +716,7 @@ fn every_source_opens_with_what_it_owns() {
 }
 
 #[test]
-fn lines_and_files_fit() {
+fn lines_and_files_are_within_length_limits() {
     let mut faults = each(&[".rs", ".py", ".sh", ".java"], check_width);
     faults.extend(each(&[".rs"], check_length));
     let lines = |file: File| file.text.map_or(0, |text| text.lines().count());
@@ -730,21 +730,21 @@ fn lines_and_files_fit() {
 }
 
 #[test]
-fn nothing_is_left_over() {
+fn sources_contain_no_leftovers() {
     let mut faults = each(&[".rs", ".py", ".sh", ".java", ".toml", ".md"], check_leftovers);
     faults.extend(each(&[".rs", ".java"], check_commented_code));
     assert_tidy(&faults);
 }
 
 #[test]
-fn pure_code_is_pure() {
+fn pure_crates_and_decide_functions_stay_pure() {
     let mut faults = each(&[".rs"], check_pure);
     faults.extend(each(&[".rs"], check_decide));
     assert_tidy(&faults);
 }
 
 #[test]
-fn actors_are_named_alike() {
+fn actors_follow_the_naming_convention() {
     let files = tree();
     let is_actor = |file: &&File| file.path.starts_with("actors/") && !is_test_path(&file.path);
     let sources = files.iter().filter(is_actor);
@@ -753,7 +753,7 @@ fn actors_are_named_alike() {
 }
 
 #[test]
-fn actors_use_only_what_lies_below() {
+fn actors_use_only_lower_layers() {
     let lib = std::fs::read_to_string(root().join("actors/lib.rs")).unwrap();
     assert_tidy(&each(&[".rs"], |path, text| match path.starts_with("actors/") {
         true if !is_test_path(path) => check_layers(&lib, path, text),
@@ -762,7 +762,7 @@ fn actors_use_only_what_lies_below() {
 }
 
 #[test]
-fn actors_refuse_by_types() {
+fn actors_return_typed_errors_instead_of_kafka_codes() {
     assert_tidy(&each(&[".rs"], check_codes));
     let text = "fn f() {\n    ErrorCode::NotController\n}\n";
     assert_eq!(check_codes("actors/partition/leader.rs", text)[0].line, 2);
@@ -779,7 +779,7 @@ fn a_use_of_a_higher_layer_is_found() {
 }
 
 #[test]
-fn what_is_public_has_a_caller() {
+fn public_functions_have_a_caller() {
     let files = tree();
     let is_code = |file: &&File| file.path.ends_with(".rs") && !is_test_path(&file.path);
     let sources = files.iter().filter(is_code).filter_map(|file| file.text.as_deref());
@@ -809,7 +809,7 @@ fn a_function_that_only_tests_call_is_found() {
 }
 
 #[test]
-fn readme_holds_what_it_says() {
+fn readmes_are_well_formed_and_their_paths_exist() {
     let exists = |path: &str| root().join(path).exists();
     assert_tidy(&each(&["README.md", "TRACES.md"], |path, text| match path {
         "README.md" => check_readme(text, exists),
@@ -851,7 +851,7 @@ fn check_settings_are_read(path: &str, text: &str, readers: &str) -> Vec<Fault> 
 }
 
 #[test]
-fn settings_are_acted_on() {
+fn every_setting_is_read() {
     let files = tree();
     let acting = |path: &str| path.ends_with(".rs") && !path.starts_with("config/");
     let sources = files.iter().filter(|file| acting(&file.path) && !is_test_path(&file.path));
@@ -865,7 +865,7 @@ fn settings_are_acted_on() {
 }
 
 #[test]
-fn a_setting_that_nobody_reads_is_found() {
+fn unread_setting_is_found() {
     let text = "pub struct Config {\n    pub told: i32,\n    pub ignored: i32,\n}\n";
     let faults = check_settings_are_read("config/broker.rs", text, "f(config.told)");
     assert_eq!(faults.len(), 1, "{}", faults[0]);
@@ -880,7 +880,7 @@ fn check_script(path: &str, text: &str) -> Vec<Fault> {
 }
 
 #[test]
-fn scripts_say_what_they_do() {
+fn scripts_have_a_header_comment() {
     assert_tidy(&each(&[".sh", ".ci/run"], check_script));
 }
 
@@ -899,7 +899,7 @@ fn licenses_are_allowed() {
 
 /// Only a report: it shows where assertions are rare.
 #[test]
-fn assertions_are_counted() {
+fn assertion_density_is_reported() {
     for folder in ["src/storage/", "src/mirror/", "raft/"] {
         let (mut lines, mut asserts) = (0, 0);
         for file in tree().iter().filter(|file| file.path.starts_with(folder)) {

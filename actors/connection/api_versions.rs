@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn software_names_are_kafkas() {
+    fn client_software_name_is_validated_as_in_kafka() {
         for good in ["apache-kafka-java", "4.4.0", "a", "librdkafka", "2.16.0-rc1"] {
             assert!(is_software_name(good), "{good}");
         }
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_version_is_answered_with_the_known_ones() {
+    fn unsupported_version_gets_the_supported_versions() {
         let answer = unsupported_version();
         assert_eq!(answer.error_code, 35);
         let range = ApiKey::ApiVersions.versions();

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_what_others_wait_for_ends_a_connection() {
+    async fn only_connections_holding_much_contended_memory_become_overdue() {
         let budget = ByteBudget::new(100 * MIB);
         let [large, small] = [Holding::default(), Holding::default()];
         let much = granted(&budget, 99 * MIB).await;

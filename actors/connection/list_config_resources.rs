@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn types_are_chosen_or_refused() {
+    fn resources_are_filtered_by_type_and_unknown_types_are_refused() {
         let mut image = MetadataImage::default();
         let record = ConfigRecord {
             resource: ResourceKind::Mirror,

@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_place_came_with_a_version() {
+    fn special_timestamps_require_their_minimum_version() {
         for (timestamp, first) in
             [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (0, 1), (1_700_000_000_000, 1)]
         {
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_fits_its_version() {
+    fn response_fields_depend_on_the_request_version() {
         let found = TimestampedOffset {
             timestamp: TimestampMs(9),
             offset: Offset(7),

@@ -56,7 +56,7 @@ fn partition(leader: Option<i32>) -> PartitionImage {
 }
 
 #[test]
-fn a_leader_is_named_only_where_it_can_be_reached() {
+fn leader_is_advertised_only_on_listeners_that_reach_it() {
     let image = image();
     let view = ListenerView::new(&image, "PLAINTEXT");
     let seen = |leader| {
@@ -71,7 +71,7 @@ fn a_leader_is_named_only_where_it_can_be_reached() {
 }
 
 #[test]
-fn replicas_that_are_not_reached_are_offline() {
+fn replicas_without_the_listener_are_reported_offline() {
     let image = image();
     let view = ListenerView::new(&image, "PLAINTEXT");
     let seen = view.partition(PartitionIndex(0), &partition(Some(1)));
@@ -80,7 +80,7 @@ fn replicas_that_are_not_reached_are_offline() {
 }
 
 #[test]
-fn the_controller_is_a_broker_the_client_reaches() {
+fn advertised_controller_is_a_broker_the_client_can_reach() {
     let image = image();
     let view = ListenerView::new(&image, "PLAINTEXT");
     assert_eq!(view.controller_id(Some(NodeId(1))), 1);

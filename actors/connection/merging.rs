@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_and_its_partitions_are_answered_once() {
+    fn duplicate_groups_and_partitions_are_merged() {
         let topic = |name: &str, partitions: &[i32]| OffsetFetchRequestTopics {
             name: name.to_owned(),
             partition_indexes: partitions.to_vec(),

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_list_is_everything_in_version_0_and_nothing_later() {
+    fn empty_topic_list_means_all_topics_only_in_version_0() {
         assert_eq!(selection(&request(Some(Vec::new())), 0), Some(Selection::All));
         let nothing = Selection::Topics(BTreeSet::new());
         assert_eq!(selection(&request(Some(Vec::new())), 1), Some(nothing));
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_taken_from_version_12_on() {
+    fn topic_ids_are_accepted_from_version_12() {
         let by_id = request(Some(vec![topic(None, 7)]));
         assert_eq!(selection(&by_id, 11), None);
         let id = TopicId(uuid::Uuid::from_u128(7));

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_block_is_requested_once_and_before_the_last_is_used_up() {
+    fn next_id_block_is_prefetched_once() {
         let mut blocks = Blocks::default();
         assert_eq!(blocks.take(), NextId { id: None, must_fetch: true });
         assert_eq!(blocks.take(), NextId { id: None, must_fetch: false });
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_request_is_repeated() {
+    fn refused_block_request_is_retried() {
         let mut blocks = Blocks::default();
         assert!(blocks.take().must_fetch);
         blocks.on_response(None);

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_cannot_be_written_or_held_becomes_an_error() {
+    fn unencodable_or_over_budget_response_becomes_an_error() {
         let budget = ResponseBudget::new(COUNTED_BYTES_MIN * 2);
         let listed = |bytes: usize, count: usize| {
             let mirror =

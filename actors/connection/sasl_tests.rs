@@ -217,7 +217,7 @@ async fn flood_without_logins_displaces_only_its_own_oldest_connections() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_before_a_login_needs_no_memory_of_other_clients() {
+async fn request_before_login_does_not_use_the_shared_memory_budget() {
     let nodes = node().await;
     let budget = nodes.node(1).request_budget(ListenerPurpose::InterBroker);
     let mut all = net::Grant::default();

@@ -111,7 +111,7 @@ async fn consumer_reads_at_its_byte_rate() {
 }
 
 #[tokio::test]
-async fn consumer_deep_in_debt_gets_no_records_but_keeps_its_session() {
+async fn throttled_consumer_gets_no_records_but_keeps_its_session() {
     let (mut nodes, topic_id) = with_batches(2, 900_000).await;
     let client = connect(&nodes, "a").await;
     let full = FetchRequest { session_epoch: 0, ..fetch_from(topic_id, 0) };

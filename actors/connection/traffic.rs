@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_connection_is_idle_when_no_byte_goes_either_way() {
+    async fn connection_is_idle_without_traffic_in_either_direction() {
         const IDLE: Duration = Duration::from_secs(8);
         let (near, mut far) = tokio::io::duplex(64);
         let mut near = Counted { inner: near, traffic: Arc::default() };

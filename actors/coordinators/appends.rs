@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_keep_the_order_of_the_appends() {
+    fn append_results_are_reported_in_order() {
         let mut reports = Reports::default();
         reports.begin(Token(1));
         reports.begin(Token(2));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn records_too_big_for_one_batch_make_more() {
+    fn oversized_append_is_split_into_several_batches() {
         let record = |fill: u8| CoordinatorRecord {
             key: Bytes::from(vec![fill; 10]),
             value: Some(Bytes::from(vec![fill; 300 * 1024])),
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_successor_waits_for_the_appends_before_it() {
+    async fn drained_waits_for_appends_in_flight() {
         let in_flight = InFlight::default();
         in_flight.drained().await;
         let guard = in_flight.begin();

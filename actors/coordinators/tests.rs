@@ -310,17 +310,17 @@ async fn group_lives_through_a_crash_of_its_coordinator(name: &str, links: LinkM
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn group_lives_through_a_crash_of_its_coordinator_over_local_links() {
+async fn group_survives_a_coordinator_crash_over_local_links() {
     group_lives_through_a_crash_of_its_coordinator("group-local", LinkMode::Local).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn group_lives_through_a_crash_of_its_coordinator_over_sockets() {
+async fn group_survives_a_coordinator_crash_over_sockets() {
     group_lives_through_a_crash_of_its_coordinator("group-tcp", LinkMode::Tcp).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_shard_reads_its_log_again() {
+async fn killed_shard_reloads_its_log() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start("killed-shard", LinkMode::Local, dir.path()).await;
     create_topic(&cluster, "t", 1).await;
@@ -345,7 +345,7 @@ async fn a_killed_shard_reads_its_log_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_of_a_deleted_topic_go() {
+async fn offsets_of_a_deleted_topic_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start("deleted", LinkMode::Local, dir.path()).await;
     create_topic(&cluster, "kept", 1).await;
@@ -373,7 +373,7 @@ async fn offsets_of_a_deleted_topic_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_of_a_deleted_topic_go_once_they_can() {
+async fn deletion_of_a_deleted_topics_offsets_is_retried() {
     let dir = tempfile::tempdir().unwrap();
     let all_in_sync = [("min.insync.replicas", "3")];
     let mut cluster = start_with("cannot", LinkMode::Local, dir.path(), &all_in_sync).await;
@@ -668,7 +668,7 @@ async fn mirror_states_are_kept_over_sockets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn coordinator_types_that_are_not_served_are_refused_for_good() {
+async fn unsupported_coordinator_types_get_a_non_retriable_error() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start("types", LinkMode::Local, dir.path()).await;
     let any = Arc::clone(&cluster.brokers()[&NodeId(1)]);
@@ -696,7 +696,7 @@ async fn coordinator_types_that_are_not_served_are_refused_for_good() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_partition_costs_the_coordinator_no_acknowledged_commit() {
+async fn killed_partition_loses_no_acknowledged_commit() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start("killed-partition", LinkMode::Local, dir.path()).await;
     create_topic(&cluster, "t", 1).await;
@@ -721,7 +721,7 @@ async fn a_killed_partition_costs_the_coordinator_no_acknowledged_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn killed_coordinators_start_their_shards_again() {
+async fn killed_coordinators_restart_their_shards() {
     let dir = tempfile::tempdir().unwrap();
     let mut cluster = start("killed-supervisor", LinkMode::Local, dir.path()).await;
     create_topic(&cluster, "t", 1).await;

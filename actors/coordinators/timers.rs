@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timers_go_off_in_the_order_of_their_deadlines() {
+    fn timers_fire_in_deadline_order() {
         let mut timers = Timers::new();
         timers.set("b", TimestampMs(20));
         timers.set("a", TimestampMs(10));
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_set_again_has_only_its_new_deadline() {
+    fn rescheduled_timer_keeps_only_its_new_deadline() {
         let mut timers = Timers::new();
         timers.set("a", TimestampMs(10));
         timers.set("a", TimestampMs(50));

@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_ports_that_were_chosen_are_advertised_and_free_again_after_the_close() {
+    async fn ephemeral_ports_are_advertised_and_released_on_close() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
         let sockets = Sockets::bind(&settings, &Ports::default()).await.unwrap();
         let endpoints = sockets.endpoints();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_listener_for_brokers_is_the_inter_broker_one() {
+    async fn inter_broker_listener_defaults_to_the_first_broker_listener() {
         let settings = config("PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0");
         let sockets = Sockets::bind(&settings, &Ports::default()).await.unwrap();
         assert_eq!(sockets.get("PLAINTEXT").unwrap().kind(), ListenerPurpose::InterBroker);

@@ -120,7 +120,7 @@ mod tests {
     const OWN: LeaderEpoch = LeaderEpoch(9);
 
     #[test]
-    fn whole_batches_from_the_position_on_are_kept() {
+    fn whole_batches_from_the_fetch_offset_are_kept() {
         let parts = [batch(0, 5, 1), batch(5, 5, 2), batch(10, 3, 4)];
         let all = join(&parts);
         let seen = inspect(&all, Offset(5), OWN);
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_tail_is_left_out() {
+    fn partial_last_batch_is_dropped() {
         let parts = [batch(0, 5, 1), batch(5, 5, 2)];
         let all = join(&parts);
         for cut in [1, 39, 40, HEADER_BYTES, HEADER_BYTES + 39] {
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_above_ours_stops_after_what_may_be_appended() {
+    fn batch_with_too_high_an_epoch_halts_after_the_earlier_batches() {
         let parts = [batch(0, 5, 9), batch(5, 5, 10), batch(10, 5, 9)];
         let seen = inspect(&join(&parts), Offset(0), OWN);
         assert_eq!(seen.append, parts[0]);

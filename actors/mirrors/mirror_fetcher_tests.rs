@@ -229,7 +229,7 @@ async fn a_leader_that_moved_is_reported_to_the_mirror() {
 }
 
 #[tokio::test]
-async fn a_released_partition_is_free_once_its_append_is_over() {
+async fn release_waits_for_the_append_in_flight() {
     let mut fetcher = Fetcher::start().await;
     fetcher.respond(1, records(0, 3));
     let (_, reply) = fetcher.append().await;
@@ -258,7 +258,7 @@ async fn a_refused_login_fails_the_partitions_until_they_are_assigned_again() {
 }
 
 #[tokio::test]
-async fn no_request_is_sent_while_the_sources_quota_forbids_it() {
+async fn no_request_is_sent_while_the_source_throttles() {
     let mut fetcher = Fetcher::start().await;
     fetcher.respond_with(1, records(0, 3), i32::MAX);
     fetcher.append().await.1.send(appended(3)).unwrap();
@@ -268,7 +268,7 @@ async fn no_request_is_sent_while_the_sources_quota_forbids_it() {
 }
 
 #[tokio::test]
-async fn a_throttled_fetcher_waits_for_its_rate_and_a_release_does_not() {
+async fn throttle_delays_fetches_but_not_a_release() {
     let mut fetcher = Fetcher::start_with(true, None).await;
     fetcher.release().await;
     fetcher.assign();
@@ -284,7 +284,7 @@ async fn a_throttled_fetcher_waits_for_its_rate_and_a_release_does_not() {
 /// A new leader of the source may have replaced what is still missing here, and even if it has
 /// written nothing since, this copy may lack older records.
 #[tokio::test]
-async fn each_new_leader_is_asked_about_a_compacted_history_before_its_records_are_copied() {
+async fn compaction_history_is_checked_with_each_new_leader_before_copying() {
     let mut fetcher = Fetcher::start_with(false, Some(5)).await;
     fetcher.compared(1, false);
     fetcher.respond(1, records(6, 1));
@@ -303,7 +303,7 @@ async fn each_new_leader_is_asked_about_a_compacted_history_before_its_records_a
 }
 
 #[tokio::test]
-async fn a_broker_that_does_not_respond_is_reported_again_with_the_next_partition() {
+async fn unresponsive_broker_is_reported_again_for_the_next_partition() {
     let mut fetcher = Fetcher::start().await;
     let failed = || Err(Failure::Link("no answer".to_owned()));
     fetcher.actor.cast(MirrorFetcherMsg::Answered { number: 1, outcome: failed() }).unwrap();

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_answers_together_fit_the_budget() {
+    fn all_responses_together_fit_the_budget() {
         let budget = SharedBudget::new(1 << 20);
         let mut seats = Vec::new();
         for fetchers in 1..=8 {
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_never_too_small_to_get_on() {
+    fn fetch_budget_has_a_minimum() {
         let budget = SharedBudget::new(1);
         assert_eq!(budget.take_seat().share(), SHARE_MIN);
     }

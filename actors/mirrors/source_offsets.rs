@@ -227,7 +227,7 @@ mod tests {
         TopicIdPartition { topic_id: TopicId::ZERO, partition: PartitionIndex(0) };
 
     #[test]
-    fn an_idle_partition_is_as_fresh_as_its_session() {
+    fn offset_age_of_an_idle_partition_follows_its_fetch_session() {
         let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
         assert_eq!(offsets.lag(AT, Offset(5), TimestampMs(1)).source_offset, -1);
         offsets.observe(AT, Offset(10), Offset(10), TimestampMs(1_000), &session);
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_moved_is_as_fresh_as_its_new_session() {
+    fn offset_age_of_a_moved_partition_follows_its_new_fetch_session() {
         let offsets = SourceOffsets::default();
         let (old, new) = (SharedMoment::default(), SharedMoment::default());
         offsets.observe(AT, Offset(10), Offset(10), TimestampMs(1_000), &old);
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_lags_is_as_fresh_as_its_session_too() {
+    fn offset_age_of_a_lagging_partition_follows_its_fetch_session() {
         let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
         offsets.observe(AT, Offset(10), Offset(4), TimestampMs(1_000), &session);
         // During a large first copy other partitions fill the responses.
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_is_stopped_after_a_pause_lacks_what_the_source_says_then() {
+    fn lag_at_a_stop_after_a_pause_uses_a_fresh_source_offset() {
         let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
         let at = |now| TimestampMs(now);
         let lag = |now| offsets.lag(AT, Offset(100), at(now)).lag;
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_went_down_has_not_grown_since() {
+    fn last_end_offset_stays_valid_if_the_source_went_down_right_after() {
         let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
         offsets.observe(AT, Offset(100), Offset(60), TimestampMs(1_000), &session);
         // It was fetched until then, even if that was noticed later, and failed because of it.
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_does_not_answer_is_left_alone_for_a_while() {
+    fn queries_to_an_unresponsive_source_back_off() {
         let offsets = SourceOffsets::default();
         assert!(offsets.may_ask(TimestampMs(5)));
         offsets.note_silence(TimestampMs(5));
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn only_responses_move_the_time_the_source_was_last_heard() {
+    fn only_responses_update_the_last_contact_time() {
         let (offsets, session) = (SourceOffsets::default(), SharedMoment::default());
         offsets.observe(AT, Offset(1), Offset(1), TimestampMs(1_000), &session);
         session.set(TimestampMs(2_000));

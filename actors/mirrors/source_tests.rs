@@ -40,7 +40,7 @@ async fn source(unknown: usize) -> Client {
 }
 
 #[tokio::test]
-async fn a_topic_is_missing_only_if_it_still_is_after_a_pause() {
+async fn topic_counts_as_missing_only_after_a_delayed_recheck() {
     let topic = TopicName::from(TOPIC_NAME);
     // Each survey asks about a missing topic twice: any broker, then each one.
     for (unknown, is_missing) in [(2, false), (4, true)] {

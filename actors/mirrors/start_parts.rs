@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_start_is_cut_into_parts() {
+    fn large_start_is_split_into_parts() {
         let topic = |partitions: i32, name: String| StartMirrorTopic {
             topic_name: name,
             num_partitions: partitions,
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_alone_are_one_part() {
+    fn start_with_only_patterns_is_one_part() {
         assert_eq!(parts(request(), &MetadataImage::default()).len(), 1);
     }
 }

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_errors_are_counted() {
+    fn long_error_list_is_abbreviated_with_a_count() {
         let errors = (0..7).map(|index| format!("t{index}: no")).collect();
         assert!(join_errors(errors).unwrap_err().ends_with("t4: no; and 2 more"));
         assert_eq!(join_errors(Vec::new()), Ok(()));

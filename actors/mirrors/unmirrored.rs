@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_mirror_means_is_missing() {
+    fn only_topics_and_partitions_selected_by_the_mirror_are_reported() {
         let image = image();
         let same = listing(&[("orders", 2), ("payments", 9), ("orders-deleted-here", 1)]);
         assert_eq!(problems(&same, &image, "dr"), [""; 0]);
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_taken_here_is_not_missing() {
+    fn topic_whose_name_exists_locally_is_not_reported() {
         let mut image = image();
         let topic = |name: &str, id| {
             let topic_id = TopicId(Uuid::from_u128(id));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_are_counted() {
+    fn long_name_list_is_abbreviated_with_a_count() {
         let names: Vec<String> = (0..13).map(|index| format!("t{index}")).collect();
         assert!(some_of(&names).ends_with("t9 and 3 more"));
     }

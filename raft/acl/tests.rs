@@ -115,7 +115,7 @@ fn some_topic_is_writable_unless_a_denial_covers_the_whole_permission() {
 }
 
 #[test]
-fn operations_are_kafkas_bits() {
+fn operation_bits_match_kafka() {
     let types = [ResourceType::Topic, ResourceType::Cluster, ResourceType::Group];
     assert_eq!(types.map(|of| Operations::ALL.bits_for(of)), [3576, 8096, 3400]);
 }
@@ -194,7 +194,7 @@ fn mirror_rules_match_each_field_and_bad_ones_are_refused() {
 
 proptest! {
     #[test]
-    fn the_index_finds_what_a_scan_finds_and_deletion_empties_it(
+    fn index_lookup_matches_a_full_scan_and_deletion_empties_the_index(
         patterns in prop::collection::vec((r"[aéè*]{1,4}\+?", 3..=15_i8), 0..120),
         topic in "[aéè]{0,5}",
     ) {

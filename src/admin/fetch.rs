@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn applications_see_no_markers_and_nothing_that_was_aborted() {
+    fn consumers_see_no_markers_or_aborted_records() {
         let batches = vec![
             written(0, 10),
             written(1, 11),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn names_give_way_to_a_narrow_terminal() {
+    fn names_are_shortened_on_a_narrow_terminal() {
         let name = format!("{}-eu", "orders".repeat(9));
         let header = ["TOPIC", "LAG", "STATE"];
         let text = columns(header, &rows(&name), &[0], Some(40));
@@ -159,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn names_of_another_cluster_do_not_steer_the_terminal() {
+    fn control_characters_in_remote_names_are_escaped() {
         let text = columns(["TOPIC", "LAG", "STATE"], &rows("\u{1b}[2Jorders"), &[0], None);
         assert!(text.ends_with("\n\\u{1b}[2Jorders 10  MIRRORING\n"), "{text}");
         assert_eq!(paragraph("gone\r\nand back", None), "gone\\r\nand back\n");
     }
 
     #[test]
-    fn a_paragraph_breaks_at_words() {
+    fn paragraph_wraps_at_word_boundaries() {
         assert_eq!(paragraph("one two three", Some(9)), "one two\n  three\n");
         assert_eq!(paragraph("one two three", None), "one two three\n");
     }

@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_feature_needs_a_level() {
+    fn feature_without_a_level_is_refused() {
         let of = |features: &[&str]| {
             let features: Vec<String> = features.iter().map(|f| (*f).to_owned()).collect();
             levels(&features).map(|levels| levels.into_values().collect::<Vec<_>>())

@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_whole_and_alone() {
+    fn ready_file_is_complete_and_leaves_no_temporary_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("ready.json");
         remove(Some(&file)).unwrap();

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_dev_is_listed_only_while_it_is_registered() {
+    fn dev_cluster_is_listed_only_while_registered() {
         let url = format!("http://127.0.0.1:1/{}", std::process::id());
         let dev = Dev { url, ..Dev::default() };
         let registration = register_dev(&dev).unwrap();

@@ -149,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn endpoints_print_as_they_parse() {
+    fn endpoints_round_trip_through_text() {
         let names = ["2", "leader:a-b-0", "coordinator:a:b", "controller", "all", "mirror:m"];
         for name in names.into_iter().chain(["clients", "source"]) {
             assert_eq!(name.parse::<Endpoint>().unwrap().to_string(), name);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_id_is_a_number_a_string_or_a_path() {
+    fn node_id_parses_from_a_number_a_string_or_a_path() {
         for given in [json!(2), json!("2"), json!("node/2")] {
             assert_eq!(from_value::<NodeRef>(given).unwrap(), NodeRef::Id(2));
         }

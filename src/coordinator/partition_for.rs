@@ -20,7 +20,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_go_where_kafka_puts_them() {
+    fn group_partition_matches_kafka() {
         // "hello".hashCode() is 99162322.
         assert_eq!(partition_for("hello", 50), PartitionIndex(22));
         // "polygenelubricants".hashCode() is Integer.MIN_VALUE.

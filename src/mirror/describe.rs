@@ -183,14 +183,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_is_claimed_before_the_source_answered() {
+    fn lag_is_unknown_before_the_source_responds() {
         let lag = LagTracker::default().lag(Offset(7), TimestampMs(1_000));
         assert_eq!((lag.source_offset, lag.destination_offset, lag.lag), (-1, 7, -1));
         assert_eq!((lag.lag_ms, lag.source_offset_age_ms), (-1, -1));
     }
 
     #[test]
-    fn lag_is_the_sources_lead_and_never_negative() {
+    fn lag_is_the_offset_difference_and_never_negative() {
         let mut tracker = LagTracker::default();
         tracker.observe(Offset(100), Offset(40), TimestampMs(1_000));
         let lag = tracker.lag(Offset(60), TimestampMs(1_500));
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_values_stay_while_the_source_is_dead() {
+    fn last_offsets_are_kept_while_the_source_is_down() {
         let mut tracker = LagTracker::default();
         tracker.observe(Offset(100), Offset(100), TimestampMs(1_000));
         let lag = tracker.lag(Offset(100), TimestampMs(61_000));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_is_claimed_only_while_the_source_answers() {
+    fn lag_is_reported_only_while_the_source_responds() {
         let mut tracker = LagTracker::default();
         tracker.observe(Offset(100), Offset(100), TimestampMs(1_000));
         let at = |now| tracker.lag(Offset(100), TimestampMs(now)).while_copying();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_end_is_claimed_only_of_a_source_that_went_down_with_it() {
+    fn old_end_offset_is_trusted_only_if_the_source_went_down_right_after() {
         let mut tracker = LagTracker::default();
         tracker.observe(Offset(100), Offset(100), TimestampMs(1_000));
         let now = TimestampMs(60_000);
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn the_source_is_asked_about_partitions_that_no_fetch_reports() {
+    fn end_offsets_are_queried_for_partitions_that_are_not_fetched() {
         let mut tracker = LagTracker::default();
         let outdated = |tracker: &LagTracker, now| tracker.is_outdated(TimestampMs(now), 1_500);
         assert!(outdated(&tracker, 0));
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_first_copy_is_complete_once_it_was_as_long_as_the_source() {
+    fn first_copy_is_complete_once_it_has_reached_the_source_end() {
         let mut tracker = LagTracker::default();
         let incomplete =
             |tracker: &LagTracker| tracker.lag(Offset(0), TimestampMs(9)).copy_incomplete;

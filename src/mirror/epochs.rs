@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bump_once_done_is_not_due_again() {
+    fn completed_bump_is_not_due_again() {
         // The controller sets MinLeaderEpoch + 1.
         let after = LeaderEpoch(bump_target(LeaderEpoch(16)).0 + 1);
         assert_eq!(after, LeaderEpoch(27));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn bumps_are_bounded_in_their_step_and_in_their_sum() {
+    fn bumps_are_limited_in_step_size_and_maximum_epoch() {
         assert!(may_bump(LeaderEpoch(5), LeaderEpoch(JUMP_MAX + 4)));
         assert!(!may_bump(LeaderEpoch(5), LeaderEpoch(JUMP_MAX + 5)));
         let near = LeaderEpoch(BUMP_MAX - 5);
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lookup_between_the_newest_and_the_own_epoch_is_answered() {
+    fn lookup_between_the_last_batch_epoch_and_the_leader_epoch_returns_the_log_end() {
         let end = Offset(40);
         let found = EpochEnd { epoch: LeaderEpoch(5), end_offset: end };
         assert_eq!(

@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_javas() {
+    fn hash_matches_java() {
         assert_eq!(java_hash(""), 0);
         // As Java's hashCode() prints them.
         assert_eq!(java_hash("my-mirror"), 1_191_661_312);
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_spread_by_the_absolute_hash() {
+    fn partition_is_chosen_by_the_absolute_hash() {
         let id: TopicId = "AAAAAAAAAAAAAAAAAAAAAQ".parse().unwrap();
         let partition =
             |index| coordinator_of_partition("my-mirror", id, PartitionIndex(index), 50);
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_comes_back_from_its_text() {
+    fn key_round_trips_through_text() {
         let id: TopicId = "AAAAAAAAAAAAAAAAAAAAAQ".parse().unwrap();
         let text = partition_key("dr", id, PartitionIndex(3));
         assert_eq!(text, "dr:AAAAAAAAAAAAAAAAAAAAAQ:3");

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_records_are_equal_in_any_batch() {
+    fn same_records_match_regardless_of_batching() {
         let ours = batch(10, 3, &["a", "b", "c"]);
         assert_eq!(overlap(&ours, &ours, END), Overlap::Same);
         let packed = ours.clone().compression(Compression::Gzip);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn one_different_record_is_enough() {
+    fn one_different_record_is_a_mismatch() {
         let ours = batch(10, 3, &["a", "b", "c"]);
         assert_eq!(overlap(&batch(10, 3, &["a", "b", "x"]), &ours, END), Overlap::Different);
         assert_eq!(overlap(&batch(10, 2, &["a", "b", "c"]), &ours, END), Overlap::Different);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn only_common_offsets_below_the_end_count() {
+    fn only_common_offsets_below_the_end_are_compared() {
         let ours = batch(10, 3, &["a", "b", "c"]);
         assert_eq!(overlap(&batch(13, 3, &["x"]), &ours, END), Overlap::Nothing);
         assert_eq!(overlap(&batch(10, 3, &["a", "b", "x"]), &ours, Offset(12)), Overlap::Same);
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_batch_decides_nothing() {
+    fn damaged_batch_is_inconclusive() {
         let ours = batch(10, 3, &["a", "b", "c"]).build_batch();
         let mut bytes = ours.bytes.to_vec();
         *bytes.last_mut().unwrap() ^= 1;

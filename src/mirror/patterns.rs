@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alternation_inside_a_pattern_stays_inside() {
+    fn alternation_is_scoped_to_its_pattern() {
         let set = PatternSet::new(&["a|b", "c"]).unwrap();
         assert!(set.matches("a") && set.matches("b") && set.matches("c"));
         assert!(!set.matches("ac"));
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn exclusion_wins() {
+    fn exclude_overrides_include() {
         let patterns = TopicPatterns::new(&[".*"], &["tmp-.*"]).unwrap();
         assert!(patterns.matches("orders"));
         assert!(!patterns.matches("tmp-1"));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_pattern_is_named() {
+    fn invalid_pattern_is_named_in_the_error() {
         let error = PatternSet::new(&["ok", "a["]).unwrap_err();
         assert!(error.to_string().starts_with("pattern \"a[\""), "{error}");
         let error = PatternSet::new(&["(?!x).*"]).unwrap_err();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_that_cost_much_are_refused_before_they_are_compiled() {
+    fn expensive_patterns_are_refused_before_compilation() {
         // Each fits alone; compiled one by one they would take minutes.
         for (pattern, count) in [(r"\pL{9}", 1_000), ("((a{9}){9}){9}", 500)] {
             assert!(PatternSet::new(&[pattern]).is_ok(), "{pattern}");

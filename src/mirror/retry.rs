@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn seeds_spread_and_repeat() {
+    fn jitter_varies_by_seed_and_is_repeatable() {
         let delays: std::collections::BTreeSet<i64> =
             (0..100).map(|seed| Backoff::PROBE.delay_ms(7, seed)).collect();
         assert!(delays.len() > 90, "{}", delays.len());

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_byte_and_name_comes_back() {
+    fn every_state_round_trips_through_its_byte_and_name() {
         for state in MirroringState::ALL {
             assert_eq!(MirroringState::from_i8(state.as_i8()), Some(state));
             assert_eq!(MirroringState::from_name(state.name()), Some(state));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn stop_is_allowed_from_every_state_but_the_ended_one() {
+    fn stop_is_allowed_from_every_state_except_stopped() {
         for state in MirroringState::ALL {
             let expected = state != MirroringState::Stopped;
             assert_eq!(state.may_become(MirroringState::Stopping), expected, "{state}");

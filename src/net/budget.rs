@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_reader_overdraws_and_the_next_waits() {
+    async fn only_one_reader_may_overdraw_the_budget() {
         let budget = ByteBudget::new(100);
         let (mut first, mut second, mut third) =
             (Grant::default(), Grant::default(), Grant::default());

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn every_byte_arrives_in_order_through_a_narrow_pipe() {
+    async fn bytes_arrive_in_order_despite_partial_writes() {
         let (mut near, mut far) = tokio::io::duplex(7);
         let mut expected = Vec::new();
         let mut chunks: Vec<Bytes> = Vec::new();

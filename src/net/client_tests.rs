@@ -105,7 +105,7 @@ async fn brokers_are_found_through_any_bootstrap_server() {
 }
 
 #[tokio::test]
-async fn lanes_are_connections_of_their_own() {
+async fn each_lane_has_its_own_connection() {
     let two = broker("two", 0, vec![]).await;
     let one = broker("one", 0, vec![(2, two.port)]).await;
     let client = client(&[one.port]);
@@ -116,7 +116,7 @@ async fn lanes_are_connections_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_broker_that_comes_back_is_reached_again() {
+async fn client_reconnects_to_a_restarted_broker() {
     let first = broker("before", 0, vec![]).await;
     let port = first.port;
     let one = broker("one", 0, vec![(2, port)]).await;
@@ -132,7 +132,7 @@ async fn a_broker_that_comes_back_is_reached_again() {
 }
 
 #[tokio::test]
-async fn a_broker_that_moves_is_followed() {
+async fn client_follows_a_broker_to_its_new_address() {
     let before = broker("before", 0, vec![]).await;
     let after = broker("after", 0, vec![]).await;
     let one = broker("one", 0, vec![(2, after.port)]).await;
@@ -151,7 +151,7 @@ async fn a_broker_that_moves_is_followed() {
 
 /// With an equal share of the deadline, none of the brokers would have time for the handshake.
 #[tokio::test]
-async fn a_distant_cluster_of_many_brokers_is_reached_again() {
+async fn client_reconnects_to_a_high_latency_cluster_of_many_brokers() {
     let distant = distant_broker("distant", 0, vec![], Duration::from_millis(300)).await;
     let client = client(&[distant.port]);
     let brokers: Vec<_> = (1..=24).map(|id| (id, distant.port)).collect();
@@ -166,7 +166,7 @@ async fn a_distant_cluster_of_many_brokers_is_reached_again() {
 }
 
 #[tokio::test]
-async fn impatient_callers_share_an_attempt_that_goes_on_without_them() {
+async fn shared_connection_attempt_outlives_callers_that_time_out() {
     let distant = distant_broker("distant", 0, vec![], Duration::from_millis(400)).await;
     let client = client(&[distant.port]);
     let mut failures = 0;
@@ -185,7 +185,7 @@ async fn impatient_callers_share_an_attempt_that_goes_on_without_them() {
 }
 
 #[tokio::test]
-async fn failed_attempts_are_paced() {
+async fn failed_connection_attempts_back_off() {
     let dead = broker("dead", 0, vec![]).await.port;
     let client = client(&[dead]);
     let began = Instant::now();

@@ -131,7 +131,7 @@ async fn no_more_requests_than_allowed_are_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_late_answer_is_dropped_and_the_order_kept() {
+async fn late_response_is_dropped_and_order_is_kept() {
     let (connection, mut peer) = connected(ConnectionOptions::default()).await;
     let late = connection.call(&request(), Duration::from_millis(50)).await.unwrap_err();
     assert!(matches!(late, Error::TimedOut { .. }), "{late:?}");
@@ -184,7 +184,7 @@ async fn an_unexpected_response_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn an_older_peer_gets_the_request_again_in_its_version() {
+async fn request_is_resent_in_the_version_of_an_older_peer() {
     let (near, far) = tokio::io::duplex(64 * 1024);
     let mut peer = Peer::new(far);
     let answering = async {
@@ -213,7 +213,7 @@ async fn a_peer_that_answers_in_tls_is_recognised() {
 }
 
 #[tokio::test]
-async fn the_connection_ends_with_its_last_user() {
+async fn connection_closes_when_its_last_handle_is_dropped() {
     let (connection, mut peer) = connected(ConnectionOptions::default()).await;
     drop(connection);
     assert!(peer.read().await.is_none());

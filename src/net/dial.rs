@@ -114,19 +114,19 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_address_of_a_name_is_tried() {
+    async fn every_resolved_address_is_tried() {
         assert_eq!(dial_ports(&[SILENT, CLOSED, OPEN], &[]).await.unwrap(), OPEN);
         let refused = dial_ports(&[CLOSED, CLOSED], &[]).await.unwrap_err();
         assert_eq!(refused.kind(), io::ErrorKind::ConnectionRefused);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_is_resolved_again_while_its_old_address_is_silent() {
+    async fn host_is_resolved_again_while_its_old_address_is_unresponsive() {
         assert_eq!(dial_ports(&[SILENT], &[OPEN]).await.unwrap(), OPEN);
     }
 
     #[tokio::test]
-    async fn the_system_resolves_names() {
+    async fn system_resolver_resolves_host_names() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stream = dial(&format!("localhost:{}", address.port())).await.unwrap();

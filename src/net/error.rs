@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sentence_inside_a_sentence_brings_no_full_stop() {
+    fn nested_error_message_has_a_single_full_stop() {
         let inner = Error::Io(io::Error::from(io::ErrorKind::ConnectionReset));
         let outer = Error::Disconnected { peer: "a:1".to_owned(), reason: inner.clause() };
         let text = outer.to_string();

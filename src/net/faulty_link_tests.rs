@@ -33,7 +33,7 @@ fn faulty(slow: Option<Duration>) -> (Arc<Counting>, Faults, FaultyLink) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_fails_calls_and_a_mend_lets_them_through() {
+async fn calls_fail_on_a_cut_link_and_succeed_once_it_heals() {
     let (counting, faults, link) = faulty(Some(SECOND));
     let call = link.call(request(), 5 * SECOND);
     let cut = async {
@@ -85,7 +85,7 @@ async fn duplicates_arrive_twice() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_seed_gives_one_sequence_of_faults() {
+async fn same_seed_gives_the_same_faults() {
     let mut runs = Vec::new();
     for _ in 0..2 {
         let (_, faults, link) = faulty(None);

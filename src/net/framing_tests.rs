@@ -23,7 +23,7 @@ fn reader(stream: DuplexStream) -> FrameReader<DuplexStream> {
 }
 
 #[tokio::test]
-async fn frames_split_at_every_byte_come_whole() {
+async fn frames_split_at_any_byte_are_reassembled() {
     let mut bytes = framed(&body(40));
     bytes.extend(framed(&[]));
     bytes.extend(framed(&body(3)));
@@ -46,7 +46,7 @@ async fn frames_split_at_every_byte_come_whole() {
 }
 
 #[tokio::test]
-async fn bytes_one_at_a_time_make_a_frame() {
+async fn frame_sent_byte_by_byte_is_reassembled() {
     let (mut near, far) = tokio::io::duplex(1);
     let mut reader = reader(far);
     let writer = tokio::spawn(async move { near.write_all(&framed(&body(300))).await });
@@ -55,7 +55,7 @@ async fn bytes_one_at_a_time_make_a_frame() {
 }
 
 #[tokio::test]
-async fn frames_of_every_size_around_the_steps_come_whole() {
+async fn frames_around_the_buffer_growth_steps_are_reassembled() {
     let sizes = [
         FLOOR_BYTES - 5,
         FLOOR_BYTES - 4,
@@ -96,7 +96,7 @@ async fn hostile_lengths_end_the_stream() {
 }
 
 #[tokio::test]
-async fn an_end_inside_a_frame_is_not_an_end_between_frames() {
+async fn eof_inside_a_frame_differs_from_eof_between_frames() {
     let (mut near, far) = tokio::io::duplex(64);
     near.write_all(&[0, 0, 0, 9, 1]).await.unwrap();
     drop(near);
@@ -105,7 +105,7 @@ async fn an_end_inside_a_frame_is_not_an_end_between_frames() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_stops_inside_a_frame_is_given_up() {
+async fn peer_that_stalls_inside_a_frame_times_out() {
     let (mut near, far) = tokio::io::duplex(64);
     near.write_all(&[0, 0, 0, 9, 1]).await.unwrap();
     let mut reader = reader(far).with_stall_timeout(Duration::from_secs(3));
@@ -141,7 +141,7 @@ async fn a_frame_that_trickles_in_holds_no_memory_that_others_need() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_silent_between_frames_is_waited_for() {
+async fn peer_idle_between_frames_does_not_time_out() {
     let (mut near, far) = tokio::io::duplex(64);
     let mut reader = reader(far).with_stall_timeout(Duration::from_secs(3));
     assert!(tokio::time::timeout(Duration::from_secs(60), reader.next()).await.is_err());
@@ -150,7 +150,7 @@ async fn a_peer_silent_between_frames_is_waited_for() {
 }
 
 #[tokio::test]
-async fn a_dropped_read_loses_nothing() {
+async fn cancelled_read_loses_no_bytes() {
     let (mut near, far) = tokio::io::duplex(64);
     let mut reader = reader(far);
     for byte in framed(&body(50)) {
@@ -162,7 +162,7 @@ async fn a_dropped_read_loses_nothing() {
 }
 
 #[tokio::test]
-async fn frames_beyond_the_budget_come_one_after_the_other() {
+async fn frames_beyond_the_budget_are_read_one_at_a_time() {
     let budget = ByteBudget::new(1024 * 1024);
     let size = 900_000;
     let mut tasks = Vec::new();

@@ -256,7 +256,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_taken_port_says_what_to_do() {
+    async fn port_in_use_error_suggests_a_fix() {
         let first = BoundListener::bind("127.0.0.1", 0, 50).await.unwrap();
         let port = first.local_addr().port();
         let error = BoundListener::bind("127.0.0.1", port, 50).await.unwrap_err();
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn accepts_up_to_the_limit_and_stops_on_request() {
+    async fn listener_accepts_up_to_the_limit_and_stops_on_request() {
         let listener = BoundListener::bind("", 0, 50).await.unwrap();
         let address = ("127.0.0.1", listener.local_addr().port());
         let token = CancellationToken::new();

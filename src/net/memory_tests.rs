@@ -19,7 +19,7 @@ fn resident_kib() -> Option<usize> {
 /// 500 connections that each announce 100 MB, and then send 1,000 bytes or nothing, must cost less
 /// than 32 MiB in all.
 #[tokio::test]
-async fn five_hundred_liars_cost_little() {
+async fn announced_but_unsent_frames_use_little_memory() {
     for sent in [0, 1000] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

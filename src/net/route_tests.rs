@@ -18,7 +18,7 @@ fn set_cut(direction: &Direction, cut: Option<Cut>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_holds_one_direction_until_it_heals() {
+async fn cut_link_holds_one_direction_until_it_heals() {
     let (route, mut near, mut far) = connected();
     set_cut(&route.outbound, Some(Cut::Silent));
     near.write_u8(1).await.unwrap();
@@ -30,7 +30,7 @@ async fn a_cut_holds_one_direction_until_it_heals() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cut_buffers_a_bounded_amount_and_loses_it_with_the_stream() {
+async fn cut_link_buffers_a_bounded_amount_and_drops_it_with_the_stream() {
     let (route, mut near, mut far) = connected();
     set_cut(&route.outbound, Some(Cut::Silent));
     assert!(timeout(SECOND, near.write_all(&vec![0; 8 << 20])).await.is_err());

@@ -91,7 +91,7 @@ async fn plain_sends_user_and_password() {
 }
 
 #[tokio::test]
-async fn a_refusal_names_mechanism_and_user_but_no_secret() {
+async fn login_error_names_mechanism_and_user_but_no_secret() {
     for config in [SaslConfig::Plain(credentials()), SaslConfig::ScramSha512(credentials())] {
         let (connection, ..) = open(&sasl(config), vec![refused()]).await;
         let error = connection.unwrap_err();
@@ -104,7 +104,7 @@ async fn a_refusal_names_mechanism_and_user_but_no_secret() {
 }
 
 #[tokio::test]
-async fn a_refused_login_is_not_repeated_at_once() {
+async fn refused_login_is_not_retried_immediately() {
     let listener = TcpListener::bind(("127.0.0.1", 0)).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let accepted = Arc::new(AtomicUsize::new(0));
@@ -151,7 +151,7 @@ async fn a_server_that_does_not_know_the_password_is_refused() {
 }
 
 #[tokio::test]
-async fn other_mechanisms_are_listed() {
+async fn unsupported_mechanism_error_lists_the_enabled_ones() {
     let (near, far) = tokio::io::duplex(64 * 1024);
     let mut peer = Peer::new(far);
     let sasl = Some(sasl(SaslConfig::Plain(credentials())));
@@ -172,7 +172,7 @@ async fn other_mechanisms_are_listed() {
 
 /// A request in flight is answered, one that comes during the login waits, and both succeed.
 #[tokio::test(start_paused = true)]
-async fn a_login_is_repeated_before_the_session_ends() {
+async fn client_reauthenticates_before_the_session_expires() {
     let sasl = sasl(SaslConfig::Plain(credentials()));
     let (connection, mut peer, _) = open(&sasl, vec![accepted(10_000)]).await;
     let connection = connection.unwrap();
@@ -238,7 +238,7 @@ async fn endpoint(seconds: u64) -> (OAuthConfig, Arc<AtomicUsize>) {
 }
 
 #[tokio::test]
-async fn a_token_serves_many_logins_until_it_is_refused() {
+async fn token_is_reused_until_it_is_refused() {
     let (client, requests) = endpoint(600).await;
     let sasl = sasl(SaslConfig::OAuthBearer(client));
     let message =
@@ -268,7 +268,7 @@ async fn an_expired_token_is_replaced() {
 }
 
 #[tokio::test]
-async fn a_token_endpoint_that_refuses_the_client_is_named() {
+async fn token_endpoint_refusal_names_the_endpoint() {
     let (client, _) = endpoint(600).await;
     let client = OAuthConfig { client_secret: Secret::new("hunter3"), ..client };
     let sasl = Some(sasl(SaslConfig::OAuthBearer(client)));
@@ -282,7 +282,7 @@ async fn a_token_endpoint_that_refuses_the_client_is_named() {
 }
 
 #[test]
-fn a_jwt_says_how_long_it_is_valid() {
+fn token_lifetime_is_read_from_the_jwt() {
     use base64::Engine;
     let claims = base64::prelude::BASE64_URL_SAFE_NO_PAD.encode("{\"iat\":100,\"exp\":160}");
     let lifetime = |token: &str| oauth::lifetime(&serde_json::Value::Null, token);

@@ -17,7 +17,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_span_is_written_for_people() {
+    fn duration_is_formatted_readably() {
         assert_eq!(rounded(&Duration::from_nanos(29_997_588_072)), "30 s");
         assert_eq!(rounded(&Duration::from_nanos(9_999_998_198)), "10 s");
         assert_eq!(rounded(&Duration::from_nanos(999_999_999)), "1 s");

@@ -66,7 +66,7 @@ impl Network {
 }
 
 #[tokio::test(start_paused = true)]
-async fn responses_find_their_callers_in_any_order_although_one_call_was_dropped() {
+async fn out_of_order_responses_reach_their_callers_despite_a_dropped_call() {
     let mut network = Network::new();
     let slow = network.call();
     let mut peer = network.accept("a:1").await;

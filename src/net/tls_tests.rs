@@ -183,7 +183,7 @@ async fn a_client_presents_the_certificate_in_its_keystore() {
 }
 
 #[tokio::test]
-async fn each_connection_uses_the_files_as_they_are() {
+async fn each_connection_uses_the_current_store_files() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("trust");
     let (old, new) = (Authority::new(), Authority::new());
@@ -284,7 +284,7 @@ fn jks_store_with_any_byte_damaged_is_refused_without_a_panic() {
 }
 
 #[test]
-fn a_store_that_cannot_be_used_says_why() {
+fn unusable_store_is_refused_with_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");
     let keystore = || KeyStore { store: file(&path, None, None), key_password: None };
@@ -309,7 +309,7 @@ fn a_store_that_cannot_be_used_says_why() {
 }
 
 #[test]
-fn a_store_without_an_end_is_refused() {
+fn endless_store_file_is_refused() {
     let store = file(std::path::Path::new("/dev/zero"), None, None);
     let fault = stores::check_passwords(&TlsConfig {
         keystore: Some(KeyStore { store, key_password: Some(Secret::new("hunter2")) }),
@@ -319,7 +319,7 @@ fn a_store_without_an_end_is_refused() {
 }
 
 #[test]
-fn a_password_that_opens_nothing_is_refused() {
+fn password_for_an_unencrypted_store_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("store");
     let alice = Authority::new().identity("alice", &[]);
@@ -343,7 +343,7 @@ fn a_password_that_opens_nothing_is_refused() {
 }
 
 #[test]
-fn a_certificate_of_version_1_comes_with_advice() {
+fn x509_version_1_certificate_is_refused_with_advice() {
     // Made with `openssl x509 -req`, which adds no extensions unless asked to.
     let old = "-----BEGIN CERTIFICATE-----
         MIIBFzCBvwIUc74MGvfyJTdQ/Er0xsY7jknq/O0wCgYIKoZIzj0EAwIwDjEMMAoG

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn later_kafka_gets_no_key_or_version_of_mirroring() {
+    fn newer_kafka_is_sent_no_mirroring_api_or_version() {
         let served = [(1, 4, 19), (19, 2, 8), (10, 0, 7), (98, 0, 0), (99, 0, 0)];
         let keys =
             [ApiKey::Fetch, ApiKey::CreateTopics, ApiKey::FindCoordinator, ApiKey::ListMirrors];
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_own_key_94_is_never_called_create_mirror() {
+    fn kafkas_api_key_94_is_not_mistaken_for_create_mirror() {
         assert_eq!(peer(&[(94, 0, 0)]).pick(ApiKey::CreateMirror), None);
         let mirrors = peer(&[(94, 0, 0), (98, 0, 0), (99, 0, 0)]);
         assert_eq!(mirrors.pick(ApiKey::CreateMirror), Some(0));

@@ -102,7 +102,7 @@ mod tests {
     use crate::messages::{CreateMirrorRequest, FetchResponse};
 
     #[test]
-    fn keys_are_their_numbers() {
+    fn api_keys_map_to_their_numbers() {
         for key in ApiKey::ALL {
             assert_eq!(ApiKey::from_i16(key.as_i16()), Some(*key));
             assert!(!key.versions().is_empty(), "{}", key.name());
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_served_are_kafkas_and_ours() {
+    fn supported_version_ranges_are_as_expected() {
         assert_eq!(ApiKey::Produce.versions(), 3..=13);
         assert_eq!(ApiKey::Produce.advertised_versions(), 0..=13);
         assert_eq!(ApiKey::Fetch.versions(), 4..=19);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_of_keys_are_distinguished() {
+    fn mirroring_and_private_api_keys_are_classified() {
         let mirroring: Vec<i16> =
             ApiKey::ALL.iter().filter(|key| key.is_mirroring()).map(|key| key.as_i16()).collect();
         assert_eq!(mirroring, [94, 95, 96, 98, 99, 100, 101, 102, 103, 104, 105]);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_follow_the_body_except_for_api_versions() {
+    fn header_version_follows_the_body_except_for_api_versions() {
         assert_eq!(ApiKey::Fetch.request_header_version(11), 1);
         assert_eq!(ApiKey::Fetch.request_header_version(12), 2);
         assert_eq!(ApiKey::Fetch.response_header_version(11), 0);
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_behind_a_request_are_left_where_brokers_leave_them() {
+    fn decode_first_ignores_trailing_bytes_like_kafka() {
         // All topics, as librdkafka 2.16 requests them in version 13.
         let frame = [0x00, 0x00, 0x00, 0x00, 0x01, 0x00, 0x00];
         let strict = Request::decode(ApiKey::Metadata, 13, &mut Reader::new(frame.to_vec()));

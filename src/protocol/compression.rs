@@ -224,7 +224,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_ids_read_back() {
+    fn compression_names_and_ids_round_trip() {
         for compression in Compression::ALL {
             assert_eq!(Compression::from_id(compression.id()), Ok(compression));
             assert_eq!(compression.to_string().parse(), Ok(compression));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_beyond_the_limit_is_an_error() {
+    fn decompression_beyond_the_limit_is_an_error() {
         let plain = vec![7u8; 100_000];
         for compression in Compression::ALL.into_iter().skip(1) {
             let compressed = Bytes::from(compression.compress(&plain));
@@ -246,7 +246,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_compression_reads_back(
+        fn every_compression_round_trips(
             seed in proptest::collection::vec(any::<u8>(), 0..2_000),
             repeats in 1usize..60,
         ) {

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_has_the_specified_bytes() {
+    fn producer_reset_has_the_specified_bytes() {
         let bytes = mirror_pid_reset(CLUSTER, TimestampMs(7));
         let mut expected = vec![72, 0, 0, 0, 8, 0, 0, 0, 7, 52, 0, 0, 23];
         expected.extend_from_slice(CLUSTER.as_bytes());
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_without_a_known_cluster_reads_back() {
+    fn producer_reset_without_a_cluster_id_round_trips() {
         let batch = RecordBatch::parse(mirror_pid_reset("", TimestampMs(7))).unwrap();
         let source_cluster_id = String::new();
         assert_eq!(
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_types_are_reported_and_cut_off_values_are_errors() {
+    fn unknown_types_are_reported_and_truncated_values_are_errors() {
         let record = |key: &[u8], value: &[u8]| Record {
             offset: Offset(4),
             timestamp: TimestampMs(0),

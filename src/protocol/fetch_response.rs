@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_version_cannot_say_fails_as_in_the_generated_encoding() {
+    fn fields_unsupported_by_a_version_fail_as_in_the_generated_encoding() {
         let newest = full(19);
         for version in FetchResponse::VERSIONS.filter(|version| *version < 16) {
             let chunks = fetch_response_chunks(&newest, version, 1).unwrap_err();

@@ -152,7 +152,7 @@ mod tests {
     use crate::messages::{ApiVersionsRequest, ApiVersionsResponse, StartMirrorTopicsResponse};
 
     #[test]
-    fn frames_come_out_whole_however_the_bytes_arrive() {
+    fn frames_are_reassembled_from_any_chunking() {
         let mut stream = BytesMut::new();
         for body in [&b"first"[..], b"", b"third"] {
             put_frame(&mut stream, |out| {
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announced_frame_reserves_nothing() {
+    fn length_prefix_alone_reserves_no_memory() {
         let decoder = FrameDecoder::new(100 << 20);
         let mut buffer = BytesMut::from(&[0x06, 0x00, 0x00, 0x00, 1][..]);
         let before = buffer.capacity();
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_fails_leaves_the_buffer_as_it_was() {
+    fn failed_encode_leaves_the_buffer_unchanged() {
         let mut out = BytesMut::from(&b"before"[..]);
         let failed = put_frame(&mut out, |out| {
             out.put_u8(1);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_responses_read_back_from_their_frames() {
+    fn requests_and_responses_round_trip_through_frames() {
         let request = Request::from(ApiVersionsRequest {
             client_software_name: "heliograph".to_owned(),
             ..ApiVersionsRequest::default()

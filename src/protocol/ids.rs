@@ -435,7 +435,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topic_ids_have_kafkas_text() {
+    fn topic_ids_are_formatted_as_in_kafka() {
         // org.apache.kafka.common.Uuid prints these.
         assert_eq!(TopicId::ZERO.to_string(), "AAAAAAAAAAAAAAAAAAAAAA");
         assert_eq!(TopicId(Uuid::from_u128(1)).to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
@@ -445,21 +445,21 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_id_are_refused() {
+    fn malformed_ids_are_refused() {
         for text in ["", "short", "AAAAAAAAAAAAAAAAAAAAAA=", "AAAAAAAAAAAAAAAAAAAAA+", "ä"] {
             assert!(text.parse::<TopicId>().is_err(), "{text}");
         }
     }
 
     #[test]
-    fn sequences_wrap_after_the_largest() {
+    fn sequence_wraps_after_its_maximum() {
         assert_eq!(Sequence(i32::MAX).plus(1), Sequence(0));
         assert_eq!(Sequence(0).minus(1), Sequence(i32::MAX));
         assert_eq!(Sequence(3).plus(4).minus(4), Sequence(3));
     }
 
     #[test]
-    fn ids_are_text_in_json() {
+    fn ids_serialize_as_json_strings() {
         let text = serde_json::to_string(&TopicId(Uuid::from_u128(1))).unwrap();
         assert_eq!(text, "\"AAAAAAAAAAAAAAAAAAAAAQ\"");
         assert_eq!(
@@ -470,7 +470,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_id_reads_back(bits: u128) {
+        fn every_id_round_trips(bits: u128) {
             let id = TopicId(Uuid::from_u128(bits));
             prop_assert_eq!(id.to_string().len(), 22);
             prop_assert_eq!(id.to_string().parse::<TopicId>(), Ok(id));

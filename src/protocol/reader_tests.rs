@@ -14,7 +14,7 @@ fn reader(bytes: &[u8]) -> Reader {
 
 proptest! {
     #[test]
-    fn variable_length_integers_read_back(a: u32, b: i32, c: i64) {
+    fn varints_round_trip(a: u32, b: i32, c: i64) {
         let mut out = BytesMut::new();
         put_unsigned_varint(&mut out, a);
         put_varint(&mut out, b);
@@ -27,7 +27,7 @@ proptest! {
     }
 
     #[test]
-    fn strings_and_bytes_read_back(text: String, bytes: Vec<u8>, flexible: bool) {
+    fn strings_and_bytes_round_trip(text: String, bytes: Vec<u8>, flexible: bool) {
         let mut out = BytesMut::new();
         put_string(&mut out, flexible, &text).unwrap();
         put_bytes(&mut out, flexible, &bytes).unwrap();
@@ -38,7 +38,7 @@ proptest! {
 }
 
 #[test]
-fn integers_at_their_ends_read_back() {
+fn extreme_integers_round_trip() {
     for value in [i64::MIN, i64::MAX, -1, 0, 1] {
         let mut out = BytesMut::new();
         put_varlong(&mut out, value);
@@ -50,7 +50,7 @@ fn integers_at_their_ends_read_back() {
 }
 
 #[test]
-fn integers_beyond_their_type_are_refused() {
+fn overflowing_integers_are_refused() {
     let too_long = Err(Error::VarintTooLong { bytes_max: 5 });
     assert_eq!(reader(&[0xff, 0xff, 0xff, 0xff, 0x1f]).unsigned_varint(), too_long);
     assert_eq!(reader(&[0x80; 6]).unsigned_varint(), too_long);
@@ -123,7 +123,7 @@ fn unknown_tags_are_skipped() {
 }
 
 #[test]
-fn tags_come_once_and_in_order() {
+fn duplicate_or_unordered_tags_are_refused() {
     assert_eq!(tags(&[2, 1, 0, 1, 0]), Err(Error::TagOrder { tag: 1, previous: 1 }));
     assert_eq!(tags(&[2, 4, 0, 1, 0]), Err(Error::TagOrder { tag: 1, previous: 4 }));
     assert_eq!(tags(&[1, 0, 9, 0]), Err(Error::Truncated { needed: 9, remaining: 1 }));
@@ -131,7 +131,7 @@ fn tags_come_once_and_in_order() {
 }
 
 #[test]
-fn a_tagged_field_takes_what_it_says() {
+fn tagged_field_must_match_its_declared_size() {
     let mut input = reader(&[1, 0, 3, 9, 9, 9]);
     let mut fields = input.tagged_fields().unwrap();
     assert_eq!(fields.next(&mut input), Ok(Some(0)));
@@ -141,7 +141,7 @@ fn a_tagged_field_takes_what_it_says() {
 }
 
 #[test]
-fn what_follows_the_message_is_an_error() {
+fn trailing_bytes_are_an_error() {
     let mut input = reader(&[1, 2, 3]);
     assert_eq!(input.peek(), Some(1));
     input.i8().unwrap();

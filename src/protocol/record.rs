@@ -486,7 +486,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_record_reads_back(
+        fn record_round_trips(
             offset_delta in 0..i32::MAX,
             timestamp_delta: i64,
             key: Option<Vec<u8>>,

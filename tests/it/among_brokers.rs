@@ -42,7 +42,7 @@ async fn fetch_as(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_counts_only_with_its_current_registration() {
+async fn follower_fetch_counts_only_with_its_current_broker_epoch() {
     let mut fixture = Fixture::start("among-brokers", 3, LinkMode::Tcp, &[]).await;
     fixture.create("t", 1, 3).await;
     let id = fixture.id("t", 0);
@@ -87,7 +87,7 @@ async fn a_follower_counts_only_with_its_current_registration() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_share_the_requests_of_a_failover() {
+async fn failover_batches_the_requests_of_its_partitions() {
     const PARTITIONS: u16 = 150;
     let source = Fixture::start("batched-source", 1, LinkMode::Local, &[]).await;
     source.create("t", PARTITIONS.into(), 1).await;

@@ -13,11 +13,11 @@ use tokio::net::TcpStream;
 use crate::fixture::{Fixture, PATIENCE, address, eventually, over_both_links};
 
 over_both_links! {
-    of_five_nodes_three_vote_and_an_observer_may_die,
+    five_nodes_have_three_voters_and_survive_an_observer_crash,
     a_clean_stop_hands_leaderships_over,
 }
 
-async fn of_five_nodes_three_vote_and_an_observer_may_die(links: LinkMode) {
+async fn five_nodes_have_three_voters_and_survive_an_observer_crash(links: LinkMode) {
     let mut fixture = Fixture::start("five", 5, links, &[]).await;
     eventually("three vote, and two fetch from their leader", async || {
         let nodes = fixture.cluster.brokers().values();

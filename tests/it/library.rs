@@ -101,7 +101,7 @@ async fn dropping_a_broken_cluster_in_async_code_leaves_no_threads_or_files() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn typed_calls_cover_the_life_of_a_mirror() {
+async fn typed_api_covers_the_mirror_lifecycle() {
     let source = builder("origin", 1).topic("orders", 1).topic("other", 1).start().unwrap();
     let settings = [("mirror.topic.num.partitions", "1")];
     let fixture = Fixture::start("typed", 1, LinkMode::Local, &settings).await;

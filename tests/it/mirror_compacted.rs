@@ -116,7 +116,7 @@ async fn begin(name: &str) -> (Fixture, Fixture) {
 /// Compaction had removed the record at 3 because of one above 15, which is gone since another
 /// broker leads the source. The first batches of its epoch were compacted away, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_copy_that_lacks_what_the_source_has_brought_back_starts_over() {
+async fn copy_missing_records_restored_at_the_source_starts_over() {
     let (mut source, mut copy) = begin("brought-back").await;
     let log = Log::take(&copy).await;
     log.add(&[15], 1, 50).await;
@@ -198,7 +198,7 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pause_beyond_delete_retention_is_a_standing_problem() {
+async fn pause_beyond_delete_retention_stays_reported() {
     let (mut source, mut copy) = begin("out-of-touch").await;
     let id = copy.id("t", 0);
     let log = Log::take(&source).await;

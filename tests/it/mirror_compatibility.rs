@@ -116,7 +116,7 @@ async fn reference_client_gets_the_responses_it_expects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn failover_to_a_reference_cluster_and_back_discards_nothing_unasked() {
+async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_consent() {
     let (mut ours, mut theirs) = clusters(3).await;
     let servers = Disguise::start(&theirs, Implementation::Reference).await.bootstrap();
     assert!(tool(&servers, "--start --topics orders", 1).await.contains("UNKNOWN_MIRROR"));

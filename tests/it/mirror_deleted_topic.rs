@@ -13,7 +13,7 @@ use crate::fixture::{Fixture, eventually};
 const PARTITIONS: i32 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deleted_mirror_topic_starts_again() {
+async fn deleted_mirror_topic_can_be_mirrored_again() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &[]).await;
     source.create("t", PARTITIONS, 1).await;
     let mut written = BTreeMap::new();

@@ -14,7 +14,7 @@ use crate::mirror_commands::MIRROR;
 const NODE: NodeId = NodeId(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failover_and_a_failback_with_leaders_that_restart() {
+async fn failover_and_failback_survive_leader_restarts() {
     let settings = [("mirror.topic.num.partitions", "1")];
     let mut old = Fixture::start("old", 1, LinkMode::Local, &settings).await;
     old.create("t", 1, 1).await;
@@ -64,7 +64,7 @@ async fn a_failover_and_a_failback_with_leaders_that_restart() {
 /// Nothing was missing on the standby, so what the old primary has by now is its own. The standby
 /// still knows that after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_partition_that_was_empty_comes_home_after_a_restart() {
+async fn empty_partition_fails_back_after_a_restart() {
     let settings = [("mirror.topic.num.partitions", "1")];
     let mut old = Fixture::start("old", 1, LinkMode::Local, &settings).await;
     let mut new = Fixture::start("new", 1, LinkMode::Local, &settings).await;
@@ -194,7 +194,7 @@ async fn failed_over(source: &Fixture) -> (Fixture, NodeId, NodeId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_added_while_a_log_is_cut_are_mirrored_too() {
+async fn partitions_added_during_a_truncation_are_mirrored() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &[]).await;
     source.create("t", 1, 1).await;
     source.produce(source.id("t", 0), "copied").await;

@@ -98,7 +98,7 @@ async fn a_topic_is_paused_resumed_stopped_and_leaves_its_mirror() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_written_here_are_kept_until_their_loss_is_accepted() {
+async fn local_records_are_kept_until_their_loss_is_accepted() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &SETTINGS).await;
     source.create("t", 1, 1).await;
     source.produce(source.id("t", 0), "copied").await;
@@ -153,7 +153,7 @@ async fn records_written_here_are_kept_until_their_loss_is_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_goes_along_a_chain_but_not_in_a_loop() {
+async fn mirror_chains_work_and_loops_are_refused() {
     let mut clusters = Vec::new();
     for name in ["a", "b", "c"] {
         clusters.push(Fixture::start(name, 1, LinkMode::Local, &SETTINGS).await);
@@ -185,7 +185,7 @@ async fn a_topic_goes_along_a_chain_but_not_in_a_loop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_paused_topic_says_what_the_source_has_and_a_stop_what_is_lost() {
+async fn paused_and_stopped_topics_report_their_lag() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &SETTINGS).await;
     source.create("t", 1, 1).await;
     let id = source.id("t", 0);

@@ -11,11 +11,11 @@ use protocol::ids::{LeaderEpoch, NodeId, Offset, TopicIdPartition};
 
 use crate::fixture::{Fixture, PATIENCE, eventually, over_both_links};
 
-over_both_links! { a_log_start_above_the_high_watermark_is_followed_once_that_rises }
+over_both_links! { log_start_above_the_high_watermark_is_applied_once_that_catches_up }
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-async fn a_log_start_above_the_high_watermark_is_followed_once_that_rises(links: LinkMode) {
+async fn log_start_above_the_high_watermark_is_applied_once_that_catches_up(links: LinkMode) {
     let mut written = BTreeMap::new();
     let mut source = Fixture::start("source", 1, links, &[]).await;
     source.create("t", 1, 1).await;

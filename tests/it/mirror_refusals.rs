@@ -26,7 +26,7 @@ use crate::fixture::{Fixture, OpenConnection, PATIENCE};
 use crate::mirror_commands::pause;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_name_the_partition_its_state_and_the_way_out() {
+async fn refusals_name_the_partition_its_state_and_the_remedy() {
     let mut source = Fixture::start("source", 1, LinkMode::Local, &[]).await;
     for (topic, partitions) in [("orders", 3), ("billing", 1), ("held", 1)] {
         source.create(topic, partitions, 1).await;

@@ -122,7 +122,7 @@ async fn wait_until_equal(from: &Fixture, to: &Fixture, topic: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "long: ten failovers with restarts of three nodes"]
-async fn a_topic_goes_back_and_forth_ten_times() {
+async fn topic_fails_over_and_back_ten_times() {
     let (mut from, mut to) = (start("a").await, start("b").await);
     for topic in ["t", "steady"] {
         from.create(topic, PARTITIONS, 3).await;

@@ -17,12 +17,12 @@ use crate::fixture::{Fixture, eventually, over_local_links};
 use crate::mirror_commands::{MIRROR, Start};
 
 over_local_links! {
-    a_copy_changes_to_another_source,
-    a_replica_was_down_while_its_log_was_replaced,
-    a_copy_of_a_copy_was_paused_while_that_was_replaced,
-    a_replica_was_down_while_its_emptied_log_began_again_lower,
-    consumers_of_a_reused_epoch_go_back_until_the_next_stop,
-    a_stop_counts_for_its_source_whatever_the_mirror_is_called,
+    copy_converges_after_switching_to_another_source,
+    replica_converges_after_its_log_was_replaced_while_it_was_down,
+    chained_copy_converges_after_its_source_was_replaced_during_a_pause,
+    returning_replica_converges_with_a_log_reset_to_a_lower_offset,
+    consumers_of_a_reused_epoch_rewind_until_the_next_stop,
+    stop_point_applies_to_its_source_regardless_of_mirror_name,
 }
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -134,7 +134,7 @@ async fn copy_of(source: &Fixture, name: &str, nodes: usize, links: LinkMode) ->
     copy
 }
 
-async fn a_copy_changes_to_another_source(links: LinkMode) {
+async fn copy_converges_after_switching_to_another_source(links: LinkMode) {
     let mut first = source(links).await;
     let mut other = copy_of(&first, "other", 1, links).await;
     let mut here = copy_of(&first, "here", 1, links).await;
@@ -164,12 +164,12 @@ async fn a_copy_changes_to_another_source(links: LinkMode) {
     other.cluster.stop().await;
 }
 
-async fn a_replica_was_down_while_its_log_was_replaced(links: LinkMode) {
+async fn replica_converges_after_its_log_was_replaced_while_it_was_down(links: LinkMode) {
     replace_log_without_a_replica(links, false).await;
 }
 
 /// The replica has no record to compare, and its position lies within the new log.
-async fn a_replica_was_down_while_its_emptied_log_began_again_lower(links: LinkMode) {
+async fn returning_replica_converges_with_a_log_reset_to_a_lower_offset(links: LinkMode) {
     replace_log_without_a_replica(links, true).await;
 }
 
@@ -208,7 +208,7 @@ async fn replace_log_without_a_replica(links: LinkMode, is_emptied: bool) {
     source.cluster.stop().await;
 }
 
-async fn a_copy_of_a_copy_was_paused_while_that_was_replaced(links: LinkMode) {
+async fn chained_copy_converges_after_its_source_was_replaced_during_a_pause(links: LinkMode) {
     let first = source(links).await;
     let middle = copy_of(&first, "middle", 1, links).await;
     let last = copy_of(&middle, "last", 1, links).await;
@@ -235,7 +235,7 @@ async fn a_copy_of_a_copy_was_paused_while_that_was_replaced(links: LinkMode) {
     }
 }
 
-async fn consumers_of_a_reused_epoch_go_back_until_the_next_stop(links: LinkMode) {
+async fn consumers_of_a_reused_epoch_rewind_until_the_next_stop(links: LinkMode) {
     let mut source = source(links).await;
     let mut here = copy_of(&source, "here", 1, links).await;
     let epoch = here.fail_over_and_write("local", 3).await;
@@ -251,7 +251,7 @@ async fn consumers_of_a_reused_epoch_go_back_until_the_next_stop(links: LinkMode
 }
 
 /// Both sources have deleted their records, so only the stop can show that ours are copies.
-async fn a_stop_counts_for_its_source_whatever_the_mirror_is_called(links: LinkMode) {
+async fn stop_point_applies_to_its_source_regardless_of_mirror_name(links: LinkMode) {
     let first = source(links).await;
     let other = copy_of(&first, "other", 1, links).await;
     let here = copy_of(&first, "here", 1, links).await;

@@ -22,7 +22,7 @@ over_local_links! {
     start_after_a_drill_rewinds_groups_once,
     group_of_a_drill_is_rewound_once_its_members_are_gone,
     truncation_lowers_only_earlier_commits,
-    streams_groups_are_copied_and_other_types_named,
+    streams_groups_are_copied_and_other_group_types_are_reported,
 }
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -219,7 +219,7 @@ async fn truncation_lowers_only_earlier_commits(links: LinkMode) {
     pair.stop().await;
 }
 
-async fn streams_groups_are_copied_and_other_types_named(links: LinkMode) {
+async fn streams_groups_are_copied_and_other_group_types_are_reported(links: LinkMode) {
     let pair = Pair::start(links, &[]).await;
     let Pair { source, standby } = &pair;
     standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.include", Some("none")).await;

@@ -19,7 +19,7 @@ use protocol::messages::{
 
 use crate::fixture::{Fixture, eventually, over_both_links, segments};
 
-over_both_links! { a_replica_that_was_down_while_a_mirror_was_started_again }
+over_both_links! { replica_that_missed_a_mirror_restart_converges }
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const LOCAL: i64 = 5;
@@ -42,7 +42,7 @@ enum Away {
     Leader,
 }
 
-async fn a_replica_that_was_down_while_a_mirror_was_started_again(links: LinkMode) {
+async fn replica_that_missed_a_mirror_restart_converges(links: LinkMode) {
     let mut pair = Pair::start(links).await;
     for (round, away) in [(1, Away::Follower), (2, Away::Leader)] {
         pair.write_to_the_source(&format!("mirrored-{round}"), 8).await;

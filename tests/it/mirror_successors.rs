@@ -157,7 +157,7 @@ async fn the_next_leader_completes_every_step_of_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_next_leader_goes_on_in_every_state() {
+async fn next_leader_resumes_from_every_state() {
     let mut pair = Pair::start().await;
     // If the periodic sync raised the epoch first, the partition would skip that state.
     let _no_sync = FailGuard::new("sync-epochs-EPOCH_FENCING", "return").unwrap();

@@ -9,11 +9,11 @@ use protocol::ids::NodeId;
 
 use crate::fixture::{Fixture, OpenConnection, eventually, over_both_links};
 
-over_both_links! { killed_mirrors_go_on_where_they_were }
+over_both_links! { killed_mirror_actors_resume_where_they_left_off }
 
 const PARTITIONS: i32 = 3;
 
-async fn killed_mirrors_go_on_where_they_were(links: LinkMode) {
+async fn killed_mirror_actors_resume_where_they_left_off(links: LinkMode) {
     let mut source = Fixture::start("source", 1, links, &[]).await;
     source.create("t", PARTITIONS, 1).await;
     let mut written = BTreeMap::new();

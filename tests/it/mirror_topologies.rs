@@ -33,7 +33,7 @@ fn stopped_sources(cluster: &Fixture) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_copies_of_a_topic_fail_over_alone_and_one_becomes_a_copy_of_the_other() {
+async fn two_copies_fail_over_independently_and_one_then_mirrors_the_other() {
     let mut clusters = start(["source", "near", "far"]).await;
     let [source, near, far] = &clusters[..] else { unreachable!() };
     source.create("t", 1, 1).await;
@@ -73,7 +73,7 @@ async fn two_copies_of_a_topic_fail_over_alone_and_one_becomes_a_copy_of_the_oth
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_of_two_sources_meet_in_one_cluster_and_fail_over_alone() {
+async fn topics_from_two_sources_fail_over_independently() {
     let mut clusters = start(["east", "west", "here"]).await;
     let [east, west, here] = &mut clusters[..] else { unreachable!() };
     for (mirror, source) in [("east", &*east), ("west", &*west)] {

@@ -45,7 +45,7 @@ async fn a_failback_does_not_undo_a_commit_without_consent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failback_does_not_undo_a_commit_whose_marker_is_on_its_way() {
+async fn failback_does_not_undo_a_commit_whose_marker_is_in_flight() {
     let (mut old, mut new) = tokio::join!(cluster("late-old"), cluster("late-new"));
     old.create("t", 1, 1).await;
     let id = old.id("t", 0);
@@ -75,7 +75,7 @@ async fn a_failback_does_not_undo_a_commit_whose_marker_is_on_its_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_early_transaction_waits_for_the_failover_and_an_empty_one_is_no_record() {
+async fn early_transaction_waits_for_the_failover_and_an_empty_one_does_not_block_failback() {
     let (mut old, mut new) = tokio::join!(cluster("early-old"), cluster("early-new"));
     old.create("t", 1, 1).await;
     let id = old.id("t", 0);

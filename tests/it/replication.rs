@@ -16,7 +16,7 @@ over_both_links! {
 }
 
 over_local_links! {
-    a_leader_that_crashed_with_records_of_its_own_comes_back_without_them,
+    crashed_leader_truncates_its_unreplicated_records_on_return,
     too_few_in_sync_replicas_refuse_writes_until_one_is_back,
 }
 
@@ -110,7 +110,7 @@ async fn a_diverged_leader_truncates_and_all_logs_become_equal(links: LinkMode) 
     fixture.cluster.stop().await;
 }
 
-async fn a_leader_that_crashed_with_records_of_its_own_comes_back_without_them(links: LinkMode) {
+async fn crashed_leader_truncates_its_unreplicated_records_on_return(links: LinkMode) {
     let (mut fixture, id) = in_sync("own", links, &[]).await;
     let mut acknowledged = BTreeSet::new();
     write(&fixture, id, "common", 5, &mut acknowledged).await;

@@ -35,13 +35,13 @@ use protocol::messages::{
 
 use crate::fixture::{Fixture, over_both_links, over_local_links};
 
-over_both_links! { producer_ids_are_given_once }
+over_both_links! { producer_ids_are_unique }
 
 over_local_links! {
-    topics_are_made_grown_described_and_deleted,
-    a_topic_that_a_client_names_exists_when_it_retries,
-    offsets_and_epochs_of_what_was_produced_are_found,
-    requests_that_cannot_be_right_get_kafkas_codes,
+    topics_are_created_grown_described_and_deleted,
+    auto_created_topic_exists_when_the_client_retries,
+    produced_offsets_and_epochs_can_be_looked_up,
+    invalid_requests_get_kafkas_error_codes,
     settings_are_shown_as_they_were_set,
 }
 
@@ -152,7 +152,7 @@ fn creatable(name: &str, partitions: i32) -> CreatableTopic {
     }
 }
 
-async fn topics_are_made_grown_described_and_deleted(links: LinkMode) {
+async fn topics_are_created_grown_described_and_deleted(links: LinkMode) {
     let mut fixture = Serving::start("topics", links).await;
     let made = fixture.create(1, creatable("t", 2)).await;
     assert_eq!(made.topics[0].error_code, 0, "{made:?}");
@@ -210,7 +210,7 @@ async fn topics_are_made_grown_described_and_deleted(links: LinkMode) {
     fixture.0.cluster.crash().await;
 }
 
-async fn a_topic_that_a_client_names_exists_when_it_retries(links: LinkMode) {
+async fn auto_created_topic_exists_when_the_client_retries(links: LinkMode) {
     let mut fixture = Serving::start("auto", links).await;
     let request = MetadataRequest {
         topics: Some(
@@ -235,7 +235,7 @@ async fn a_topic_that_a_client_names_exists_when_it_retries(links: LinkMode) {
     fixture.0.cluster.crash().await;
 }
 
-async fn offsets_and_epochs_of_what_was_produced_are_found(links: LinkMode) {
+async fn produced_offsets_and_epochs_can_be_looked_up(links: LinkMode) {
     let mut fixture = Serving::start("offsets", links).await;
     fixture.create(1, creatable("t", 1)).await;
     fixture.0.wait_for_replicas("t", 1).await;
@@ -261,7 +261,7 @@ async fn offsets_and_epochs_of_what_was_produced_are_found(links: LinkMode) {
     fixture.0.cluster.crash().await;
 }
 
-async fn requests_that_cannot_be_right_get_kafkas_codes(links: LinkMode) {
+async fn invalid_requests_get_kafkas_error_codes(links: LinkMode) {
     let mut fixture = Serving::start("refused", links).await;
     let handshake = SaslHandshakeRequest { mechanism: "PLAIN".to_owned() };
     let refused: SaslHandshakeResponse = fixture.ask(1, handshake).await;
@@ -276,7 +276,7 @@ async fn requests_that_cannot_be_right_get_kafkas_codes(links: LinkMode) {
     fixture.0.cluster.crash().await;
 }
 
-async fn producer_ids_are_given_once(links: LinkMode) {
+async fn producer_ids_are_unique(links: LinkMode) {
     let mut fixture = Serving::start("ids", links).await;
     let mut ids = BTreeSet::new();
     let idempotent =

@@ -14,15 +14,15 @@ use crate::fixture::{Fixture, OpenConnection, eventually, over_both_links, over_
 
 over_both_links! {
     each_part_restarts_alone,
-    what_a_part_supervises_restarts_without_it,
-    a_killed_controller_drops_no_connection_and_decides_again,
-    a_killed_node_ends_whole_and_starts_again,
+    children_of_a_part_restart_without_restarting_the_part,
+    killed_controller_drops_no_connection_and_recovers,
+    killed_node_stops_completely_and_restarts,
 }
 
 over_local_links! {
-    a_part_that_ends_too_often_stops_its_node,
-    a_partition_that_ends_too_often_is_led_elsewhere,
-    the_only_replica_that_ends_too_often_waits_for_its_node,
+    part_that_fails_too_often_stops_its_node,
+    partition_that_fails_too_often_moves_its_leadership,
+    only_replica_that_fails_too_often_waits_for_a_node_restart,
 }
 
 #[cfg(feature = "failpoints")]
@@ -73,7 +73,7 @@ async fn each_part_restarts_alone(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn what_a_part_supervises_restarts_without_it(links: LinkMode) {
+async fn children_of_a_part_restart_without_restarting_the_part(links: LinkMode) {
     let mut fixture = Fixture::start("children", 3, links, &[]).await;
     let led = topics_led_by_each(&fixture).await;
     make_coordinators(&fixture).await;
@@ -114,7 +114,7 @@ async fn what_a_part_supervises_restarts_without_it(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn a_killed_controller_drops_no_connection_and_decides_again(links: LinkMode) {
+async fn killed_controller_drops_no_connection_and_recovers(links: LinkMode) {
     let mut fixture = Fixture::start("controller", 3, links, &[]).await;
     fixture.create("t", 1, 3).await;
     let id = fixture.id("t", 0);
@@ -172,7 +172,7 @@ async fn partition_panic_restarts_and_keeps_acked_records(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn a_part_that_ends_too_often_stops_its_node(links: LinkMode) {
+async fn part_that_fails_too_often_stops_its_node(links: LinkMode) {
     let mut fixture = Fixture::start("escalates", 3, links, &[]).await;
     let led = topics_led_by_each(&fixture).await;
     for id in &led {
@@ -204,7 +204,7 @@ async fn a_part_that_ends_too_often_stops_its_node(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn a_killed_node_ends_whole_and_starts_again(links: LinkMode) {
+async fn killed_node_stops_completely_and_restarts(links: LinkMode) {
     let mut fixture = Fixture::start("node", 3, links, &[]).await;
     let led = topics_led_by_each(&fixture).await;
     let mut acknowledged = BTreeSet::new();
@@ -241,7 +241,7 @@ async fn a_killed_node_ends_whole_and_starts_again(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn a_partition_that_ends_too_often_is_led_elsewhere(links: LinkMode) {
+async fn partition_that_fails_too_often_moves_its_leadership(links: LinkMode) {
     let mut fixture = Fixture::start("offline", 3, links, &[]).await;
     let led = topics_led_by_each(&fixture).await;
     let id = led[0];
@@ -270,7 +270,7 @@ async fn a_partition_that_ends_too_often_is_led_elsewhere(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn the_only_replica_that_ends_too_often_waits_for_its_node(links: LinkMode) {
+async fn only_replica_that_fails_too_often_waits_for_a_node_restart(links: LinkMode) {
     let mut fixture = Fixture::start("only", 3, links, &[]).await;
     fixture.create("t", 1, 1).await;
     let id = fixture.id("t", 0);

@@ -10,13 +10,13 @@ use protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use crate::fixture::{Fixture, eventually, over_both_links};
 
 over_both_links! {
-    topics_come_grow_and_go_in_images_and_folders,
-    a_topic_deleted_while_a_node_is_away_goes_there_too,
+    topic_changes_reach_every_image_and_log_directory,
+    topic_deleted_while_a_node_is_down_is_removed_there_too,
 }
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-async fn topics_come_grow_and_go_in_images_and_folders(links: LinkMode) {
+async fn topic_changes_reach_every_image_and_log_directory(links: LinkMode) {
     let mut fixture = Fixture::start("life", 3, links, &[]).await;
     repeat_requests(&fixture, 1.0);
     fixture.create("kept", 2, 3).await;
@@ -61,7 +61,7 @@ async fn topics_come_grow_and_go_in_images_and_folders(links: LinkMode) {
     fixture.cluster.stop().await;
 }
 
-async fn a_topic_deleted_while_a_node_is_away_goes_there_too(links: LinkMode) {
+async fn topic_deleted_while_a_node_is_down_is_removed_there_too(links: LinkMode) {
     let mut fixture = Fixture::start("away", 3, links, &[]).await;
     fixture.create("gone", 2, 3).await;
     fixture.create("kept", 3, 3).await;

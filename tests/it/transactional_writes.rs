@@ -16,9 +16,9 @@ use crate::fixture::{Fixture, OpenConnection, eventually, over_both_links};
 use crate::mirror_commands::BROKER_CONFIG;
 use crate::producer::{NEWEST, OLDER, Producer, Versions};
 
-over_both_links! { transactions_write_only_where_and_while_they_are_open }
+over_both_links! { transactional_writes_need_an_open_transaction_with_that_partition }
 
-async fn transactions_write_only_where_and_while_they_are_open(links: LinkMode) {
+async fn transactional_writes_need_an_open_transaction_with_that_partition(links: LinkMode) {
     let settings =
         [("offsets.topic.num.partitions", "3"), ("transaction.state.log.num.partitions", "3")];
     let mut cluster = Fixture::start("writes", 3, links, &settings).await;

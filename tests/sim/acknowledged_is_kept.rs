@@ -75,7 +75,7 @@ fn run(seed: u64, options: Options) -> Trace {
 }
 
 #[test]
-fn one_seed_gives_one_run() {
+fn same_seed_gives_the_same_run() {
     let options = Options { faults: 4, power_cuts: true };
     for seed in seeds(1) {
         let (one, two) = (run(seed, options), run(seed, options));
@@ -95,7 +95,7 @@ fn kills_and_bad_links_lose_nothing() {
 }
 
 #[test]
-fn power_cuts_lose_nothing_that_is_synced() {
+fn power_losses_keep_all_synced_records() {
     for seed in seeds(3) {
         run(1_000 + seed, Options { faults: 8, power_cuts: true });
     }

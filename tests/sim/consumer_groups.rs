@@ -233,7 +233,7 @@ fn no_partition_has_two_owners_under_faults_with_many_seeds() {
 }
 
 #[test]
-fn the_check_finds_two_owners() {
+fn checker_detects_two_owners() {
     let (mut owners, until) = (Owners::default(), Instant::now() + PATIENCE);
     assert_eq!(owners.claim("a", &BTreeSet::from([1, 2]), until), Ok(()));
     assert!(owners.claim("b", &BTreeSet::from([2]), until).is_err());

@@ -62,7 +62,7 @@ async fn a_leader_cut_off(simulation: &mut Simulation) {
 }
 
 #[test]
-fn a_leader_that_a_new_controller_does_not_hear_loses_nothing() {
+fn leader_cut_off_from_a_new_controller_loses_nothing() {
     simulation::run(25, 3, async |simulation| Box::pin(a_leader_cut_off(simulation)).await);
 }
 

@@ -352,6 +352,6 @@ async fn known_settings(bench: &Bench<'_>) -> BTreeSet<String> {
 }
 
 #[test]
-fn a_setting_has_the_same_effect_whenever_it_is_set() {
+fn setting_has_the_same_effect_at_startup_and_at_run_time() {
     simulation::run(1, 1, async |simulation| Box::pin(compare_all(simulation)).await);
 }

@@ -130,7 +130,7 @@ fn transactions_are_atomic_under_faults_with_many_seeds() {
 }
 
 #[test]
-fn the_check_finds_aborted_reads_and_lost_and_torn_transactions() {
+fn checker_detects_aborted_reads_and_lost_and_torn_transactions() {
     let check = |outcome, read: &[&str]| {
         let history = vec![Transaction { values: vec!["a".into(), "b".into()], outcome }];
         let read = Vec::from_iter(read.iter().map(|value| vec![(*value).to_owned()]));

@@ -7,7 +7,7 @@ fn fixes(faults: &[Fault]) -> Vec<String> {
 }
 
 #[test]
-fn a_stranger_in_the_root_is_found() {
+fn unexpected_root_entry_is_found() {
     let paths = ["src/main.rs", ".ci/run", "docs/a.md", "README.md", "Makefile"];
     let faults = check_root(paths.into_iter());
     let expected = "the root is fixed: move this into a folder";
@@ -17,7 +17,7 @@ fn a_stranger_in_the_root_is_found() {
 }
 
 #[test]
-fn drawers_and_mod_files_are_found() {
+fn catch_all_names_and_mod_files_are_found() {
     for path in
         ["src/storage/utils.rs", "actors/common/a.rs", "raft/mod.rs", "tests/it/helpers.rs"]
     {
@@ -27,7 +27,7 @@ fn drawers_and_mod_files_are_found() {
 }
 
 #[test]
-fn strays_are_found() {
+fn stray_files_are_found() {
     let file = |path: &str, text: &str| File {
         path: path.to_owned(),
         text: Some(text.to_owned()),
@@ -40,7 +40,7 @@ fn strays_are_found() {
 }
 
 #[test]
-fn heads_are_wanted() {
+fn missing_header_comment_is_found() {
     assert_eq!(check_head("a.rs", "use std::fs;\n").len(), 1);
     assert!(check_head("a.rs", "//! Owns a.\n").is_empty());
     assert_eq!(check_schema_head("a.txt", "request Fetch\n").len(), 1);
@@ -48,7 +48,7 @@ fn heads_are_wanted() {
 }
 
 #[test]
-fn widths_and_lengths_are_measured() {
+fn long_lines_and_files_are_found() {
     let wide = "x".repeat(LINE_COLUMNS_MAX + 1);
     assert_eq!(check_width("a.rs", &format!("ok\n{wide}\n"))[0].line, 2);
     assert!(check_width("a.rs", &format!("// https://{wide}")).is_empty());

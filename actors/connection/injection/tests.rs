@@ -125,7 +125,7 @@ async fn an_error_reaches_the_client_in_every_version_of_every_api() {
 }
 
 #[tokio::test]
-async fn every_api_has_the_filters_it_claims_and_loses_no_item_when_it_is_split() {
+async fn every_api_supports_its_declared_filters_and_splits_without_losing_items() {
     let nodes = TestNodes::start(1, "").await;
     for api in client_apis() {
         let filters = RefCell::new(BTreeSet::new());
@@ -240,7 +240,7 @@ async fn no_write_overtakes_one_that_is_delayed_or_closes_its_connection() {
 }
 
 #[tokio::test]
-async fn an_error_hits_an_idle_partition_of_a_fetch_session_which_goes_on() {
+async fn injected_error_hits_an_idle_partition_without_ending_the_fetch_session() {
     let (nodes, topic) = with_topic().await;
     let client = connect(&nodes, "app").await.unwrap();
     let fetch = async |session_id, session_epoch, topics| {
@@ -260,7 +260,7 @@ async fn an_error_hits_an_idle_partition_of_a_fetch_session_which_goes_on() {
 }
 
 #[tokio::test]
-async fn a_share_hits_some_requests_and_never_expires() {
+async fn probabilistic_rule_hits_its_share_of_requests_and_never_expires() {
     let nodes = TestNodes::start(1, "").await;
     add(&nodes, ApiKey::Metadata, Action::Close, |rule| rule.share = Some(0.25));
     for _ in 0..400 {
@@ -272,7 +272,7 @@ async fn a_share_hits_some_requests_and_never_expires() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn on_a_shared_listener_the_faults_of_clients_spare_nodes() {
+async fn client_faults_on_a_shared_listener_do_not_affect_nodes() {
     let nodes = TestNodes::start(1, "").await;
     let faults = nodes.node(1).host.peers.injected();
     add(&nodes, ApiKey::ApiVersions, Action::Close, |_| ());
@@ -284,7 +284,7 @@ async fn on_a_shared_listener_the_faults_of_clients_spare_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_delays_only_what_it_sends_over_a_socket() {
+async fn socket_between_nodes_applies_only_the_outbound_delay() {
     let nodes = TestNodes::start(1, "").await;
     let [one, two] = [1, 2].map(|id| Party::Node(NodeId(id)));
     let route = nodes.node(1).host.peers.injected().route(one, two);

@@ -34,7 +34,7 @@ fn row(role: &MirrorRole, state: MirroringState) -> DescribedMirrorPartition {
 }
 
 #[test]
-fn a_stop_the_controller_knows_needs_no_coordinator() {
+fn stop_recorded_by_the_controller_is_described_without_the_coordinator() {
     let role = MirrorRole::Stopped { mirror: MirrorName::from("dr"), stop: stop() };
     let shown = row(&role, MirroringState::Unknown);
     assert_eq!(shown.state, "STOPPED");
@@ -43,7 +43,7 @@ fn a_stop_the_controller_knows_needs_no_coordinator() {
 }
 
 #[test]
-fn a_partition_is_stopped_only_once_it_takes_writes() {
+fn partition_is_described_as_stopped_only_once_it_is_writable() {
     assert_eq!(row(&mirroring(MirrorDesired::Stopped), MirroringState::Stopped).state, "STOPPING");
     assert_eq!(row(&mirroring(MirrorDesired::Active), MirroringState::Stopped).state, "STOPPED");
     assert_eq!(
@@ -53,7 +53,7 @@ fn a_partition_is_stopped_only_once_it_takes_writes() {
 }
 
 #[test]
-fn a_state_that_cannot_be_read_says_so_beside_the_offsets() {
+fn unreadable_state_is_reported_along_with_the_offsets() {
     let at =
         TopicIdPartition { topic_id: protocol::ids::TopicId::ZERO, partition: PartitionIndex(2) };
     let reported = DescribedMirrorPartition { destination_offset: 7, ..Default::default() };
@@ -64,7 +64,7 @@ fn a_state_that_cannot_be_read_says_so_beside_the_offsets() {
 }
 
 #[test]
-fn rows_come_sorted_and_mirrors_without_topics_too() {
+fn rows_are_sorted_and_include_mirrors_without_topics() {
     let key =
         |topic: &str, partition| ("a".to_owned(), topic.to_owned(), PartitionIndex(partition));
     let rows: Rows = [("t2", 0), ("t1", 10), ("t1", 2)]

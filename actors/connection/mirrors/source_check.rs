@@ -77,7 +77,7 @@ mod tests {
     use crate::test_nodes::TestNodes;
 
     #[tokio::test]
-    async fn only_nodes_check_a_source_over_a_shared_listener_that_does_not_administer_mirrors() {
+    async fn source_check_on_a_shared_listener_without_mirror_admin_is_limited_to_nodes() {
         let nodes = TestNodes::start(1, "mirror.admin.listeners=CONTROLLER").await;
         let (node, host) = (Arc::clone(nodes.node(1)), [127, 0, 0, 1].into());
         let client =

@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_add_what_is_not_named_nor_excluded_nor_internal() {
+    fn patterns_skip_named_excluded_and_internal_topics() {
         let listing = listing(&[
             ("__consumer_offsets", 9, true),
             ("orders", 1, false),
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn an_include_pattern_takes_its_twin_off_the_exclude_list() {
+    fn include_pattern_removes_the_identical_exclude_pattern() {
         let kept = patterns(&image(Some("tmp-.*")), &request(&["tmp-.*", "__x"], &[])).unwrap();
         assert!(kept.matches("tmp-1") && kept.matches("__x"));
         let default = patterns(&image(None), &request(&["__x"], &[])).unwrap();

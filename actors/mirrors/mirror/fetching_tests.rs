@@ -35,7 +35,7 @@ fn led_by(leader_id: i32) -> Survey {
 
 /// Otherwise the source would be surveyed every second for ever.
 #[tokio::test]
-async fn a_broker_from_which_nothing_is_fetched_any_more_is_not_down() {
+async fn broker_without_fetched_partitions_is_not_reported_down() {
     let mut nodes = TestNodes::start(1, "").await;
     nodes.agree(&[MetadataRecord::Config(ConfigRecord {
         resource: ResourceKind::Mirror,

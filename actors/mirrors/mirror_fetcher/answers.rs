@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_goes_on_refusing_is_reported() {
+    fn repeated_append_failures_are_reported_at_the_limit() {
         let (base_offset, log_end) = (Offset(7), Offset(9));
         let error = Error::Log(Arc::new(storage::Error::NotContiguous { base_offset, log_end }));
         assert_eq!(Remedy::of(&error, FAILURES_MAX - 1), Remedy::TryAgain);

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn failback_is_out_of_touch_only_since_its_first_missing_batch() {
+    fn failback_counts_as_out_of_contact_from_its_first_missing_batch() {
         let batch = BatchBuilder::new().base_offset(Offset(10));
         let next = batch.record(TimestampMs(900), None, None).build_batch().header;
         let since = |history, next, end| out_of_touch_since(&history, next, Offset(end));
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn fetches_are_reported_rarely_and_findings_at_once() {
+    fn fetch_events_are_rate_limited_but_late_fetches_are_reported_at_once() {
         let event = |is_late, now| {
             let contact = Contact { checked_at: None, is_late };
             contact.event(&history(0, -1), TimestampMs(now), 200_000)

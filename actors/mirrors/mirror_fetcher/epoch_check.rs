@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_question_names_both_epochs() {
+    fn request_carries_the_current_and_the_last_epoch() {
         let request = request(&[check(0), check(2)]);
         assert_eq!((request.replica_id, request.topics.len()), (-1, 1));
         let partition = &request.topics[0].partitions[1];
@@ -145,12 +145,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_goes_on_from_ours_is_fetched() {
+    fn source_log_that_extends_ours_is_fetched() {
         assert_eq!(answered(&[(0, 5, 20), (0, 5, 33)]), None);
     }
 
     #[test]
-    fn a_log_that_parts_from_ours_is_not_fetched() {
+    fn diverged_source_log_is_not_fetched() {
         let cases = [
             // After an unclean election: shorter in our epoch, or without it.
             ((0, 5, 12), (0, 5, 12)),

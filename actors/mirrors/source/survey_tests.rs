@@ -61,7 +61,7 @@ fn described(mirror: &str, rows: &[(&str, i32, MirroringState, i32)]) -> Describ
 }
 
 #[test]
-fn a_topic_that_is_there_has_leaders_and_epochs() {
+fn existing_topic_has_leaders_and_epochs() {
     let survey = survey(vec![topic("a", 1, ErrorCode::None, &[(4, 7), (-1, 8)])]);
     let leader = survey.leader(&partition("a", 1, 0)).unwrap();
     assert_eq!(leader, SourceLeader { broker: Some(4), epoch: LeaderEpoch(7) });
@@ -131,7 +131,7 @@ fn a_missing_topic_is_confirmed_by_a_second_broker() {
 }
 
 #[test]
-fn brokers_that_know_no_topic_at_all_confirm_nothing() {
+fn brokers_without_any_topics_do_not_confirm_a_missing_topic() {
     let answer = || MetadataResponse {
         topics: vec![topic("a", 0, ErrorCode::UnknownTopicOrPartition, &[])],
         ..MetadataResponse::default()
@@ -144,7 +144,7 @@ fn brokers_that_know_no_topic_at_all_confirm_nothing() {
 }
 
 #[test]
-fn the_largest_last_mirror_epoch_counts_and_an_active_mirror_is_a_loop() {
+fn largest_last_mirror_epoch_wins_and_an_active_mirror_is_a_loop() {
     let list = ListMirrorsResponse {
         mirrors: [("back", "ours"), ("other", "theirs"), ("dr", "ours")]
             .map(|(name, source)| ListedMirror {
@@ -180,7 +180,7 @@ fn the_largest_last_mirror_epoch_counts_and_an_active_mirror_is_a_loop() {
 }
 
 #[test]
-fn a_refusal_of_the_sources_mirrors_is_no_empty_answer() {
+fn refused_describe_mirrors_is_an_error_not_an_empty_result() {
     let refused = DescribeMirrorsResponse {
         mirrors: vec![DescribedMirror {
             error_code: MirrorErrorCode::MirrorAuthorizationFailed.code(),

@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_are_limited_to_what_is_copied() {
+    fn offsets_are_clamped_to_the_copied_range() {
         let id = |index| TopicIdPartition {
             topic_id: TopicId(Uuid::from_u128(1)),
             partition: PartitionIndex(index),

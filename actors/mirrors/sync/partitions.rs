@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn growth_comes_in_steps_that_the_controller_takes() {
+    fn partitions_are_added_in_steps_within_the_controllers_limit() {
         let topics = [(1, 3, "a"), (5, 25_000, "b"), (2, 4, "c")];
         let steps = growth_steps(topics.into_iter().map(|(f, t, n)| (f, t, TopicName::from(n))));
         let steps: Vec<Vec<(&str, i32)>> = steps

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn only_values_that_mean_something_else_differ() {
+    fn equivalent_values_are_not_reported_as_different() {
         let ours = settings(&[("cleanup.policy", "delete,compact"), ("retention.ms", "1")]);
         let theirs = settings(&[
             ("cleanup.policy", "compact, delete"),

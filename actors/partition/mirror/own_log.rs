@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_ends_early_but_only_after_it_has_found_a_record() {
+    fn record_count_stops_early_only_after_finding_a_record() {
         let (dir, lease) = log();
         let controls = (0..9_000).map(|_| mirror_pid_reset("source", TimestampMs(1)));
         append(&dir, &lease, Origin::Coordinator, controls.flatten().collect());
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_left_of_a_batch_counts() {
+    fn compacted_and_partial_batches_count_only_their_remaining_records() {
         let header = |first: i64, delta: i32, count: i32| {
             let batch = BatchBuilder::new().record(TimestampMs(5), None, None).build();
             let header = BatchHeader::parse(&batch).unwrap();

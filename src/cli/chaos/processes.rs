@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partial_failure_names_what_was_hit() {
+    fn partial_failure_lists_the_affected_targets() {
         let error = merge(vec![hit("node/1"), Err(ErrorKind::Failed.because("refused"))]);
         assert_eq!(error.unwrap_err().message, "refused (other processes hit node/1)");
     }

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn brackets_keep_a_value_together() {
+    fn bracketed_value_is_not_split_at_commas() {
         let settings = |text: &str| parse_settings(text).unwrap().into_iter().collect::<Vec<_>>();
         let pair = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         assert_eq!(
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_a_value_and_never_shown() {
+    fn jaas_config_is_parsed_as_one_value_and_never_printed() {
         let login = "x.PlainLoginModule required username=\"m\" password=\"a=b],c\";";
         for value in [login.to_owned(), format!("[{login}]")] {
             let text = format!("sasl.mechanism=PLAIN,sasl.jaas.config={value}");
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_defaults_belong_to_the_types_in_their_order() {
+    fn entity_names_and_defaults_pair_with_types_in_order() {
         for (names, user, client) in [
             ("--entity-default --entity-name a", Some(""), Some("a")),
             ("--entity-name a --entity-default", Some("a"), Some("")),
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entity_is_named_in_one_way() {
+    fn entity_options_are_parsed_and_conflicts_are_refused() {
         let describe = |line: &str| {
             let action = parse(&format!("--describe {line}")).unwrap();
             let Action::Describe { kind, name, .. } = action else { panic!("{action:?}") };

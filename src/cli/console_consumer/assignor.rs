@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_partition_goes_to_one_of_its_subscribers() {
+    fn every_partition_is_assigned_to_one_subscriber() {
         let member =
             |id: &str, topics: &str| (id.into(), topics.chars().map(String::from).collect());
         let members =

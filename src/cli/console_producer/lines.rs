@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_may_span_pieces_be_empty_and_lack_their_last_break() {
+    fn lines_may_span_chunks_be_empty_or_lack_a_final_newline() {
         assert_eq!(read(&[], &["a", "b\r", "\n\nc\td"]), ["|~|ab", "|~|", "|~|c\td"]);
     }
 

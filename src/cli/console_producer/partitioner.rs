@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_that_of_the_java_client() {
+    fn hash_matches_the_java_client() {
         let hashes = [("21", -973_932_308), ("foobar", -790_332_482), ("abc", 479_470_107)];
         for (key, hash) in hashes {
             assert_eq!(murmur2(key.as_bytes()).cast_signed(), hash, "{key}");

@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn csv_names_its_group_unless_there_is_only_one() {
+    fn csv_has_a_group_column_only_for_several_groups() {
         let hostile = "a,\"b\" ";
         let groups =
             parse_csv(&format!("t,0,5\n\n{},\"u\",1,6\r\n", csv_field(hostile)), Some("g"));

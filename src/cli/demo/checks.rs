@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_not_be_checked_is_neither_held_nor_broken() {
+    fn unchecked_promise_is_neither_kept_nor_broken() {
         let check = |outcome| Check { promise: "a promise", outcome };
         let kept = || check(Outcome::from(Ok("found".to_owned())));
         let broken = || check(Outcome::from(Err(anyhow::anyhow!("not found"))));
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tail_and_only_the_tail_may_be_missing() {
+    fn exactly_the_uncopied_tail_may_be_missing() {
         let acknowledged = one(vec![(0, 10), (1, 11), (2, 12), (3, 13)]);
         let held = one(ValueHashes::from([(0, 10), (1, 11), (4, 99)]));
         let found = exactly_the_tail_is_missing(&acknowledged, &held, &one(1)).unwrap();
@@ -205,14 +205,14 @@ mod tests {
     }
 
     #[test]
-    fn what_was_shown_must_be_there() {
+    fn offsets_reported_as_copied_must_be_present() {
         assert!(nothing_reported_is_lost(&one(5), &one(4)).is_ok());
         assert!(nothing_reported_is_lost(&one(6), &one(4)).is_err());
         assert!(nothing_reported_is_lost(&one(1), &BTreeMap::new()).is_err());
     }
 
     #[test]
-    fn new_writes_lie_behind_what_was_mirrored() {
+    fn new_writes_must_follow_the_mirrored_records() {
         let held = one(ValueHashes::from([(7, 70)]));
         assert!(new_writes_are_kept(&one((7, 70)), &held, &one(4)).is_ok());
         assert!(new_writes_are_kept(&one((7, 71)), &held, &one(4)).is_err());

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_values_are_equal() {
+    fn generated_values_are_unique() {
         let mut hashes = BTreeSet::new();
         for partition in 0..3 {
             for number in 0..1000 {

@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_written_for_people() {
+    fn numbers_are_formatted_readably() {
         assert_eq!(thousands(0), "0");
         assert_eq!(thousands(999), "999");
         assert_eq!(thousands(1_000), "1,000");
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_promise_is_seen() {
+    fn report_shows_broken_and_unchecked_promises() {
         let checks = [
             Check { promise: "one", outcome: Outcome::Kept("as it should".to_owned()) },
             Check { promise: "two", outcome: Outcome::Broken("a record is missing".to_owned()) },

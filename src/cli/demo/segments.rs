@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_above_the_last_mirrored_offset_is_nobodys_business() {
+    fn batches_above_the_last_mirrored_offset_are_not_compared() {
         let source = [batch(0, 1, "a"), batch(2, 1, "b"), batch(4, 1, "lost")];
         let copy = [batch(0, 1, "a"), batch(2, 1, "b"), batch(4, 9, "new")];
         let equal = compare(&source, &copy, 3).unwrap();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_a_value_or_a_missing_batch_is_a_difference() {
+    fn different_epoch_or_value_or_missing_batch_is_detected() {
         let source = [batch(0, 1, "a"), batch(2, 1, "b")];
         for copy in [
             vec![batch(0, 1, "a"), batch(2, 2, "b")],
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_in_the_order_of_their_offsets_and_a_torn_tail_ends_them() {
+    fn segments_are_read_in_offset_order_up_to_a_torn_tail() {
         let folder = tempfile::tempdir().unwrap();
         let replica = folder.path().join("node-1/data/t-0");
         fs::create_dir_all(&replica).unwrap();

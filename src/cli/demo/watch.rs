@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_is_known_when_every_partitions_is() {
+    fn total_lag_is_known_only_if_every_partitions_lag_is() {
         assert_eq!(lag_of(&[]), None);
         assert_eq!(lag_of(&[row(0, 3), row(1, 4)]), Some(7));
         assert_eq!(lag_of(&[row(0, 3), row(1, -1)]), None);

@@ -179,7 +179,7 @@ pub mod tests {
     }
 
     #[test]
-    fn the_table_says_what_a_user_needs() {
+    fn banner_shows_the_connection_details() {
         let text = text(&facts());
         for needed in [
             "1  127.0.0.1:9092  http://127.0.0.1:59092/metrics",

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_absent_topic_is_waited_for() {
+    fn absent_topic_is_awaited_and_other_errors_fail() {
         let absent = outcome("later", ErrorCode::UnknownTopicOrPartition);
         let (started, waiting) =
             started_and_absent("h:1", vec![absent, outcome("now", ErrorCode::None)]).unwrap();

@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_of_two_counts_and_values_may_hold_equals_signs() {
+    fn last_duplicate_wins_and_values_may_contain_equals_signs() {
         let overrides = parsed(&["a=1", "b = x=y", "a=2"]);
         assert_eq!(overrides.settings["a"], "2");
         assert_eq!(overrides.settings["b"], "x=y");
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn every_fault_is_reported() {
+    fn every_invalid_override_is_reported() {
         let overrides = parsed(&["nonsense", "listeners=PLAINTEXT://:1", "num.partitions=2"]);
         assert_eq!(overrides.faults.len(), 2);
         assert!(overrides.faults[0].contains("nonsense"));

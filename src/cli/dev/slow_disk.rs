@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_disk_that_is_slow_every_time_lengthens_elections() {
+    fn only_a_consistently_slow_disk_raises_the_election_timeout() {
         let timeout_ms = |samples: &[u64]| {
             let mut samples = samples.iter().copied().map(Duration::from_millis);
             election_timeout(|| Ok(samples.next().unwrap())).map(|timeout| timeout.as_millis())

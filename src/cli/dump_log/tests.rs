@@ -80,7 +80,7 @@ fn batches_and_records_have_kafkas_layout() {
 }
 
 #[test]
-fn a_compacted_log_has_gaps_and_no_fault() {
+fn offset_gaps_in_a_compacted_log_are_not_errors() {
     let batches = [3, 7, 9].map(|offset| batch_at(offset, &[(None, Some(b"a"))])).concat();
     let (_, note) = dumped(LOG, &batches, "--deep-iteration");
     assert!(note.ends_with("\n  3 is followed by 7, the first of 2 gaps\n"), "{note}");

@@ -524,7 +524,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_name_the_code_and_prefer_the_servers_words() {
+    fn failures_show_the_code_and_prefer_the_servers_message() {
         assert_eq!(failure(0, None), None);
         let unknown = failure(137, None).unwrap();
         assert!(unknown.starts_with("UNKNOWN_MIRROR (137): "), "{unknown}");
@@ -534,7 +534,7 @@ mod tests {
     }
 
     #[test]
-    fn mirroring_codes_are_not_read_as_kafkas() {
+    fn mirror_error_codes_are_not_mistaken_for_kafka_codes() {
         assert!(is_retriable(ErrorCode::NotController.code()));
         assert!(is_retriable(ErrorCode::CoordinatorLoadInProgress.code()));
         assert!(!is_retriable(MirrorErrorCode::ReadOnlyTopic.code()));

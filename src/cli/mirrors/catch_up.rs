@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_under_load_is_complete_once() {
+    fn partition_under_load_stays_caught_up_once_it_has_caught_up() {
         let (mut progress, now) = (CatchUp::default(), Instant::now());
         let status = progress.status(&["a"], &[row("a", 0, 0), row("a", 1, 7)], now);
         assert!(!status.is_over);

@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn it_fails_where_the_start_would() {
+    fn dry_run_fails_where_the_real_start_would() {
         let previews = [preview("c", 0, Some("no")), preview("b", 2, None), preview("a", 0, None)];
         let keep = outcome(&previews, |one| start_line(one, one.outcome.topic != "a", false));
         assert_eq!(keep.output, "Topic a would be created and mirrored.\n");

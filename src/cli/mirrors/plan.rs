@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn checks_come_in_order() {
+    fn option_errors_are_reported_in_a_fixed_order() {
         assert_eq!(refusal(""), PURPOSE);
         assert!(refusal("--create --list").contains("exactly one action: --create, --start"));
         assert!(refusal("--bootstrap-server a:1").contains("exactly one"));
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_discarded_unless_that_is_said() {
+    fn discarding_local_records_requires_an_explicit_option() {
         let start =
             |rest: &str| format!("--bootstrap-server a:1 --start --mirror m --topics t{rest}");
         let mode = |rest: &str| {
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_verification_needs_the_source() {
+    fn verify_requires_the_source_config() {
         let verify = "--bootstrap-server a:1 --verify --mirror m";
         assert!(refusal(verify).contains("--mirror-config must be specified"));
         let Action::Verify { topics, rate_mb, .. } =

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_is_silent_is_a_problem_before_anything_failed() {
+    fn unresponsive_source_is_reported_before_any_partition_fails() {
         let silent = |age| PartitionRow { source_offset_age_ms: age, ..row("a", 0, -1) };
         let found = lines(
             &[silent(7_000), PartitionRow { partition: 1, ..silent(9_500) }],

@@ -209,14 +209,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_table_is_a_sentence() {
+    fn empty_table_prints_a_message_instead() {
         assert_eq!(list(&[], None), "No mirrors found\n");
         assert_eq!(table(&[], None), "No mirror partitions found\n");
         assert_eq!(json(&[]).unwrap(), "[]\n");
     }
 
     #[test]
-    fn list_is_sorted_and_what_is_not_known_is_a_dash() {
+    fn list_is_sorted_and_shows_unknown_values_as_dashes() {
         let mirror = |name: &str, bootstrap: &str| ListRow {
             mirror: name.to_owned(),
             topics: 2,
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lag_that_is_not_known_any_more_has_its_age() {
+    fn stale_lag_is_shown_with_its_age() {
         let silent = PartitionRow { source_offset_age_ms: 27_400, ..row("orders", 0, -1) };
         let text = table(&[silent], Some(80));
         assert!(text.contains(" ? (27 s) MIRRORING"), "{text}");

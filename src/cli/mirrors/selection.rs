@@ -93,7 +93,7 @@ mod tests {
     use crate::cli::mirrors::render::row;
 
     #[test]
-    fn patterns_mean_the_mirrors_own_topics() {
+    fn patterns_match_only_the_mirrors_own_topics() {
         let stopped = PartitionRow { state: "STOPPED".to_owned(), ..row("old-1", 0, 0) };
         let rows = [row("new-1", 0, 0), row("new-1", 1, 0), row("new-2", 0, 0), stopped];
         let select =

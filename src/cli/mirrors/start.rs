@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn only_records_are_in_the_way() {
+    fn only_local_data_records_block_a_start() {
         let (from, to) = (1_798_059_845_000, 1_798_059_900_000);
         assert_eq!(
             in_the_way(&preview(3, (from, to))).unwrap(),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ways_out_fit_a_terminal() {
+    fn suggested_remedies_fit_80_columns() {
         assert!(ways_out().iter().all(|line| line.len() <= 80), "{:?}", ways_out());
     }
 

@@ -156,7 +156,7 @@ async fn exported(cluster: &FakeCluster, path: &Path) -> anyhow::Result<Outcome>
 }
 
 #[tokio::test]
-async fn nothing_starts_while_records_are_in_the_way() {
+async fn nothing_starts_while_local_records_would_be_discarded() {
     let cluster = cluster(&FailedOver::new(ErrorCode::None)).await;
     let topics = TopicArguments::parse("orders");
     let request = TopicRequest { mirror: "m", topics: &topics, exclude: &[] };
@@ -167,7 +167,7 @@ async fn nothing_starts_while_records_are_in_the_way() {
 }
 
 #[tokio::test]
-async fn records_are_saved_while_nothing_can_be_written_or_cut() {
+async fn records_are_exported_while_writes_and_truncation_are_blocked() {
     let none = ErrorCode::None;
     for topic in [FailedOver::new(none), FailedOver::never_mirrored(none)] {
         let cluster = cluster(&topic).await;
@@ -188,7 +188,7 @@ async fn records_are_saved_while_nothing_can_be_written_or_cut() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_with_the_reason_of_a_failure() {
+async fn wait_ends_with_the_failure_reason() {
     let cluster = cluster(&FailedOver::new(ErrorCode::None)).await;
     let topics = TopicArguments::parse("orders");
     let request = TopicRequest { mirror: "m", topics: &topics, exclude: &[] };
@@ -202,7 +202,7 @@ async fn a_wait_ends_with_the_reason_of_a_failure() {
 }
 
 #[tokio::test]
-async fn records_that_cannot_be_saved_are_not_discarded() {
+async fn failed_export_discards_no_records() {
     let refused = ErrorCode::TopicAuthorizationFailed;
     for topic in [FailedOver::new(refused), FailedOver::never_mirrored(refused)] {
         let cluster = cluster(&topic).await;
@@ -232,7 +232,7 @@ async fn refusing(code: ErrorCode) -> FakeCluster {
 }
 
 #[tokio::test]
-async fn a_topic_that_would_fail_for_good_is_not_started_even_with_the_right_to_discard() {
+async fn topic_that_would_fail_permanently_is_not_started_even_with_discard() {
     let cluster = refusing(ErrorCode::InvalidRequest).await;
     let topics = TopicArguments::parse("orders");
     let request = TopicRequest { mirror: "m", topics: &topics, exclude: &[] };
@@ -242,7 +242,7 @@ async fn a_topic_that_would_fail_for_good_is_not_started_even_with_the_right_to_
 }
 
 #[tokio::test]
-async fn a_refused_start_saves_nothing() {
+async fn refused_start_exports_nothing() {
     let cluster = refusing(ErrorCode::UnknownTopicOrPartition).await;
     let folder = tempfile::tempdir().unwrap();
     let outcome = exported(&cluster, &folder.path().join("orders.jsonl")).await.unwrap();

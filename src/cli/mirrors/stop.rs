@@ -167,7 +167,7 @@ mod tests {
     use crate::cli::mirrors::render::row;
 
     #[test]
-    fn progress_names_what_holds_a_stop_up() {
+    fn progress_shows_what_blocks_the_stop() {
         let held = PartitionRow {
             state: "STOPPING".to_owned(),
             reason: Some("too few replicas".to_owned()),

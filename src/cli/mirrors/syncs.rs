@@ -103,7 +103,7 @@ mod tests {
     use crate::cli::mirrors::render::row;
 
     #[test]
-    fn each_topic_has_its_own_time_of_copied_offsets() {
+    fn offset_sync_time_is_shown_per_topic() {
         let copied = PartitionRow { offsets_copied_ms: 1_798_059_845_000, ..row("a", 0, 0) };
         let unread = PartitionRow { offsets_copied_ms: NO_GROUPS.0, ..row("c", 0, 0) };
         assert_eq!(
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sync_that_fails_is_a_problem_and_all_have_their_last_success() {
+    fn failing_sync_is_reported_and_every_sync_shows_its_last_success() {
         let sync = |name: &str, last_success_ms, last_error: Option<&str>| SyncRow {
             name: name.to_owned(),
             last_success_ms,

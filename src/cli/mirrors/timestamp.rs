@@ -15,7 +15,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_timestamp_is_a_date_if_it_can_be_one() {
+    fn timestamp_in_range_is_formatted_as_a_date() {
         assert_eq!(utc(1_798_059_845_999), "2026-12-23T21:04:05Z");
         assert_eq!(utc(i64::MAX), i64::MAX.to_string());
         assert_eq!(utc(-1), "-1");

@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_with_an_error_names_no_topic() {
+    fn group_with_an_error_lists_no_topics() {
         let topic = OffsetFetchRequestTopics {
             name: "t".to_owned(),
             partition_indexes: vec![0],

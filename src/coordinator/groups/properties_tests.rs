@@ -374,7 +374,7 @@ fn members_with_very_many_protocols_agree_on_one() {
 }
 
 #[test]
-fn a_group_keeps_no_part_of_a_request() {
+fn group_does_not_retain_the_request_buffer() {
     let (mut world, frame) = (World::new(), Bytes::from(vec![7; 1_000_000]));
     join_with(&mut world, ["range".to_owned()].into_iter(), &frame);
     world.end_join_phase();
@@ -406,7 +406,7 @@ proptest! {
     })]
 
     #[test]
-    fn requests_are_answered_once_and_offsets_survive_a_move(
+    fn each_request_gets_one_response_and_offsets_survive_a_coordinator_change(
         steps in proptest::collection::vec(step(), 1..150)
     ) {
         let mut world = World::new();

@@ -567,7 +567,7 @@ fn show_description(group: &DescribedGroup) -> String {
 }
 
 #[test]
-fn scripts_print_what_they_printed() {
+fn scripts_match_their_golden_output() {
     for name in GOLDEN.scripts() {
         let mut script = Script::new(0);
         GOLDEN.run(&name, |command| script.command(command));

@@ -136,7 +136,7 @@ fn row(leader_epoch: i32, transition: i64, state: i8) -> WriteMirrorStatePartiti
 }
 
 #[test]
-fn a_row_counts_when_it_is_committed() {
+fn row_is_visible_only_after_it_is_committed() {
     let mut world = World::default();
     let write = world.write(vec![row(4, 1, MIRRORING)]);
     assert_eq!(world.codes(write), []);
@@ -161,7 +161,7 @@ fn a_deposed_leader_is_fenced() {
 }
 
 #[test]
-fn fencing_looks_at_rows_that_are_under_way() {
+fn fencing_considers_uncommitted_rows() {
     let mut world = World::default();
     world.write(vec![row(4, 1, MIRRORING)]);
     let fenced = world.write(vec![row(3, 2, STOPPING)]);
@@ -169,7 +169,7 @@ fn fencing_looks_at_rows_that_are_under_way() {
 }
 
 #[test]
-fn the_same_row_again_succeeds_with_the_first() {
+fn duplicate_write_completes_with_the_original() {
     let mut world = World::default();
     let first = world.write(vec![row(4, 1, MIRRORING)]);
     let again = world.write(vec![row(4, 1, MIRRORING)]);
@@ -185,7 +185,7 @@ fn the_same_row_again_succeeds_with_the_first() {
 }
 
 #[test]
-fn a_failed_append_leaves_the_row_as_it_was() {
+fn failed_append_leaves_the_row_unchanged() {
     let mut world = World::default();
     world.write(vec![row(4, 1, MIRRORING)]);
     world.append(Ok(()));
@@ -199,7 +199,7 @@ fn a_failed_append_leaves_the_row_as_it_was() {
 }
 
 #[test]
-fn state_16_and_epoch_minus_1_leave_what_is_there() {
+fn state_16_and_epoch_minus_1_keep_the_stored_values() {
     let mut world = World::default();
     let full = WriteMirrorStatePartition {
         last_mirror_epoch: 5,
@@ -229,7 +229,7 @@ fn one_bad_partition_does_not_stop_the_others() {
 }
 
 #[test]
-fn a_new_coordinator_reads_what_the_old_one_held() {
+fn new_coordinator_loads_the_same_rows() {
     let mut world = World::default();
     let full = WriteMirrorStatePartition {
         last_mirror_epoch: 5,
@@ -250,7 +250,7 @@ fn a_new_coordinator_reads_what_the_old_one_held() {
 }
 
 #[test]
-fn a_stop_of_nothing_leaves_no_earlier_stops_point() {
+fn stop_with_nothing_mirrored_clears_the_earlier_stop_point() {
     let mut world = World::default();
     let mirrored = WriteMirrorStatePartition {
         last_mirror_epoch: 5,
@@ -274,7 +274,7 @@ fn a_stop_of_nothing_leaves_no_earlier_stops_point() {
 }
 
 #[test]
-fn a_topic_that_came_back_begins_again() {
+fn recreated_topic_starts_with_a_fresh_row() {
     let mut world = World::default();
     let first = WriteMirrorStatePartition {
         last_mirror_epoch: 5,
@@ -301,7 +301,7 @@ fn a_topic_that_came_back_begins_again() {
 }
 
 #[test]
-fn a_late_deletion_leaves_a_new_row_that_is_under_way() {
+fn late_deletion_spares_a_newer_uncommitted_row() {
     let mut world = World::default();
     world.write(vec![WriteMirrorStatePartition { incarnation: 3, ..row(20, 9, STOPPING) }]);
     world.append(Ok(()));
@@ -315,7 +315,7 @@ fn a_late_deletion_leaves_a_new_row_that_is_under_way() {
 }
 
 #[test]
-fn rows_of_topics_that_are_deleted_or_in_another_mirror_leave_tombstones() {
+fn rows_of_deleted_or_moved_topics_are_tombstoned() {
     for command in [forget(0, None), forget(-1, Some("other"))] {
         let mut world = World::default();
         let full = WriteMirrorStatePartition { last_mirror_epoch: 5, ..row(4, 1, STOPPING) };
@@ -334,7 +334,7 @@ fn rows_of_topics_that_are_deleted_or_in_another_mirror_leave_tombstones() {
 }
 
 #[test]
-fn rows_that_are_still_read_stay() {
+fn rows_still_in_use_are_not_tombstoned() {
     let mut world = World::default();
     world.write(vec![WriteMirrorStatePartition { incarnation: 4, ..row(4, 1, MIRRORING) }]);
     world.append(Ok(()));
@@ -348,7 +348,7 @@ fn rows_that_are_still_read_stay() {
 }
 
 #[test]
-fn revision_205s_bytes_are_read() {
+fn records_in_the_format_of_kip_revision_205_are_read() {
     // The example in KIP-1279, with partition 0 in state 2.
     let key = Bytes::from_static(b"\x00\x02\x00\x01m");
     let value = Bytes::from_static(b"\x00\x00\x02t\x00\x00\x00\x00\x02\x00");
@@ -366,7 +366,7 @@ fn revision_205s_bytes_are_read() {
 }
 
 #[test]
-fn an_unreadable_record_is_named() {
+fn unreadable_record_is_reported() {
     let mut machine = MirrorStateMachine::new();
     let error = machine.replay(&Bytes::from_static(b"\x00\x09x"), None).unwrap_err();
     assert_eq!(error, UnreadableRecord::UnknownType { record_type: 9 });
@@ -375,7 +375,7 @@ fn an_unreadable_record_is_named() {
 }
 
 #[test]
-fn resigning_answers_everyone() {
+fn resigning_completes_all_pending_requests() {
     let mut world = World::default();
     let write = world.write(vec![row(4, 1, MIRRORING)]);
     let effects = world.machine.on_resigned();

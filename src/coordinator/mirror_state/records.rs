@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn our_keys_also_hold_topic_and_partition_and_the_values_are_the_kips() {
+    fn keys_add_topic_and_partition_while_values_match_the_kip() {
         let own = |key: &[u8]| {
             let topic_id = b"\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\x0f\x10";
             Bytes::from([key, topic_id, b"\x00\x00\x00\x00"].concat())

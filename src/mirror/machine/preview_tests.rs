@@ -6,7 +6,7 @@ use super::*;
 use crate::truncation::LogFacts;
 
 #[test]
-fn a_log_that_was_never_a_copy_ends_with_the_reason() {
+fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
     let record = ControllerRecord {
         mirrored_before: false,
         nothing_mirrored: false,

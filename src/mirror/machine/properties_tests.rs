@@ -422,13 +422,13 @@ proptest! {
     })]
 
     #[test]
-    fn whatever_comes_the_promises_hold((durable, steps) in run()) {
+    fn invariants_hold_for_any_event_sequence((durable, steps) in run()) {
         play(durable, steps);
     }
 
     /// Even if the machine sees only the last of several commands.
     #[test]
-    fn a_partition_to_be_stopped_ends_up_writable((durable, steps) in run()) {
+    fn stopping_partition_eventually_becomes_writable((durable, steps) in run()) {
         let mut played = play(durable, steps);
         let stored = played.durable.as_ref().map_or(LeaderEpoch::NONE, |row| row.leader_epoch);
         let lead = played.machine.lead().filter(|lead| lead.leader_epoch >= stored);
@@ -444,7 +444,7 @@ proptest! {
 }
 
 #[test]
-fn every_documented_move_happens_and_no_other() {
+fn exactly_the_documented_transitions_occur() {
     let mut runner = TestRunner::deterministic();
     let mut seen = BTreeSet::new();
     for _ in 0..1_000 {
@@ -461,7 +461,7 @@ fn every_documented_move_happens_and_no_other() {
 
 /// A cut is prepared before it happens. If the operator fails over meanwhile, clients may write.
 #[test]
-fn a_stop_forgets_a_cut_that_has_not_happened() {
+fn stop_cancels_a_pending_truncation() {
     let log = LogFacts {
         start: Offset::ZERO,
         end: Offset(10),

@@ -274,7 +274,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
 }
 
 #[test]
-fn scripts_print_what_they_printed() {
+fn scripts_match_their_golden_output() {
     for name in GOLDEN.scripts() {
         let mut script =
             Script { machine: PartitionMirror::Following, durable: None, now: TimestampMs(0) };

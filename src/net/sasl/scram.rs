@@ -128,7 +128,7 @@ mod tests {
 
     /// The example of RFC 7677.
     #[test]
-    fn the_example_of_the_standard_is_reproduced() {
+    fn exchange_matches_the_rfc_example() {
         let scram = scram("user");
         assert_eq!(scram.first_message(), "n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge = b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_may_have_any_name() {
+    fn any_user_name_is_accepted() {
         assert_eq!(scram("a=b,c").first_message(), "n,,n=a=3Db=2Cc,r=rOprNGfwEbeRWgbNEkqO");
     }
 

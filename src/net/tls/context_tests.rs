@@ -105,7 +105,7 @@ async fn replaced_keystore_is_used_at_once_and_a_damaged_one_is_not() {
 }
 
 #[tokio::test]
-async fn change_keeps_subject_hosts_and_trust() {
+async fn keystore_change_must_keep_subject_hosts_and_trust() {
     let ours = authority();
     let config =
         |keystore| listener(&ours.certificate, Store::Pem(keystore), ClientAuth::Required);

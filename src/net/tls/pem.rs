@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_section_is_left_out() {
+    fn malformed_sections_are_skipped() {
         assert!(sections("-----BEGIN A-----\nAQ==\n-----END B-----").is_empty());
         assert!(sections("-----BEGIN A-----\nAQ==").is_empty());
         assert!(sections("").is_empty());

@@ -56,7 +56,7 @@ fn the_header_has_kafkas_layout() {
 }
 
 #[test]
-fn the_prefix_is_all_that_an_append_rewrites() {
+fn append_rewrites_only_the_batch_prefix() {
     let batch = sample().build_batch();
     let prefix = prefix(Offset(77), batch.header.batch_length, LeaderEpoch(4));
     let appended = concat(&[&prefix, &batch.bytes[PREFIX_BYTES..]]);
@@ -68,7 +68,7 @@ fn the_prefix_is_all_that_an_append_rewrites() {
 }
 
 #[test]
-fn records_of_an_append_time_batch_share_its_time() {
+fn log_append_time_applies_to_every_record_in_the_batch() {
     let batch = sample().build_batch();
     let batch = batch.with_timestamps(TimestampType::LogAppendTime, TimestampMs(500));
     batch.verify_crc().unwrap();
@@ -85,7 +85,7 @@ fn an_empty_batch_keeps_its_offsets() {
 }
 
 #[test]
-fn the_delete_horizon_is_the_base_of_the_timestamps() {
+fn delete_horizon_is_the_base_timestamp() {
     let batch = BatchBuilder::new()
         .delete_horizon(TimestampMs(900))
         .record(TimestampMs(100), Some(b"k"), None)
@@ -121,7 +121,7 @@ fn old_formats_are_distinguished_from_garbage() {
 }
 
 #[test]
-fn a_good_batch_keeps_the_clients_bytes() {
+fn valid_batch_keeps_the_clients_bytes() {
     for compression in Compression::ALL {
         let bytes = sample().compression(compression).build();
         let produced = validate_produced(&bytes, &rules()).unwrap();
@@ -150,7 +150,7 @@ fn the_number_and_format_of_batches_is_checked_first() {
 }
 
 #[test]
-fn zstd_needs_produce_7() {
+fn zstd_requires_produce_version_7() {
     let bytes = sample().compression(Compression::Zstd).build();
     let version = |produce_version| ProduceRules { produce_version, ..rules() };
     assert_eq!(refusal(&bytes, &version(6)).code(), ErrorCode::UnsupportedCompressionType);
@@ -158,7 +158,7 @@ fn zstd_needs_produce_7() {
 }
 
 #[test]
-fn damaged_bytes_are_corrupt() {
+fn damaged_batch_is_refused_as_corrupt() {
     let mut bytes = sample().build().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
     assert_eq!(refusal(&bytes.into(), &rules()).code(), ErrorCode::CorruptMessage);
@@ -176,7 +176,7 @@ fn size_is_checked_against_the_topics_limit() {
 }
 
 #[test]
-fn only_records_of_compressed_batches_have_a_longest_length() {
+fn record_size_limit_applies_only_to_compressed_batches() {
     let limit =
         |decompressed_record_bytes_max| ProduceRules { decompressed_record_bytes_max, ..rules() };
     let bytes = sample().compression(Compression::Gzip).build();
@@ -186,7 +186,7 @@ fn only_records_of_compressed_batches_have_a_longest_length() {
 }
 
 #[test]
-fn headers_that_contradict_themselves_are_refused() {
+fn inconsistent_headers_are_refused() {
     let batch = sample().build_batch();
     let cases: [fn(&mut BatchHeader); 8] = [
         |header| header.base_offset = Offset(1),
@@ -255,7 +255,7 @@ fn timestamps_out_of_bounds_are_refused() {
 }
 
 #[test]
-fn append_time_replaces_the_producers_times() {
+fn log_append_time_replaces_the_producers_timestamps() {
     let rules = ProduceRules { timestamp_type: TimestampType::LogAppendTime, ..rules() };
     let produced = validate_produced(&sample().build(), &rules).unwrap();
     produced.batch.verify_crc().unwrap();
@@ -266,7 +266,7 @@ fn append_time_replaces_the_producers_times() {
 }
 
 #[test]
-fn a_wrong_max_timestamp_is_set_right() {
+fn wrong_max_timestamp_is_corrected() {
     let wrong = altered(&sample().build_batch(), |header| header.max_timestamp = TimestampMs(999));
     let produced = validate_produced(&wrong, &rules()).unwrap();
     produced.batch.verify_crc().unwrap();
@@ -286,7 +286,7 @@ fn the_topics_compression_is_applied() {
 }
 
 #[test]
-fn only_what_takes_little_time_is_validated_at_once() {
+fn validate_if_quick_defers_expensive_batches() {
     let quick = |batch: BatchBuilder, rules: &ProduceRules| {
         validate_if_quick(&batch.build(), rules, 10_000).map(|checked| checked.is_ok())
     };
@@ -329,7 +329,7 @@ fn records() -> impl Strategy<Value = Vec<Record>> {
 
 proptest! {
     #[test]
-    fn a_built_batch_reads_back(
+    fn built_batch_round_trips(
         records in records(),
         id in 0i16..5,
         epoch: i32,

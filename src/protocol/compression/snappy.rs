@@ -126,21 +126,21 @@ mod tests {
     }
 
     #[test]
-    fn streams_end_to_end_are_one() {
+    fn concatenated_streams_are_read_as_one() {
         let mut both = compress(b"one ");
         both.extend(compress(b"two"));
         assert_eq!(read(&both).unwrap(), b"one two");
     }
 
     #[test]
-    fn a_block_that_announces_too_much_is_refused_before_allocation() {
+    fn oversized_block_is_refused_before_allocation() {
         // A raw block whose length says 4 GiB - 1.
         let error = read(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0, 0]).unwrap_err();
         assert!(error.to_string().contains("announces more"), "{error}");
     }
 
     #[test]
-    fn cut_off_frames_are_errors() {
+    fn truncated_frames_are_errors() {
         let whole = compress(b"some bytes that will be cut");
         for end in MAGIC.len() + 1..whole.len() {
             if end != HEADER_LEN {

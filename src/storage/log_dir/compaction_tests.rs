@@ -348,7 +348,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn the_newest_record_of_each_key_stays(steps in proptest::collection::vec(step(), 1..60)) {
+    fn newest_record_of_each_key_is_kept(steps in proptest::collection::vec(step(), 1..60)) {
         let mut run = Run::new();
         for step in &steps {
             run.run(step);
@@ -585,7 +585,7 @@ fn a_damaged_offset_removes_no_newer_record() {
 }
 
 #[test]
-fn an_epoch_outlives_its_records() {
+fn epoch_end_offsets_survive_compaction_of_all_their_records() {
     let mut run = Run::new();
     let ends = |run: &Run| -> Vec<_> {
         (1..4).map(|epoch| run.lease.view.end_offset_for_epoch(LeaderEpoch(epoch))).collect()
@@ -632,7 +632,7 @@ fn a_swap_delays_only_deletions_of_its_own_log() {
 }
 
 #[test]
-fn a_deletion_is_durable_before_it_is_answered() {
+fn deletion_is_durable_before_it_is_acknowledged() {
     let mut run = filled();
     run.bench.set_log_start(&run.lease, 20).unwrap();
     run.again(Bench::kill);
@@ -679,7 +679,7 @@ fn a_damaged_new_segment_takes_no_old_ones_with_it() {
 }
 
 #[test]
-fn a_missing_segment_is_noticed_beside_replaced_ones() {
+fn missing_segment_is_detected_despite_replaced_segment_files() {
     let mut run = filled();
     let config = LogConfig { file_delete_delay_ms: 60_000, ..compacted() };
     run.lease = run.bench.lease_with(config);
@@ -692,7 +692,7 @@ fn a_missing_segment_is_noticed_beside_replaced_ones() {
 }
 
 #[test]
-fn a_refilled_log_is_compacted_anew() {
+fn refilled_log_is_compacted_from_the_start() {
     let mut run = filled();
     compact(&run.bench, 2_000);
     let last = run.lease.view.segments().last().unwrap().base;
@@ -708,7 +708,7 @@ fn a_refilled_log_is_compacted_anew() {
 }
 
 #[test]
-fn an_epoch_without_a_batch_does_not_hide_one_after_a_gap() {
+fn empty_epoch_does_not_hide_the_epoch_of_a_batch_after_a_gap() {
     let bench = Bench::new();
     let lease = bench.lease_with(compacted());
     let copy = |epoch: i32, at: i64| {

@@ -257,7 +257,7 @@ impl Run {
 }
 
 #[test]
-fn records_are_synced_when_as_many_as_flush_messages_wait() {
+fn log_is_synced_after_flush_messages_records() {
     for (appends, kept) in [(2, 0), (3, 3), (5, 3), (6, 6)] {
         let mut run = Run::new(LogConfig { flush_messages: 3, ..small() });
         for _ in 0..appends {
@@ -329,7 +329,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn kills_and_stops_lose_nothing_written(steps in proptest::collection::vec(step(), 1..40)) {
+    fn kills_and_stops_lose_no_written_record(steps in proptest::collection::vec(step(), 1..40)) {
         let mut run = Run::new(small());
         for step in &steps {
             let placed = run.placed(step);
@@ -339,7 +339,7 @@ proptest! {
     }
 
     #[test]
-    fn a_power_cut_at_any_sync_keeps_what_was_acknowledged(
+    fn power_loss_at_any_sync_keeps_acknowledged_records(
         steps in proptest::collection::vec(step(), 1..25),
         nth in 1u64..80,
         seed in any::<u64>(),
@@ -379,7 +379,7 @@ proptest! {
     }
 
     #[test]
-    fn a_failed_write_at_any_place_is_recovered_from(
+    fn log_recovers_from_a_failed_write_at_any_point(
         steps in proptest::collection::vec(step(), 1..25),
         nth in 1u64..60,
     ) {

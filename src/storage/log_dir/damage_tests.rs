@@ -143,7 +143,7 @@ fn outcome(bench: &Bench, path: &Path) -> Result<&'static str, String> {
 }
 
 #[test]
-fn no_damage_is_passed_over_in_silence() {
+fn no_damage_goes_unreported() {
     let mut silent = Vec::new();
     let mut outcomes: BTreeMap<&str, u32> = BTreeMap::new();
     for clean in [true, false] {
@@ -168,7 +168,7 @@ fn no_damage_is_passed_over_in_silence() {
 /// If a start finds damage and it is not repaired, the next start must report it too, however the
 /// directory stops in between.
 #[test]
-fn a_loss_is_remembered_until_it_is_made_good() {
+fn record_loss_is_remembered_until_it_is_cleared() {
     let log = Path::new(DIR).join(id().directory_name());
     let segment = SegmentFile::Log.path(&log, Offset(0));
     for (path, clean) in
@@ -196,7 +196,7 @@ fn a_loss_is_remembered_until_it_is_made_good() {
 
 /// Follows the advice in the log message about a partition without a leader.
 #[test]
-fn an_operator_gives_lost_records_up() {
+fn deleting_the_lost_records_file_accepts_the_loss() {
     for clean in [true, false] {
         let (mut bench, _) = filled(clean);
         let disk = Disk::Memory(bench.disk.clone());
@@ -213,7 +213,7 @@ fn an_operator_gives_lost_records_up() {
 }
 
 #[test]
-fn a_deleted_log_is_not_missed() {
+fn deleted_log_is_not_reported_missing() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 3, 0))).unwrap();
@@ -225,7 +225,7 @@ fn a_deleted_log_is_not_missed() {
 }
 
 #[test]
-fn what_a_power_cut_takes_is_no_damage() {
+fn records_lost_to_a_power_loss_are_not_reported_as_damage() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 3, 0))).unwrap();
@@ -244,7 +244,7 @@ fn what_a_power_cut_takes_is_no_damage() {
 }
 
 #[test]
-fn a_cut_below_the_high_watermark_is_no_damage() {
+fn truncation_below_the_high_watermark_is_not_reported_as_damage() {
     let mut bench = Bench::new();
     let lease = bench.lease_with(LogConfig::default());
     bench.append(&lease, replica(batch_at(0, 3, 0))).unwrap();
@@ -257,7 +257,7 @@ fn a_cut_below_the_high_watermark_is_no_damage() {
 }
 
 #[test]
-fn a_damaged_index_costs_no_record() {
+fn damaged_index_loses_no_record() {
     let (mut bench, _) = filled(true);
     let disk = Disk::Memory(bench.disk.clone());
     let is_used = |(path, bytes): &(PathBuf, Vec<u8>)| {
@@ -273,7 +273,7 @@ fn a_damaged_index_costs_no_record() {
 }
 
 #[test]
-fn a_log_set_aside_leaves_nothing_to_its_successor() {
+fn new_log_inherits_nothing_from_a_stray_of_the_same_name() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 3, 0))).unwrap();
@@ -292,7 +292,7 @@ fn a_log_set_aside_leaves_nothing_to_its_successor() {
 }
 
 #[test]
-fn a_log_that_loses_records_while_it_runs_says_so() {
+fn record_loss_at_run_time_is_reported() {
     let bench = Bench::new();
     let lease = bench.lease_with(LogConfig::default());
     for at in 0..3 {
@@ -345,7 +345,7 @@ fn check_nothing_hidden(bench: &Bench, file: &str) -> Result<(), String> {
 }
 
 #[test]
-fn a_changed_digit_in_a_checkpoint_is_noticed() {
+fn changed_digit_in_a_checkpoint_is_detected() {
     use crate::checkpoint::{HIGH_WATERMARK_FILE, LOG_START_FILE, RECOVERY_POINT_FILE};
     let epochs = format!("t-0/{}", crate::epochs::LEADER_EPOCH_FILE);
     let mut silent = Vec::new();
@@ -384,7 +384,7 @@ fn batches(disk: &Disk) -> Vec<(PathBuf, usize)> {
 }
 
 #[test]
-fn a_damaged_base_offset_is_noticed() {
+fn damaged_base_offset_is_detected() {
     const LAST_BYTE: usize = 7;
     let mut silent = Vec::new();
     for clean in [true, false] {
@@ -413,7 +413,7 @@ fn a_damaged_base_offset_is_noticed() {
 }
 
 #[test]
-fn a_sealed_segment_without_its_last_batch_is_noticed() {
+fn sealed_segment_without_its_last_batch_is_detected() {
     let mut silent = Vec::new();
     for clean in [true, false] {
         let places = batches(&Disk::Memory(filled(clean).0.disk));

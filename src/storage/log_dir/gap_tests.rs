@@ -20,7 +20,7 @@ fn segment_bases(disk: &MemoryDisk) -> Vec<Offset> {
 }
 
 #[test]
-fn a_gap_of_any_size_is_kept_and_survives_every_stop() {
+fn offset_gap_of_any_size_survives_every_kind_of_restart() {
     for empty in [false, true] {
         let mut bench = Bench::new();
         let lease = bench.lease();
@@ -59,7 +59,7 @@ fn a_gap_of_any_size_is_kept_and_survives_every_stop() {
 }
 
 #[test]
-fn a_segment_with_a_batch_out_of_its_indexes_reach_goes_on() {
+fn segment_with_a_batch_beyond_its_index_range_stays_usable() {
     // A batch's checksum does not cover its base offset, so damage can look like this.
     let mut bench = Bench::new();
     bench.append(&bench.lease(), replica(batch_at(0, 3, 1))).unwrap();

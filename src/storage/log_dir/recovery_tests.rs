@@ -61,7 +61,7 @@ fn flip(disk: &Disk, path: &Path, at: u64) {
 }
 
 #[test]
-fn a_torn_tail_is_cut_off() {
+fn torn_tail_is_truncated() {
     let (bench, batches) = filled();
     let last = *segment_bases(&bench).last().unwrap();
     let (bench, lease) = reopen(bench, |disk| {
@@ -75,7 +75,7 @@ fn a_torn_tail_is_cut_off() {
 }
 
 #[test]
-fn garbage_behind_the_last_batch_is_cut_off() {
+fn garbage_after_the_last_batch_is_truncated() {
     let (bench, batches) = filled();
     let last = *segment_bases(&bench).last().unwrap();
     let (_bench, lease) = reopen(bench, |disk| {
@@ -87,7 +87,7 @@ fn garbage_behind_the_last_batch_is_cut_off() {
 }
 
 #[test]
-fn a_damaged_batch_ends_the_log_and_later_segments_go() {
+fn damaged_batch_truncates_the_log_and_deletes_later_segments() {
     let (bench, _) = filled();
     let bases = segment_bases(&bench);
     let damaged = bases[bases.len() - 3];
@@ -198,7 +198,7 @@ fn an_emptied_log_still_knows_its_last_epoch() {
 }
 
 #[test]
-fn epochs_above_the_log_end_go() {
+fn epochs_above_the_log_end_are_removed() {
     let (bench, _) = filled();
     let lease = bench.lease();
     super::tests::ask(&bench.dir, |reply| {
@@ -212,7 +212,7 @@ fn epochs_above_the_log_end_go() {
 }
 
 #[test]
-fn half_done_deletions_are_finished() {
+fn interrupted_deletions_are_completed() {
     let (bench, batches) = filled();
     let first = segment_bases(&bench)[0];
     let (bench, lease) = reopen(bench, |disk| {
@@ -233,7 +233,7 @@ fn half_done_deletions_are_finished() {
 }
 
 #[test]
-fn a_log_that_lost_everything_begins_at_its_start() {
+fn log_that_lost_all_records_resumes_at_its_log_start_offset() {
     let (bench, _) = filled();
     let lease = bench.lease();
     lease.view.advance_high_watermark(lease.incarnation, Offset(60));
@@ -252,7 +252,7 @@ fn a_log_that_lost_everything_begins_at_its_start() {
 }
 
 #[test]
-fn a_damaged_producer_snapshot_is_passed_over() {
+fn damaged_producer_snapshot_is_skipped() {
     let bench = Bench::new();
     let lease = bench.lease();
     for sequence in 0..20 {
@@ -275,7 +275,7 @@ fn a_damaged_producer_snapshot_is_passed_over() {
 }
 
 #[test]
-fn a_deleted_log_that_was_not_removed_goes_with_the_next_start() {
+fn leftover_of_a_deleted_log_is_removed_at_startup() {
     let gone = Path::new(DIR).join("t-0.7-delete");
     let (bench, _) = filled();
     stop(&bench);
@@ -322,7 +322,7 @@ fn a_corrupt_recovery_point_means_that_every_log_is_checked() {
 }
 
 #[test]
-fn a_corrupt_high_watermark_rises_again_from_the_start() {
+fn corrupt_high_watermark_resets_to_the_log_start() {
     let (mut bench, batches) = filled();
     stop(&bench);
     corrupt(&disk(&bench), crate::checkpoint::HIGH_WATERMARK_FILE);
@@ -333,7 +333,7 @@ fn a_corrupt_high_watermark_rises_again_from_the_start() {
 }
 
 #[test]
-fn a_corrupt_log_start_is_refused_with_what_to_do() {
+fn corrupt_log_start_is_refused_with_advice() {
     let (bench, _) = filled();
     stop(&bench);
     corrupt(&disk(&bench), crate::checkpoint::LOG_START_FILE);
@@ -342,7 +342,7 @@ fn a_corrupt_log_start_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_log_set_aside_is_kept_and_not_in_the_way() {
+fn stray_log_is_kept_and_does_not_block_a_new_log() {
     let (mut bench, batches) = filled();
     let now = TimestampMs(5);
     super::tests::ask(&bench.dir, |reply| bench.dir.set_aside(id(), now, reply)).unwrap();

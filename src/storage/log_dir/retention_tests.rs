@@ -35,7 +35,7 @@ fn tick(bench: &Bench, now: i64) {
 }
 
 #[test]
-fn segments_go_when_their_newest_record_is_old() {
+fn segments_are_deleted_when_their_newest_record_expires() {
     let (bench, lease) = filled(with(RetentionConfig { ms: 2_000, ..KEPT }));
     tick(&bench, 999);
     assert_eq!(lease.view.log_start(), Offset(0), "the next check is not due");
@@ -54,7 +54,7 @@ fn segments_go_when_their_newest_record_is_old() {
 }
 
 #[test]
-fn segments_go_while_the_rest_is_large_enough() {
+fn segments_are_deleted_down_to_retention_bytes() {
     let (bench, lease) = filled(with(KEPT));
     let segment = lease.view.size_in_bytes() / 10;
     for (kept, start) in [(10, 0), (9, 9), (8, 18)] {
@@ -72,7 +72,7 @@ fn segments_go_while_the_rest_is_large_enough() {
 }
 
 #[test]
-fn uncommitted_records_and_logs_without_retention_stay() {
+fn retention_spares_uncommitted_records_and_unlimited_logs() {
     let (bench, lease) = filled(LogConfig { segment_bytes: 700, ..small() });
     tick(&bench, 1 << 50);
     assert_eq!(lease.view.log_start(), Offset(0));
@@ -90,7 +90,7 @@ fn uncommitted_records_and_logs_without_retention_stay() {
 /// An older version of a time index does not know the newest records, and one with zeros at its
 /// end says that they are from 1970.
 #[test]
-fn no_record_looks_old_after_a_power_cut() {
+fn power_loss_does_not_expire_records_early() {
     const NOW: i64 = 1_000_000;
     /// The indexes as the first clean stop left them: only the one by time had an entry.
     fn first(added: u64) -> u64 {
@@ -127,7 +127,7 @@ fn no_record_looks_old_after_a_power_cut() {
 }
 
 #[test]
-fn producers_outlive_their_records() {
+fn producer_state_outlives_its_deleted_records() {
     for log_start in [None, Some(89)] {
         for restart in [Bench::kill, Bench::stop_and_start] {
             let (mut bench, mut lease) = filled(with(RetentionConfig { ms: 1, ..KEPT }));
@@ -149,7 +149,7 @@ fn producers_outlive_their_records() {
 }
 
 #[test]
-fn files_stay_for_a_while_after_their_segment() {
+fn files_of_a_deleted_segment_are_removed_after_a_delay() {
     let delayed =
         LogConfig { file_delete_delay_ms: 60_000, ..with(RetentionConfig { ms: 0, ..KEPT }) };
     let (bench, lease) = filled(delayed);

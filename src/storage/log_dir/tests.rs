@@ -284,7 +284,7 @@ fn reads_stop_at_their_bound() {
 }
 
 #[test]
-fn reads_keep_to_their_size_but_can_take_one_whole_batch() {
+fn reads_respect_max_bytes_but_may_return_one_whole_batch() {
     let bench = Bench::new();
     let lease = bench.lease_with(LogConfig::default());
     let size = produced(2).len();
@@ -319,7 +319,7 @@ fn a_newer_lease_makes_the_older_stale() {
 }
 
 #[test]
-fn a_fenced_incarnation_moves_nothing() {
+fn fenced_incarnation_cannot_change_the_read_view() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, produced(2)).unwrap();
@@ -335,7 +335,7 @@ fn a_fenced_incarnation_moves_nothing() {
 }
 
 #[test]
-fn a_new_leader_knows_that_its_high_watermark_is_old() {
+fn new_leader_knows_its_high_watermark_is_stale() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, produced(3)).unwrap();
@@ -367,7 +367,7 @@ fn the_high_watermark_outlives_leases_kills_and_stops() {
 }
 
 #[test]
-fn the_high_watermark_never_goes_back_or_above_the_end() {
+fn high_watermark_never_decreases_or_exceeds_the_log_end() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, produced(5)).unwrap();
@@ -380,7 +380,7 @@ fn the_high_watermark_never_goes_back_or_above_the_end() {
 }
 
 #[test]
-fn a_truncation_takes_whole_batches_and_counts_what_it_cut() {
+fn truncation_removes_whole_batches_and_counts_their_records() {
     let bench = Bench::new();
     let lease = bench.lease();
     for _ in 0..20 {
@@ -398,7 +398,7 @@ fn a_truncation_takes_whole_batches_and_counts_what_it_cut() {
 }
 
 #[test]
-fn control_records_are_not_counted_as_cut() {
+fn control_records_are_not_counted_as_truncated() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, produced(3)).unwrap();
@@ -428,7 +428,7 @@ fn a_truncation_rolls_epochs_back() {
 }
 
 #[test]
-fn a_lower_epoch_behind_deleted_batches_survives_a_kill() {
+fn lower_epoch_appended_after_deleted_batches_survives_a_kill() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 3, 5))).unwrap();
@@ -444,7 +444,7 @@ fn a_lower_epoch_behind_deleted_batches_survives_a_kill() {
 }
 
 #[test]
-fn a_truncation_that_cuts_no_batch_drops_the_epoch_without_one() {
+fn truncation_at_the_log_end_drops_an_empty_epoch() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 5, 1))).unwrap();
@@ -459,7 +459,7 @@ fn a_truncation_that_cuts_no_batch_drops_the_epoch_without_one() {
 }
 
 #[test]
-fn an_epoch_without_a_batch_hides_no_other_log() {
+fn empty_epoch_does_not_hide_the_epochs_of_copied_batches() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 5, 1))).unwrap();
@@ -513,7 +513,7 @@ fn a_reset_empties_the_log_at_its_new_start() {
 }
 
 #[test]
-fn a_raised_start_removes_whole_segments_only() {
+fn raising_the_log_start_deletes_only_whole_segments() {
     let bench = Bench::new();
     let lease = bench.lease();
     for _ in 0..20 {
@@ -534,7 +534,7 @@ fn a_raised_start_removes_whole_segments_only() {
 }
 
 #[test]
-fn kept_batches_stay_as_they_are() {
+fn copied_batches_are_stored_unchanged() {
     let bench = Bench::new();
     let lease = bench.lease();
     let mut bytes = batch_at(0, 4, 1).to_vec();
@@ -555,7 +555,7 @@ pub(crate) fn read_all_from(lease: &Lease, offset: i64) -> Vec<RecordBatch> {
 }
 
 #[test]
-fn kept_batches_out_of_place_are_refused() {
+fn misplaced_or_malformed_copied_batches_are_refused() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.append(&lease, replica(batch_at(0, 4, 3))).unwrap();
@@ -576,7 +576,7 @@ fn kept_batches_out_of_place_are_refused() {
 }
 
 #[test]
-fn an_empty_log_keeps_a_first_batch_that_begins_below_it() {
+fn empty_log_accepts_a_first_batch_that_spans_its_log_start() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     bench.reset(&lease, 17).unwrap();
@@ -619,7 +619,7 @@ fn batches_too_large_or_damaged_are_refused() {
 }
 
 #[test]
-fn duplicates_are_answered_as_the_first_time_even_after_reopening() {
+fn duplicates_get_the_original_result_even_after_reopening() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     let send = |bench: &Bench, lease: &Lease, sequence: i32| {
@@ -649,7 +649,7 @@ fn duplicates_are_answered_as_the_first_time_even_after_reopening() {
 }
 
 #[test]
-fn a_clean_stop_and_a_power_cut_leave_offsets_to_be_found_by_time() {
+fn timestamp_lookup_works_after_a_clean_stop_and_a_power_loss() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     for at in 0..30 {
@@ -663,7 +663,7 @@ fn a_clean_stop_and_a_power_cut_leave_offsets_to_be_found_by_time() {
 }
 
 #[test]
-fn a_compressed_batch_is_unpacked_only_where_that_may_take_time() {
+fn timestamp_lookup_decompresses_only_in_blocking_mode() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, records(2, 1_000).compression(Compression::Lz4).build()).unwrap();
@@ -673,7 +673,7 @@ fn a_compressed_batch_is_unpacked_only_where_that_may_take_time() {
 }
 
 #[test]
-fn offsets_are_found_by_time() {
+fn offsets_are_found_by_timestamp() {
     let bench = Bench::new();
     let lease = bench.lease();
     for at in 0..30 {
@@ -704,7 +704,7 @@ fn offsets_are_found_by_time() {
 }
 
 #[test]
-fn a_deleted_record_has_the_largest_timestamp_as_in_kafka() {
+fn max_timestamp_may_return_a_deleted_record_as_in_kafka() {
     let bench = Bench::new();
     let lease = bench.lease();
     for timestamp in [2_000, 1_000] {
@@ -738,7 +738,7 @@ fn the_last_records_of_a_range_are_found_in_any_segment() {
 }
 
 #[test]
-fn the_records_of_a_long_cut_are_counted_by_their_offsets() {
+fn large_truncation_estimates_its_record_count_from_offsets() {
     const LARGE: usize = 3 << 20;
     let bench = Bench::new();
     let lease = bench.lease_with(LogConfig::default());
@@ -755,7 +755,7 @@ fn the_records_of_a_long_cut_are_counted_by_their_offsets() {
 }
 
 #[test]
-fn the_largest_timestamp_is_found_while_a_younger_record_is_appended() {
+fn max_timestamp_is_found_during_a_concurrent_append() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, records(1, 1_000).build()).unwrap();
@@ -803,7 +803,7 @@ fn another_topic_of_the_same_name_is_refused() {
 }
 
 #[test]
-fn a_log_ends_with_its_topics_life() {
+fn log_belongs_to_one_incarnation_of_its_topic() {
     let mut bench = Bench::new();
     let of = |number: i64| LogId { incarnation: Some(MirrorIncarnation(number)), ..id() };
     let lease = |bench: &Bench, number| {
@@ -845,7 +845,7 @@ fn a_clean_stop_is_remembered_with_its_broker_epoch_and_a_kill_is_not() {
 }
 
 #[test]
-fn a_closed_directory_answers_so() {
+fn closed_directory_refuses_appends() {
     let bench = Bench::new();
     let lease = bench.lease();
     ask(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap();
@@ -854,7 +854,7 @@ fn a_closed_directory_answers_so() {
 }
 
 #[test]
-fn the_listener_hears_of_appends_and_of_the_high_watermark() {
+fn listener_is_notified_of_appends_and_high_watermark_changes() {
     use std::sync::atomic::{AtomicU64, Ordering};
     let bench = Bench::new();
     let lease = bench.lease();

@@ -105,7 +105,7 @@ fn a_clean_stop_makes_aborted_transactions_durable() {
 }
 
 #[test]
-fn a_truncated_marker_opens_its_transaction_again() {
+fn truncating_a_marker_reopens_its_transaction() {
     let bench = Bench::new();
     let lease = two_transactions(&bench);
     advance(&lease, 7);
@@ -118,7 +118,7 @@ fn a_truncated_marker_opens_its_transaction_again() {
 }
 
 #[test]
-fn a_transaction_over_several_segments_is_found_in_the_markers() {
+fn aborted_transaction_spanning_segments_is_found() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     for sequence in 0..10 {
@@ -134,7 +134,7 @@ fn a_transaction_over_several_segments_is_found_in_the_markers() {
 }
 
 #[test]
-fn a_mirror_reset_forgets_producers() {
+fn mirror_reset_clears_producer_state() {
     let mut bench = Bench::new();
     let lease = bench.lease();
     let send = |bench: &Bench, lease: &Lease, sequence: i32| {
@@ -152,7 +152,7 @@ fn a_mirror_reset_forgets_producers() {
 }
 
 #[test]
-fn a_coordinator_behind_the_newest_is_refused() {
+fn marker_from_a_stale_coordinator_is_refused() {
     let bench = Bench::new();
     let lease = two_transactions(&bench);
     let old = coordinator(end_transaction_marker(&EndTransactionMarker {

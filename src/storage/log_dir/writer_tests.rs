@@ -61,7 +61,7 @@ pub(super) fn partition(index: i32) -> LogId {
 }
 
 #[test]
-fn writes_do_not_wait_for_a_topic_of_many_partitions() {
+fn writes_do_not_wait_behind_a_topic_with_many_partitions() {
     let bench = Bench::new();
     let (lease, answers) = (bench.lease(), Answers::default());
     for index in 1..=20 {
@@ -78,7 +78,7 @@ fn writes_do_not_wait_for_a_topic_of_many_partitions() {
 }
 
 #[test]
-fn a_closing_directory_makes_no_more_logs_and_forgets_the_deleted() {
+fn closing_directory_refuses_new_logs_and_completes_deletions() {
     let mut bench = Bench::new();
     let answers = Answers::default();
     for index in 0..20 {
@@ -123,7 +123,7 @@ fn deleting_many(topic: &str, log_start: i64) -> Bench {
 /// The topic is recreated and written to while other logs are still being created. The new log
 /// must not inherit the old one's checkpoints, after any number of kills.
 #[test]
-fn a_log_takes_nothing_from_one_that_had_its_name() {
+fn recreated_log_inherits_no_offsets_from_its_predecessor() {
     for log_start in [0, 40] {
         let mut bench = deleting_many("t", log_start);
         let (sender, receiver) = mpsc::channel();
@@ -152,7 +152,7 @@ fn a_log_takes_nothing_from_one_that_had_its_name() {
 }
 
 #[test]
-fn a_deleted_log_is_not_missed_after_any_number_of_kills() {
+fn deleted_log_is_not_reported_missing_after_repeated_kills() {
     let longest = "l".repeat(249);
     for (groups, topic) in (0..6).flat_map(|groups| [(groups, "t"), (groups, &*longest)]) {
         let mut bench = deleting_many(topic, 0);
@@ -171,7 +171,7 @@ fn roll(bench: &Bench, lease: &Lease) {
 }
 
 #[test]
-fn a_late_sync_counts_for_its_own_log_only() {
+fn late_sync_applies_only_to_its_own_log() {
     for fails in [true, false] {
         let bench = Bench::new();
         let jobs = hold_jobs(&bench);
@@ -201,7 +201,7 @@ fn a_late_sync_counts_for_its_own_log_only() {
 }
 
 #[test]
-fn what_is_called_durable_includes_segments_whose_sync_is_under_way() {
+fn durable_acknowledgement_covers_segments_with_a_sync_in_progress() {
     for stop in [false, true] {
         let mut bench = Bench::new();
         let jobs = hold_jobs(&bench);
@@ -223,7 +223,7 @@ fn what_is_called_durable_includes_segments_whose_sync_is_under_way() {
 }
 
 #[test]
-fn what_a_failed_sync_left_unwritten_is_written_before_it_is_acknowledged() {
+fn data_of_a_failed_sync_is_rewritten_before_it_is_acknowledged() {
     for restarts in [false, true] {
         let mut bench = Bench::new();
         let durable = LogConfig { flush_messages: 1, ..small() };
@@ -244,7 +244,7 @@ fn what_a_failed_sync_left_unwritten_is_written_before_it_is_acknowledged() {
 }
 
 #[test]
-fn a_sync_that_fails_during_a_recovery_counts() {
+fn sync_failure_during_recovery_loses_no_record() {
     let mut bench = Bench::new();
     let jobs = hold_jobs(&bench);
     let lease = bench.lease();
@@ -283,7 +283,7 @@ fn a_log_with_the_longest_name_is_deleted() {
 }
 
 #[test]
-fn a_log_that_cannot_be_deleted_yet_leaves_nothing_to_its_successor() {
+fn new_log_inherits_nothing_from_one_whose_deletion_is_pending() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, produced(1)).unwrap();
@@ -313,7 +313,7 @@ fn a_log_opens_again_when_the_disk_has_space() {
 }
 
 #[test]
-fn a_recovery_holds_up_only_what_concerns_its_log() {
+fn recovery_blocks_only_commands_for_its_own_log() {
     let bench = Bench::new();
     let (lease, answers) = (bench.lease(), Answers::default());
     let other = ask(&bench.dir, |reply| bench.dir.lease(partition(1), small(), reply)).unwrap();
@@ -337,7 +337,7 @@ fn a_recovery_holds_up_only_what_concerns_its_log() {
 }
 
 #[test]
-fn a_clean_close_waits_for_the_log_that_is_recovered() {
+fn clean_close_waits_for_a_recovery_in_progress() {
     let mut bench = Bench::new();
     let (lease, answers) = (bench.lease(), Answers::default());
     bench.produce(&lease, produced(2)).unwrap();
@@ -360,7 +360,7 @@ fn a_clean_close_waits_for_the_log_that_is_recovered() {
 
 /// The metadata store may be on the same disk, and must still be able to write.
 #[test]
-fn records_leave_some_of_the_disk_free() {
+fn appends_leave_a_reserve_of_free_disk_space() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.disk.set_free_bytes(RESERVE_BYTES + 1_000);

@@ -105,7 +105,7 @@ fn a_marker_between_verification_and_append_refuses_the_batch() {
 }
 
 #[test]
-fn with_an_epoch_per_transaction_nothing_late_reaches_the_next_one() {
+fn epoch_per_transaction_keeps_late_writes_out_of_the_next_transaction() {
     let (mut log, guard) = (Log::new(), TransactionGuard::OwnEpoch);
     let gap = Some(ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(log.check(guard, &data(1, 0, 1, 1, true)), gap, "although it is unknown");
@@ -121,7 +121,7 @@ fn with_an_epoch_per_transaction_nothing_late_reaches_the_next_one() {
 }
 
 #[test]
-fn sequences_must_follow() {
+fn sequences_must_be_consecutive() {
     let mut log = Log::new();
     assert_eq!(log.client(1, 0, 5, 3), Ok(Offset(0)), "a new producer may begin anywhere");
     assert_eq!(log.client(1, 0, 8, 1), Ok(Offset(3)));
@@ -146,7 +146,7 @@ fn sequences_wrap() {
 }
 
 #[test]
-fn epochs_only_rise_and_begin_at_zero() {
+fn old_epoch_is_refused_and_a_new_epoch_starts_at_sequence_zero() {
     let mut log = Log::new();
     log.client(1, 3, 0, 1).unwrap();
     let error = log.client(1, 2, 1, 1).unwrap_err();
@@ -232,7 +232,7 @@ fn markers_fence_epochs_and_coordinators() {
 }
 
 #[test]
-fn a_marker_without_a_transaction_is_no_transaction() {
+fn marker_without_an_open_transaction_records_no_abort() {
     let mut log = Log::new();
     log.end(1, 0, TransactionEnd::Abort).unwrap();
     assert!(log.aborted.is_empty());
@@ -241,7 +241,7 @@ fn a_marker_without_a_transaction_is_no_transaction() {
 }
 
 #[test]
-fn copies_of_a_log_refuse_nothing() {
+fn replica_and_mirror_appends_skip_producer_validation() {
     let mut log = Log::new();
     for origin in [Origin::Replica, Origin::Mirror] {
         log.append(origin, &data(1, 5, 10, 1, true)).unwrap();
@@ -319,7 +319,7 @@ fn idle_producers_expire_unless_a_transaction_is_open() {
 }
 
 #[test]
-fn a_producer_of_old_records_outlives_a_restart() {
+fn producer_with_old_timestamps_does_not_expire_at_a_restart() {
     let mut log = Log::new();
     let started = TimestampMs(5 * DAY_MS);
     log.states.expire(started, DAY_MS);
@@ -412,7 +412,7 @@ fn attempt() -> impl Strategy<Value = Attempt> {
 
 proptest! {
     #[test]
-    fn no_gap_and_no_resend_is_ever_appended(
+    fn sequence_gaps_and_duplicates_are_never_appended(
         first in 0..i32::MAX,
         attempts in proptest::collection::vec(attempt(), 1..80),
     ) {

@@ -78,14 +78,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn printed_steps_are_a_plan() {
+    fn printed_steps_parse_as_a_plan() {
         let steps = parse("# head\n\n50ms kill 'node/*/edge' # why\n20m cut 1 --reset").unwrap();
         assert_eq!(steps[0].command, Command::Kill { actors: "node/*/edge".to_owned() });
         assert_eq!(parse(&format!("{}\n{}", steps[0], steps[1])).unwrap(), steps);
     }
 
     #[test]
-    fn a_mistake_is_reported_with_its_line() {
+    fn parse_error_includes_the_line_number() {
         for (line, reason) in [
             ("crash 1", "expected a time"),
             ("3s", "a command must follow"),

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_decides_the_steps() {
+    fn same_seed_gives_the_same_steps() {
         assert_eq!(minute(1, 3, &[]), minute(1, 3, &[]));
         assert_ne!(minute(1, 3, &[]), minute(2, 3, &[]));
     }

@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unacknowledged_record_may_be_stored_or_not() {
+    fn unacknowledged_record_may_be_present_or_absent() {
         assert_eq!(violations(&[(0, 0), (2, 2)], &[(0, 0), (1, 1)], &[0, 1, 2]), [0; 5]);
         assert_eq!(violations(&[(0, 0), (1, 2)], &[], &[0, 2]), [0; 5]);
     }

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_a_line_with_every_byte() {
+    fn record_is_exported_losslessly_as_one_line() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("saved.jsonl");
         let header = |value: Option<&'static [u8]>| RecordHeader {
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_never_replaced() {
+    fn existing_export_file_is_never_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("saved.jsonl");
         let late = ExportFile::create(&path).unwrap();

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_across_the_cut_are_lost_whole_unless_they_are_aborted() {
+    fn transactions_spanning_the_truncation_are_lost_whole_unless_aborted() {
         let log = [
             written(1, 0),
             ended(1, TransactionEnd::Commit),

@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_without_the_source_is_a_minimum_with_a_time() {
+    fn loss_without_the_source_is_a_timestamped_lower_bound() {
         let (lost, text) = report(stopped(0), &Observation::default());
         assert_eq!(lost, "at least 0");
         assert!(text.contains("last heard at 2026-12-23T21:04:05Z"), "{text}");
@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_is_exact_only_with_a_fresh_end_that_stands_still() {
+    fn loss_is_exact_only_with_a_fresh_and_stable_source_end_offset() {
         assert_eq!(report(stopped(0), &source(&[600])).0, "500");
         let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
         assert_eq!(report(stopped(0), &growing).0, "at least 500");
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_after_a_permanent_failure_is_a_minimum_with_the_reason() {
+    fn loss_after_a_permanent_failure_is_a_lower_bound_with_the_reason() {
         for state in ["FAILED", "STOPPED"] {
             let reason = Some("the logs differ".to_owned());
             let row = PartitionRow { state: state.to_owned(), attempt: -1, reason, ..stopped(0) };

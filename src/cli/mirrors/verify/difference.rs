@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_difference_is_named() {
+    fn first_difference_is_reported() {
         let source = batch(10, 3, &["a", "b", "c"]);
         let same = source.build_batch();
         assert_eq!(of_batches(Some(&same), Some(&same.clone())), None);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_on_one_side_only_is_a_difference() {
+    fn log_that_ends_early_on_one_side_is_a_difference() {
         let more = batch(7, 0, &["a"]).build_batch();
         let what = of_batches(None, Some(&more)).unwrap().what;
         assert_eq!(what, "offsets 7 to 7 exist only here");

@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_that_touch_are_one() {
+    fn adjacent_ranges_are_merged() {
         let mut findings = Findings::default();
         findings.add_equal(5..9);
         findings.add_equal(9..9);

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_record_needs_a_later_one_of_its_key() {
+    fn missing_record_needs_a_later_record_with_the_same_key() {
         let mut shadowed = Shadowed::new();
         shadowed.on_both(&record(0, "a", Some("0")));
         shadowed.on_one(&record(1, "a", Some("1")));
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_says_where_to_go_on() {
+    fn full_key_table_reports_the_offset_to_resume_from() {
         let mut shadowed = Shadowed { keys_max: 1, ..Shadowed::new() };
         shadowed.on_one(&record(1, "a", Some("1")));
         shadowed.on_one(&record(2, "b", Some("2")));

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn partitions_are_summed_up_when_they_do_not_fit() {
+    fn partitions_are_summarised_when_they_do_not_fit() {
         let few = drawn(2, 3);
         assert!(few.contains("my-mirror topic-01 2         MIRRORING 99  0      10        ~10 s"));
         let topics = drawn(3, 20);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn problems_come_before_syncs_and_what_is_cut_is_counted() {
+    fn problems_precede_syncs_and_omitted_lines_are_counted() {
         let (mut description, rates) = mirrors(1, 1);
         let problem = |number: i32| format!("problem {number} {}", "of a long name ".repeat(6));
         let sync =
@@ -255,13 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_gets_every_partition() {
+    fn piped_output_lists_every_partition() {
         let (description, rates) = mirrors(40, 3);
         assert_eq!(text(&description, &rates, None, None).lines().count(), 1 + 120 + 1);
     }
 
     #[test]
-    fn a_copy_that_falls_behind_never_catches_up() {
+    fn catch_up_estimate_is_never_unless_the_copy_outpaces_the_source() {
         let rate = |written, copied| Some(Rate { written, copied });
         let catch_up = |lag, rate| duration(partition(&row("t", 0, lag), rate).catch_up);
         assert_eq!(catch_up(900, rate(10.0, 10.0)), "never");

@@ -52,7 +52,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_subscribed_partition_goes_to_one_subscriber(
+    fn each_subscribed_partition_is_assigned_to_one_subscriber(
         sizes in proptest::collection::vec(1..10_i32, 4),
         members in proptest::collection::vec(any_subscriber(), 0..7),
     ) {
@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_shares_are_balanced_and_then_stay(
+    fn uniform_assignment_is_balanced_and_stable(
         sizes in proptest::collection::vec(1..10_i32, 4),
         mut members in proptest::collection::vec(any_subscriber(), 0..7),
     ) {

@@ -8,7 +8,7 @@ const FENCED: TransactionResponse = Refused(ErrorCode::ProducerFenced);
 const NO_REPLICAS: Result<(), ErrorCode> = Err(ErrorCode::NotEnoughReplicas);
 
 #[test]
-fn new_producer_is_answered_only_after_the_open_transaction_is_aborted() {
+fn init_producer_id_completes_only_after_the_open_transaction_is_aborted() {
     for protocol in PROTOCOLS {
         let mut world = World::new(protocol);
         world.begin(at_epoch(0), "a");
@@ -144,7 +144,7 @@ fn exhausted_epoch_yields_a_new_id_at_the_end_of_a_transaction() {
 }
 
 #[test]
-fn producer_that_times_out_in_its_last_epoch_never_gets_the_highest() {
+fn timeout_in_the_last_epoch_never_hands_out_the_maximum_epoch() {
     let mut world = World::exhausted(EpochPerTransaction);
     world.begin(at_epoch(LAST_EPOCH), "a");
     world.advance(TIMEOUT_MS);
@@ -201,7 +201,7 @@ fn failback_aborts_the_open_transaction_and_fences_its_producer() {
 }
 
 #[test]
-fn mirror_that_started_and_stopped_unseen_aborts_the_transaction_but_an_earlier_one_does_not() {
+fn unobserved_mirror_start_and_stop_aborts_only_a_transaction_begun_before_it() {
     let mut world = World::new(EpochPerTransaction);
     world.begin(at_epoch(0), "local");
     // No time passes in this test: the clocks of different nodes cannot order these events.

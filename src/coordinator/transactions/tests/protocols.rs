@@ -6,7 +6,7 @@ use super::*;
 use crate::record_form;
 
 #[test]
-fn end_is_answered_once_durable_and_every_partition_gets_a_marker() {
+fn end_txn_completes_once_durable_and_every_partition_gets_a_marker() {
     for protocol in PROTOCOLS {
         let mut world = World::new(protocol);
         world.begin(at_epoch(0), "b");
@@ -92,7 +92,7 @@ fn verification_finds_only_partitions_of_the_open_transaction() {
 }
 
 #[test]
-fn producer_raises_its_own_epoch_once_however_often_it_asks() {
+fn retried_epoch_bump_raises_the_epoch_once() {
     let mut world = World::new(Classic);
     for _ in 0..2 {
         assert_eq!(world.call(init(Some(at_epoch(0)), None)), Done(at_epoch(1)));

@@ -147,7 +147,7 @@ pub fn from_hex(text: &str) -> Vec<u8> {
 }
 
 #[test]
-fn one_seed_gives_one_message() {
+fn same_seed_gives_the_same_message() {
     let first: messages::FetchRequest = filled(7, 19);
     assert_eq!(first, filled(7, 19));
     assert_ne!(first, filled(8, 19));

@@ -51,7 +51,7 @@ impl Visitor for RandomBytes {
 }
 
 #[test]
-fn random_bytes_neither_panic_nor_take_memory() {
+fn random_bytes_cause_no_panic_or_large_allocation() {
     visit_all(&mut RandomBytes);
 }
 
@@ -100,7 +100,7 @@ impl Visitor for Mutated {
 }
 
 #[test]
-fn mutated_messages_neither_panic_nor_take_memory() {
+fn mutated_messages_cause_no_panic_or_large_allocation() {
     visit_all(&mut Mutated);
 }
 
@@ -124,12 +124,12 @@ impl Visitor for HugeLengths {
 }
 
 #[test]
-fn huge_lengths_neither_panic_nor_take_memory() {
+fn huge_lengths_cause_no_panic_or_large_allocation() {
     visit_all(&mut HugeLengths);
 }
 
 #[test]
-fn many_tiny_elements_are_refused_before_memory_is_taken() {
+fn many_tiny_elements_are_refused_before_allocation() {
     let mut bytes = vec![0x00, 0x0f, 0x42, 0x40];
     bytes.extend(std::iter::repeat_n(0, 2_000_000));
     let bytes = Bytes::from(bytes);
@@ -139,7 +139,7 @@ fn many_tiny_elements_are_refused_before_memory_is_taken() {
 }
 
 #[test]
-fn any_key_and_version_with_any_body_is_an_answer_or_an_error() {
+fn any_key_version_and_body_decodes_or_fails_cleanly() {
     let mut random = Random::new(5);
     for _ in 0..50_000 {
         let length = random.below(80);

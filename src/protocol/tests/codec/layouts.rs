@@ -255,7 +255,7 @@ fn tables_equal_kafkas_layouts() {
 
 #[test]
 #[ignore = "java: needs a JDK and Kafka's jars"]
-fn kafka_takes_none_of_our_keys_but_the_shared_one() {
+fn our_api_keys_do_not_collide_with_kafka_except_the_shared_one() {
     let ours: BTreeMap<i16, String> = tables()
         .into_iter()
         .filter(|message| message.kind == Kind::Request)
@@ -328,7 +328,7 @@ fn kafkas_errors() -> Vec<(String, i16, bool)> {
 
 #[test]
 #[ignore = "java: needs a JDK and Kafka's jars"]
-fn error_codes_equal_kafkas_and_none_of_ours_is_taken() {
+fn error_codes_match_kafka_and_ours_do_not_collide() {
     let theirs = kafkas_errors();
     let ours: Vec<(String, i16, bool)> = ErrorCode::ALL
         .iter()

@@ -33,7 +33,7 @@ impl Visitor for RoundTrip {
 }
 
 #[test]
-fn every_message_reads_back_equal_in_every_version() {
+fn every_message_round_trips_in_every_version() {
     visit_all(&mut RoundTrip);
 }
 
@@ -58,7 +58,7 @@ impl Visitor for CutAndExtended {
 }
 
 #[test]
-fn no_message_reads_from_part_of_its_bytes_or_from_more() {
+fn decode_rejects_truncated_input_and_trailing_bytes() {
     visit_all(&mut CutAndExtended);
 }
 
@@ -87,7 +87,7 @@ impl Visitor for OtherVersions {
 }
 
 #[test]
-fn what_a_version_cannot_say_is_dropped_or_refused_and_never_garbled() {
+fn fields_unsupported_by_a_version_are_dropped_or_refused() {
     visit_all(&mut OtherVersions);
 }
 
@@ -112,12 +112,12 @@ impl Visitor for Refused {
 }
 
 #[test]
-fn every_answer_can_become_an_error() {
+fn every_response_can_be_turned_into_an_error() {
     visit_all(&mut Refused);
 }
 
 #[test]
-fn a_refused_answer_says_what_is_refused_and_nothing_else() {
+fn refused_response_keeps_only_item_identifiers_and_the_error() {
     let long = "x".repeat(40_000);
     let result = DescribeConfigsResult {
         resource_type: 2,
@@ -143,7 +143,7 @@ fn a_refused_answer_says_what_is_refused_and_nothing_else() {
 }
 
 #[test]
-fn a_message_for_people_is_cut_where_a_string_ends() {
+fn long_error_message_is_truncated() {
     let answer = ListMirrorsResponse {
         error_message: Some(format!("x{}", "é".repeat(20_000))),
         ..ListMirrorsResponse::default()
@@ -166,6 +166,6 @@ impl Visitor for Defaults {
 }
 
 #[test]
-fn defaults_are_defaults_in_every_version() {
+fn default_messages_round_trip_in_every_version() {
     visit_all(&mut Defaults);
 }

@@ -83,12 +83,12 @@ impl Visitor for Read {
 }
 
 #[test]
-fn every_vector_reads_and_writes_back() {
+fn every_vector_round_trips() {
     visit_all(&mut Read);
 }
 
 #[test]
-fn every_file_of_vectors_belongs_to_a_message() {
+fn every_vector_file_belongs_to_a_message() {
     let expected: BTreeSet<String> = names().into_iter().map(file_name).collect();
     let found: BTreeSet<String> = std::fs::read_dir(folder())
         .unwrap()
@@ -100,7 +100,7 @@ fn every_file_of_vectors_belongs_to_a_message() {
 /// An example from KIP-1279, which gives its sizes: 13 bytes for the key and 17 for the value,
 /// including the record type and the value's version.
 #[test]
-fn mirror_state_records_have_the_proposals_bytes() {
+fn mirror_state_records_match_the_kip() {
     let key = MirrorPartitionStateKey {
         mirror_name: "my-mirror".to_owned(),
         ..MirrorPartitionStateKey::default()

@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn a_cut_below_what_compaction_has_read_starts_the_log_over() {
+fn truncation_below_the_compaction_point_empties_the_log() {
     for restarts in [false, true] {
         let mut run = filled();
         compact(&run.bench, 2_000);
@@ -35,7 +35,7 @@ fn copy_of(origin: Origin, at: i64, epoch: i32, read_to: i64, read_epoch: i32) -
 }
 
 #[test]
-fn a_copy_of_a_compacted_log_starts_over_too() {
+fn truncation_also_empties_a_copy_of_a_compacted_log() {
     // After a mirror's cut, the leader supplies what was not committed here. A follower's own high
     // watermark may be too old to say that.
     for (next, committed, high_watermark, to, mirrored, copied) in
@@ -68,7 +68,7 @@ fn a_copy_of_a_compacted_log_starts_over_too() {
 /// The records of a stop are cut when the topic is mirrored again. The first copy continues, and
 /// what the source's compaction had read is still to be compared.
 #[test]
-fn a_stop_during_the_first_copy_of_a_compacted_log_costs_nothing() {
+fn stop_during_the_first_copy_of_a_compacted_log_keeps_the_copy() {
     type Restart = fn(&mut Bench);
     let restarts: [Restart; 3] = [|_| (), Bench::kill, Bench::stop_and_start];
     for restart in restarts {
@@ -132,7 +132,7 @@ fn an_emptied_follower_remembers_that_it_lacks_records() {
 
 /// Another copy with the same gap asks for the rest in vain, however far the log has come since.
 #[test]
-fn a_log_that_replaced_what_compaction_had_read_says_so_for_good() {
+fn log_permanently_records_replacements_below_the_compaction_point() {
     let mut bench = Bench::new();
     let lease = bench.lease_with(compacted());
     for at in [0, 5] {
@@ -206,7 +206,7 @@ fn a_copy_is_outdated_if_records_are_replaced_before_they_are_copied() {
 /// The high watermark on the disk may be some seconds old, so it does not say whether what is cut
 /// was committed.
 #[test]
-fn a_killed_leader_of_a_mirror_notices_that_the_source_has_other_records() {
+fn killed_mirror_leader_detects_replaced_source_records() {
     let mut bench = Bench::new();
     let lease = bench.lease_with(compacted());
     for at in [0, 5, 10, 20, 30] {
@@ -259,7 +259,7 @@ fn a_crash_while_a_log_is_emptied_leaves_no_part_of_it() {
 }
 
 #[test]
-fn a_reset_stays_for_ever() {
+fn producer_reset_is_never_compacted_away() {
     let mut run = filled();
     let reset = mirror_pid_reset("source", TimestampMs(500));
     run.bench.append(&run.lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();

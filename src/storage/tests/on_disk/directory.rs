@@ -13,7 +13,7 @@ use storage::{
 use crate::setup::{append, ask, batch, open};
 
 #[test]
-fn a_folder_in_use_is_refused_and_free_after_a_crash() {
+fn directory_lock_is_exclusive_and_released_by_a_crash() {
     let folder = tempfile::tempdir().unwrap();
     let dir = open(folder.path());
     let refused = LogDir::open(Disk::os(), folder.path(), LogDirOptions::default()).err().unwrap();
@@ -53,7 +53,7 @@ fn tick(dir: &LogDir, seconds: Range<i64>) {
 }
 
 #[test]
-fn few_files_stay_open_for_many_logs() {
+fn open_files_stay_bounded_with_many_logs() {
     let folder = tempfile::tempdir().unwrap();
     let open_files = OpenFiles::new(10);
     let (dir, leases) = open_many(folder.path(), &open_files, 50);

@@ -36,7 +36,7 @@ fn read_on(view: &ReadView, stop: &AtomicBool) -> u64 {
 }
 
 #[test]
-fn readers_beside_truncations_never_see_replaced_bytes() {
+fn readers_never_see_replaced_bytes_during_truncations() {
     let folder = tempfile::tempdir().unwrap();
     let dir = open(folder.path());
     let log = lease(&dir);
