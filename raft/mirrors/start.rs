@@ -48,7 +48,7 @@ pub struct StartArgs<'a> {
 /// The outcome for one topic.
 struct StartedTopic {
     records: Vec<MetadataRecord>,
-    /// Tells the operator which settings were not copied.
+    /// A note for the operator on the settings that were not copied.
     note: Option<String>,
 }
 
@@ -195,8 +195,9 @@ impl MetadataImage {
         let source_id = TopicId(requested.topic_id);
         let topic_id = if source_id.is_zero() { fresh_id } else { self.free_id(source_id)? };
         let factor = self.mirror_replication_factor(start.args.replication_factor);
-        // Unlike in KIP-1279, a replica may be down, so that mirroring goes on through an outage.
-        // If it returns with an earlier log of this topic id, that has another incarnation.
+        // Unlike in KIP-1279, a replica may be down, so that mirroring continues through an
+        // outage. If it returns with an earlier log of this topic id, that has another
+        // incarnation.
         let assignments = self.place_partitions(requested.num_partitions, factor, seed)?;
         let (configs, note) = start.copied_settings(&name);
         let new = NewTopic { topic_id, name, configs, assignments };
@@ -250,7 +251,8 @@ impl MetadataImage {
         let mut records = Vec::new();
         if let Some(membership) = &topic.mirror {
             if membership.mirror == *mirror && membership.desired == MirrorDesired::Active {
-                // A partition that failed to keep local records may cut them now, or the reverse.
+                // A partition that failed to keep local records may truncate them now, or the
+                // reverse.
                 if membership.keeps_local_records != start.keeps_local_records {
                     let keeps_local_records = start.keeps_local_records;
                     let member = MirrorTopic { keeps_local_records, ..membership.clone() };
@@ -262,7 +264,7 @@ impl MetadataImage {
             check_restartable(mirror, topic, membership)?;
         }
         // A topic that was never in a mirror may hold local records. For a stopped one, its last
-        // stop tells which records are local.
+        // stop determines which records are local.
         let adopted = topic.adopted_after_start();
         let incarnation = topic
             .mirror

@@ -118,7 +118,7 @@ pub enum GroupTimer {
         /// The group.
         group_id: String,
     },
-    /// Time to look for expired offsets.
+    /// Time to check for expired offsets.
     Expiry,
 }
 
@@ -130,7 +130,7 @@ type OffsetName = (String, String, i32);
 enum Pending {
     /// The assignments of a generation.
     Assignment { group_id: String, generation: i32, assignments: BTreeMap<String, Bytes> },
-    /// A generation without members. The last member's LeaveGroup is answered after it: otherwise
+    /// A generation without members. The last member's LeaveGroup completes after it: otherwise
     /// the group could come back with that member.
     EmptyGeneration { leave: Option<LeaveAnswer> },
     /// A static member returned under a new id, and nothing else changed.
@@ -256,7 +256,7 @@ impl Context<'_> {
         token
     }
 
-    /// Answers a LeaveGroup. If it emptied the group, waits until that generation is appended.
+    /// Responds to a LeaveGroup. If it emptied the group, waits until that generation is appended.
     fn answer_leave(&mut self, answer: LeaveAnswer, last_token_before: u64) {
         let newest = Token(*self.last_token);
         match self.pending.get_mut(&newest) {

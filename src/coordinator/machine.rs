@@ -9,7 +9,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, TimestampMs, TopicPartition};
 use protocol::transaction::TransactionGuard;
 
-/// Identifies a request until it is answered. Assigned by the actor.
+/// Identifies a request until its response. Assigned by the actor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
@@ -63,11 +63,11 @@ pub enum Effect<Response, Timer> {
         /// Identifies the append in the report.
         token: Token,
     },
-    /// Answer a request.
+    /// Respond to a request.
     Reply {
         /// The request.
         to: RequestId,
-        /// The answer.
+        /// The response.
         response: Response,
     },
     /// Set a timer, replacing one with the same name.
@@ -203,7 +203,7 @@ pub trait Machine {
     where
         Self: Sized;
 
-    /// Called when the broker no longer leads the partition: answers every waiting request.
+    /// Called when the broker no longer leads the partition: completes every waiting request.
     fn on_resigned(&mut self) -> Effects<Self>
     where
         Self: Sized;

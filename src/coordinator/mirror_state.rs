@@ -43,7 +43,7 @@ use rows::{Row, Rows};
 const LEAVE_STATE: i8 = 16;
 
 /// A request to the mirror coordinator. The caller sends each partition only to the shard that
-/// coordinates it, and answers NOT_COORDINATOR itself for the others.
+/// coordinates it, and returns NOT_COORDINATOR itself for the others.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MirrorStateCommand {
     /// WriteMirrorStates; every topic has its id.

@@ -3,7 +3,7 @@
 //!
 //! An id has at most one awaited append at a time, and its state changes only when that append is
 //! committed, so a failed one uses up no epoch. Requests that arrive meanwhile, or while markers
-//! are written, are held and then run in their order. Kafka answers them with
+//! are written, are held and then run in their order. Kafka refuses them with
 //! CONCURRENT_TRANSACTIONS at once, which makes the client back off in every small transaction.
 //!
 //! The record that completes a transaction is not awaited. The outcome is durable before the
@@ -78,7 +78,7 @@ pub enum TransactionTimer {
 struct Transition {
     /// The state once it is committed; `None` removes the id.
     next: Option<Transaction>,
-    /// The request that it answers.
+    /// The request that it completes.
     to: Option<RequestId>,
 }
 

@@ -13,7 +13,7 @@ pub struct LagTracker {
     caught_up_at: Option<TimestampMs>,
     /// Whether our log has ever caught up with the source's.
     was_complete: bool,
-    /// When fetching began, if the source has not answered since.
+    /// When fetching began, if the source has not responded since.
     begun_at: Option<TimestampMs>,
     /// Whether fetching has ended since the source's last response.
     ended: bool,
@@ -39,15 +39,15 @@ pub struct Lag {
     pub lag_ms: i64,
     /// The age of `source_offset` in milliseconds.
     pub source_offset_age_ms: i64,
-    /// The source has answered, but our log has never caught up with it.
+    /// The source has responded, but our log has never caught up with it.
     pub copy_incomplete: bool,
     /// Fetching has ended since the last response: the source may have moved on.
     pub fetching_ended: bool,
 }
 
 impl Lag {
-    /// The values for a partition that should be copying. The lag is unknown if no fetch was
-    /// answered recently, or none since fetching last ended.
+    /// The values for a partition that should be copying. The lag is unknown if no fetch got a
+    /// response recently, or none since fetching last ended.
     #[must_use]
     pub fn while_copying(self) -> Lag {
         if self.source_offset_age_ms < LAG_KNOWN_FOR_MS && !self.fetching_ended {
@@ -56,8 +56,8 @@ impl Lag {
         Lag { lag: -1, lag_ms: -1, ..self }
     }
 
-    /// The values at `now` for a partition that is not being fetched. Without a recent answer the
-    /// source's end is unknown, unless the last one came when the source went down.
+    /// The values at `now` for a partition that is not being fetched. Without a recent response
+    /// the source's end is unknown, unless the last one came when the source went down.
     #[must_use]
     pub fn while_idle(self, now: TimestampMs, down_since: Option<TimestampMs>) -> Lag {
         let lag = self.while_copying();
@@ -81,7 +81,7 @@ impl LagTracker {
         }
     }
 
-    /// The source answered at `at`, and had nothing new about the partition.
+    /// The source responded at `at`, and had nothing new about the partition.
     pub fn confirm(&mut self, log_end: Offset, at: TimestampMs) {
         if let Some(seen) = self.source
             && at > seen.at
@@ -97,7 +97,7 @@ impl LagTracker {
     }
 
     /// Fetching ends; the last values stay visible. They hold until `at`, when the source last
-    /// answered or went down.
+    /// responded or went down.
     pub fn end(&mut self, at: TimestampMs) {
         if let Some(seen) = self.source.as_mut().filter(|_| !self.ended) {
             seen.at = seen.at.max(at);
@@ -113,7 +113,7 @@ impl LagTracker {
         });
     }
 
-    /// Whether the source has not answered since fetching began.
+    /// Whether the source has not responded since fetching began.
     #[must_use]
     pub fn awaits_first_response(&self) -> bool {
         self.begun_at.is_some()
@@ -125,7 +125,7 @@ impl LagTracker {
         self.source.is_none()
     }
 
-    /// Whether the source has to be asked where the partition ends: no fetch has reported that for
+    /// Whether the source's end offset has to be queried: no fetch has reported it for
     /// `age_max_ms`, or none will.
     #[must_use]
     pub fn is_outdated(&self, now: TimestampMs, age_max_ms: i64) -> bool {

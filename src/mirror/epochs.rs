@@ -8,7 +8,7 @@ use protocol::ids::{LeaderEpoch, Offset};
 /// A bump is due when our leader epoch is less than this far above the source's.
 pub const THRESHOLD: i32 = 3;
 
-/// The controller is asked for an epoch more than this far above the source's.
+/// A bump requests an epoch more than this far above the source's.
 pub const INCREMENT: i32 = 10;
 
 /// The largest jump of a leader epoch that BumpLeaderEpochs accepts.
@@ -54,7 +54,7 @@ pub fn may_append(own: LeaderEpoch, batch: LeaderEpoch) -> bool {
     batch <= own
 }
 
-/// Answers an epoch lookup above the newest epoch in a mirror leader's log.
+/// Resolves an epoch lookup above the newest epoch in a mirror leader's log.
 ///
 /// Until STOPPED only batches feed the epoch cache, so the newest epoch in the log is the
 /// source's, below the leader's own. A lookup between the two returns the newest epoch and the log

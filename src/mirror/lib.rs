@@ -16,13 +16,14 @@
 //! STOPPED goes to the controller's log as well. A failed-over partition therefore never needs
 //! `__mirror_state` again: each new leader accepts writes immediately.
 //!
-//! **Where logs are cut.** A stop stores where the copy ended. The most recent stop, ours or the
-//! source's, limits what both logs have in common, whatever either has deleted since. Comparing
-//! the logs can lower that limit, and records that are not shown to be common count as local
-//! ([`truncation`]). A start truncates the log there; below its log start, the log is emptied and
-//! begins again there. A cut below what compaction has read empties the log, which is then copied
-//! again. Before a cut, the controller records it and raises the leader epoch, so that groups and
-//! connected consumers go back to it: other records will take those offsets.
+//! **Where logs are truncated.** A stop stores where the copy ended. The most recent stop, ours or
+//! the source's, limits what both logs have in common, whatever either has deleted since.
+//! Comparing the logs can lower that limit, and records that are not shown to be common count as
+//! local ([`truncation`]). A start truncates the log there; below its log start, the log is
+//! emptied and begins again there. A truncation below what compaction has read empties the log,
+//! which is then copied again. Before a truncation, the controller records it and raises the
+//! leader epoch, so that groups and connected consumers rewind to it: other records will take
+//! those offsets.
 //!
 //! **Epochs of the same number.** Only within a cluster is an epoch unique. Two clusters that both
 //! had failovers can have written different records in epochs of the same number. So whoever finds
@@ -30,12 +31,13 @@
 //! differ, the logs have nothing of that epoch in common, and the next lower one is compared.
 //! If that is found while mirroring, the partition becomes FAILED and keeps its records.
 //!
-//! **Local records.** A log that was never mirrored, in either direction, is not cut: its
-//! partition becomes FAILED, and the reason says how many records are in the way. Records that
+//! **Local records.** A log that was never mirrored, in either direction, is not truncated: its
+//! partition becomes FAILED, and the reason says how many records block the start. Records that
 //! only this cluster has, such as those written after a failover, cannot be merged with the
-//! source's. Our own tool first asks what a start would cut, and then starts the topic so that a
-//! partition fails rather than cut records written since. Starts without that request, as
-//! KIP-1279's tools send them, cut. Every cut is logged, counted and shown by describe.
+//! source's. Our own tool first previews what a start would truncate, and then starts the topic so
+//! that a partition fails rather than truncate records written since. Starts without that request,
+//! as KIP-1279's tools send them, do truncate. Every truncation is logged, counted and shown by
+//! describe.
 //!
 //! **Leader epochs.** Copied batches keep the source's leader epochs, and epochs must never fall
 //! within a log. Our own must therefore be at least as high; also, a consumer that has seen a
@@ -86,10 +88,10 @@
 //! producer. DeleteTopics works; a later start ignores the states of the deleted topic.
 //!
 //! **Lag.** Describe shows how far the source's high watermark is ahead of our log end. The lag of
-//! a partition that should be copying is unknown (−1) if the source has not answered for 5 s, or
+//! a partition that should be copying is unknown (−1) if the source has not responded for 5 s, or
 //! not since fetching last ended: the old number would hide what was written since. So describe
-//! asks the source about partitions that are paused or rarely fetched. The lag of a stopped one is
-//! what the source had at the stop and the copy had not.
+//! queries the source about partitions that are paused or rarely fetched. The lag of a stopped one
+//! is what the source had at the stop and the copy had not.
 
 pub mod describe;
 pub mod epochs;

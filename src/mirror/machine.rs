@@ -22,10 +22,10 @@
 //! A transition is [`MirrorEffect::WriteState`], then [`StoreEvent::Written`], then the effects of
 //! the new state: nothing takes effect before it is durable.
 //!
-//! Every effect that asks a question is answered by exactly one event: its own,
+//! Every effect that expects a result is followed by exactly one event: its own,
 //! [`MirrorEvent::StepFailed`] or [`SourceEvent::Failed`]. The actor enforces the timeouts.
-//! Effects may be repeated and must be idempotent. The actor drops answers from earlier
-//! leaderships; late answers within the current one are ignored here. There is one timer:
+//! Effects may be repeated and must be idempotent. The actor drops results from earlier
+//! leaderships; late results within the current one are ignored here. There is one timer:
 //! `SetTimer` replaces it, and [`MirrorEvent::TimerFired`] reports that it fired.
 
 mod effects;
@@ -249,8 +249,8 @@ pub fn next(
 
 impl PartitionMirror {
     /// A partition in PREPARING, for previewing a start. Its effects only read, up to the first
-    /// that would change something. With `keeps_local_records`, the machine first asks to count
-    /// the records that would be cut.
+    /// that would change something. With `keeps_local_records`, the machine first counts the
+    /// records that would be truncated.
     #[must_use]
     pub fn preview(lead: Lead) -> Outcome {
         let row = StoredState::unknown().moved_to(MirroringState::Preparing);
@@ -348,7 +348,8 @@ impl PartitionMirror {
             .then_some(own)
     }
 
-    /// Whether a MIRRORING partition cuts its log, and must not grow until it fetches again.
+    /// Whether a MIRRORING partition is truncating its log, and must not grow until it fetches
+    /// again.
     #[must_use]
     pub fn is_repairing(&self) -> bool {
         match self {
@@ -368,7 +369,7 @@ impl PartitionMirror {
         }
     }
 
-    /// Whether the operator has asked for a stop, which begins once the current step is over.
+    /// Whether the operator has requested a stop, which begins once the current step is over.
     #[must_use]
     pub fn is_to_stop(&self) -> bool {
         self.lead().is_some_and(|lead| lead.desired == DesiredState::Stopped)

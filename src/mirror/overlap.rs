@@ -2,7 +2,7 @@
 //! never reads a log.
 //!
 //! A leader epoch is unique only within a cluster. After failovers, two clusters can have written
-//! different records in epochs of the same number, and only the records tell these apart.
+//! different records in epochs of the same number, and only the records distinguish them.
 
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};

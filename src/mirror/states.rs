@@ -13,7 +13,7 @@ pub enum MirroringState {
     /// Writes: none. Fetches: none; followers apply the truncation. Next: EPOCH_FENCING or
     /// MIRRORING once no follower holds more than the leader, STOPPING on a stop, FAILED.
     Preparing,
-    /// Our leader epoch is too close to the source's; the controller is asked to raise it.
+    /// Our leader epoch is too close to the source's; a bump is requested from the controller.
     ///
     /// Writes: none. Fetches: none. Next: MIRRORING once our leader epoch is high enough, STOPPING
     /// on a stop, FAILED.

@@ -35,7 +35,7 @@ impl LogFacts {
     }
 }
 
-/// Why a cut has emptied the log.
+/// Why a truncation has emptied the log.
 pub(crate) const STARTS_OVER: &str = "compaction here had read what was cut, so everything is \
                                       copied again from the start";
 

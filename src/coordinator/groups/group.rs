@@ -96,7 +96,7 @@ impl Member {
         matches!(self.waiting, Waiting::Join { .. })
     }
 
-    /// Answers the member's waiting request with an error.
+    /// Completes the member's waiting request with an error.
     pub(super) fn answer_waiting(&mut self, cx: &mut Context<'_>, code: ErrorCode) {
         match std::mem::replace(&mut self.waiting, Waiting::Nothing) {
             Waiting::Nothing => {}
@@ -254,7 +254,7 @@ impl Group {
         self.members.insert(member.id.clone(), member);
     }
 
-    /// Removes a member and answers its waiting request; the caller rebalances.
+    /// Removes a member and completes its waiting request; the caller rebalances.
     pub(super) fn remove_member(
         &mut self,
         cx: &mut Context<'_>,

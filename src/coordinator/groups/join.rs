@@ -311,7 +311,7 @@ impl Group {
         self.members.insert(new_id, member);
     }
 
-    /// Only the id changed: answers without a rebalance, once the new id is durable.
+    /// Only the id changed: responds without a rebalance, once the new id is durable.
     fn answer_static(
         &mut self,
         cx: &mut Context<'_>,
@@ -342,7 +342,7 @@ impl Group {
     }
 }
 
-/// Answers a static member once its new id is durable, or restores the old id.
+/// Responds to a static member once its new id is durable, or restores the old id.
 pub(super) fn on_static_member_appended(
     group: Option<&mut Group>,
     cx: &mut Context<'_>,

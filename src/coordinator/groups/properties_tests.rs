@@ -1,5 +1,5 @@
 //! Property tests: random and oversized requests against the group coordinator. Owns its
-//! invariants: every request is answered exactly once, a new coordinator loads what the old one
+//! invariants: every request gets exactly one response, a new coordinator loads what the old one
 //! had, and no large request is kept in memory or compared with itself.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -111,7 +111,7 @@ fn limits() -> GroupLimits {
     GroupLimits { offsets_retention_ms: 15_000, ..GroupLimits::default() }
 }
 
-/// The machine with a simulated log, and the requests without an answer.
+/// The machine with a simulated log, and the requests without a response.
 struct World {
     machine: GroupMachine,
     now: TimestampMs,

@@ -173,7 +173,7 @@ impl Group {
             .collect()
     }
 
-    /// Answers every waiting SyncGroup with an error and discards the assignments. The members'
+    /// Completes every waiting SyncGroup with an error and discards the assignments. The members'
     /// sessions start again: while a request waited, it counted as a sign of life.
     pub(super) fn refuse_syncs(&mut self, cx: &mut Context<'_>, code: ErrorCode) {
         let mut refused = Vec::new();

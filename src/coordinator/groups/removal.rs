@@ -1,6 +1,6 @@
 //! Removes groups and committed offsets: at a client's request (DeleteGroups, versions 0 to 3, and
-//! OffsetDelete, version 0), and when they expire. Owns what may go. The log gets the tombstones
-//! first, and the memory follows once they are committed.
+//! OffsetDelete, version 0), and when they expire. Decides what may be removed. The log gets the
+//! tombstones first, and the memory follows once they are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +30,7 @@ pub(super) struct Removal {
 /// The response that a removal owes, without its outcome.
 #[derive(Debug)]
 pub(super) enum RemovalAnswer {
-    /// Nobody asked: it expired.
+    /// There is no request: the data expired.
     Nobody,
     DeleteGroup(RequestId),
     DeleteOffsets(RequestId, OffsetDeleteResponse),
@@ -74,7 +74,7 @@ impl Removal {
 }
 
 impl Context<'_> {
-    /// Appends the tombstones, or answers at once if there is nothing to remove.
+    /// Appends the tombstones, or responds at once if there is nothing to remove.
     pub(super) fn remove(&mut self, removal: Removal, answer: RemovalAnswer) {
         let records = removal.records();
         if records.is_empty() {

@@ -84,7 +84,7 @@ impl World {
         self.take(effects);
     }
 
-    /// The error codes of the write's partitions; empty until it is answered.
+    /// The error codes of the write's partitions; empty until it completes.
     fn codes(&self, to: RequestId) -> Vec<ErrorCode> {
         self.replies
             .iter()

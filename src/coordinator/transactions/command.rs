@@ -81,8 +81,8 @@ pub enum TransactionCommand {
     AbortMirrored,
 }
 
-/// What a producer asks for. `fresh_id` is a producer id that nobody has; the caller supplies one
-/// only after [`TransactionResponse::NeedsProducerId`].
+/// A producer's request. `fresh_id` is an unused producer id; the caller supplies one only after
+/// [`TransactionResponse::NeedsProducerId`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum ProducerRequest {
     /// InitProducerId.
@@ -121,7 +121,7 @@ pub enum ProducerRequest {
 pub enum TransactionResponse {
     /// To any command.
     Refused(ErrorCode),
-    /// To Change: the id and epoch that the producer goes on with.
+    /// To Change: the id and epoch that the producer continues with.
     Done(Producer),
     /// To Change: repeat the request with a fresh producer id.
     NeedsProducerId,

@@ -25,7 +25,7 @@ use crate::machine::Markers;
 /// The highest epoch that a producer gets.
 const LAST_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
-/// How far the latest transaction of an id has come.
+/// The progress of an id's latest transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The producer has begun none.
@@ -53,8 +53,8 @@ pub(super) struct Transaction {
     pub(super) previous_id: Option<ProducerId>,
     /// The id that takes over when this transaction is complete.
     pub(super) next_id: Option<ProducerId>,
-    /// What the same producer was before its last new epoch, whose response may have been lost. As
-    /// in Kafka, it is not in the log.
+    /// The same producer's id and epoch before its last new epoch, whose response may have been
+    /// lost. As in Kafka, it is not in the log.
     pub(super) predecessor: Option<Producer>,
     pub(super) timeout_ms: i32,
     pub(super) phase: Phase,

@@ -11,7 +11,7 @@ use crate::stored::StoredState;
 /// One action for the actor, to be carried out in the given order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MirrorEffect {
-    /// Ask the coordinator for the stored row. Answer: `StoreEvent::Read` or `ReadFailed`.
+    /// Read the stored row from the coordinator. Answer: `StoreEvent::Read` or `ReadFailed`.
     ReadState,
     /// Store this row at the coordinator. Answer: `StoreEvent::Written`, `Fenced` or
     /// `WriteFailed`.
@@ -27,7 +27,7 @@ pub enum MirrorEffect {
     },
     /// Read the log's bounds, newest epoch and open transactions. Answer: `LogEvent::Facts`.
     ReadLog,
-    /// Ask the source for its leader epoch, its last mirror epoch for us, and whether it mirrors
+    /// Query the source for its leader epoch, its last mirror epoch for us, and whether it mirrors
     /// this partition from us. Answer: `SourceEvent::Facts` or `Failed`.
     AskSource,
     /// Compare our log with the source's. Answer: `SourceEvent::Compared` or `Failed`.
@@ -73,7 +73,7 @@ pub enum MirrorEffect {
         /// The leader's log end.
         end: Offset,
     },
-    /// Ask the controller for a leader epoch above `min`. It arrives as `LeaderEpochRaised`.
+    /// Request a leader epoch above `min` from the controller. It arrives as `LeaderEpochRaised`.
     BumpLeaderEpoch {
         /// The MinLeaderEpoch of BumpLeaderEpochs.
         min: LeaderEpoch,
@@ -85,13 +85,13 @@ pub enum MirrorEffect {
     },
     /// Stop fetching. Answer: `StopEvent::FetchingStopped`.
     StopFetching,
-    /// Check whether the source answers; all partitions of a mirror share one probe. Answer:
+    /// Check whether the source responds; all partitions of a mirror share one probe. Answer:
     /// `SourceEvent::Reached` or `Failed`.
     ProbeSource,
     /// Wait until the high watermark reaches the log end. Answer:
     /// `StopEvent::HighWatermarkReached`.
     AwaitHighWatermark,
-    /// Ask the controller to remove missing followers from the ISR. No answer.
+    /// Have the controller remove missing followers from the ISR. No answer.
     ShrinkIsr,
     /// Append an ABORT marker for every open transaction, and wait until the whole log is
     /// committed. Works below min ISR too. Answer: `StopEvent::AbortsAppended`.

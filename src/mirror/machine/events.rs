@@ -48,7 +48,7 @@ pub struct ControllerRecord {
     pub last_mirror_epoch: LeaderEpoch,
     /// The last mirrored offset of the latest recorded stop; `NONE` without one.
     pub last_mirrored_offset: Offset,
-    /// Whether the partition fails rather than cut records that were written here.
+    /// Whether the partition fails rather than truncate records that were written here.
     pub keeps_local_records: bool,
     /// Our leader epoch at the latest recorded stop; `NONE` without one.
     pub stop_leader_epoch: LeaderEpoch,
@@ -102,7 +102,7 @@ pub enum LeadershipEvent {
     },
 }
 
-/// Answers from the mirror coordinator.
+/// Results from the mirror coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreEvent {
     /// The stored row; `None` if there is none.
@@ -126,7 +126,7 @@ pub enum StoreEvent {
     },
 }
 
-/// Answers from the partition's own log and followers.
+/// Results from the partition's own log and followers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogEvent {
     /// Answer to `ReadLog`.
@@ -140,8 +140,8 @@ pub enum LogEvent {
         log_end: Offset,
         /// The number of offsets removed.
         records_cut: i64,
-        /// Whether the log was emptied instead of cut, because compaction here had read what the
-        /// cut removes.
+        /// Whether the log was emptied instead of truncated, because compaction here had read
+        /// records above the truncation point.
         starts_over: bool,
     },
     /// Answer to `CountLocalRecords`.
@@ -155,7 +155,7 @@ pub enum LogEvent {
     FollowersAligned,
 }
 
-/// What a source answered about one partition.
+/// What a source reported about one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFacts {
     /// The source's leader epoch; `NONE` if it does not report one.
@@ -177,7 +177,7 @@ pub struct SourceFacts {
 /// What went wrong with the source.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SourceError {
-    /// No broker of the source answers.
+    /// No broker of the source responds.
     #[error("no broker of the source answers")]
     Unreachable {
         /// Since when.
@@ -186,7 +186,7 @@ pub enum SourceError {
     /// The leader moved, or its epoch is not the one we sent; the fetcher finds the new leader.
     #[error("the source is electing a leader")]
     NotLeader,
-    /// The source answers, but the broker that leads the partition does not.
+    /// The source responds, but the broker that leads the partition does not.
     #[error("{reason}")]
     LeaderUnreachable {
         /// One line for the operator, with the broker's address.
@@ -245,7 +245,7 @@ pub enum SourceError {
     },
 }
 
-/// Answers from the source cluster other than fetch responses, and failures of any request.
+/// Results from the source cluster other than fetch responses, and failures of any request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceEvent {
     /// Answer to `AskSource`.
@@ -254,7 +254,7 @@ pub enum SourceEvent {
     Compared(CommonPrefix),
     /// A request to the source failed.
     Failed(SourceError),
-    /// A broker of the source answered again; the answer to `ProbeSource`, or unprompted.
+    /// A broker of the source responded again; the answer to `ProbeSource`, or unprompted.
     Reached,
 }
 
@@ -296,7 +296,7 @@ pub enum FetchEvent {
     },
 }
 
-/// Answers of the steps of pausing and stopping.
+/// Results of the steps of pausing and stopping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopEvent {
     /// Answer to `StopFetching`: no append from a mirror fetcher is running or still to come.

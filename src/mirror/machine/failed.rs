@@ -14,7 +14,7 @@ use crate::stored::{NOT_RETRIED, StoredState, TOPIC_MISSING};
 /// How a failure is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// The source does not answer. Probed without limit; the row is stored once, as attempt 0.
+    /// The source does not respond. Probed without limit; the row is stored once, as attempt 0.
     Unreachable {
         /// Probes so far, in memory only.
         probes: u32,
@@ -26,10 +26,10 @@ pub enum Failure {
     NotAuthenticated,
     /// Retried with growing delays; the row counts the attempts.
     Retrying,
-    /// The topic is missing at the source, or has another id. Not retried, but asked about without
+    /// The topic is missing at the source, or has another id. Not retried, but probed without
     /// limit: a source that has just restarted may not know its topics yet.
     TopicMissing {
-        /// Questions so far, in memory only.
+        /// Probes so far, in memory only.
         probes: u32,
     },
     /// Not retried automatically; a start by the operator tries once more.
@@ -38,7 +38,7 @@ pub enum Failure {
 
 impl Failure {
     /// The failure that a stored row describes. All unlimited kinds are stored as attempt 0; a
-    /// probe tells them apart.
+    /// probe distinguishes them.
     pub(super) fn of_row(row: &StoredState) -> Failure {
         match row.attempt {
             0 => Failure::Unreachable { probes: 0 },
@@ -51,7 +51,7 @@ impl Failure {
 
 /// What an error of the source means for the partition.
 pub(super) enum Judgement {
-    /// Nothing yet: ask again at that time.
+    /// Nothing yet: retry at that time.
     Wait { at: TimestampMs },
     /// FAILED, with this row.
     Fail { failure: Failure, row: StoredState },
@@ -197,7 +197,7 @@ pub(super) fn on_timer_fired(
     }
 }
 
-/// Sends a question to the source, and sets the timer for the next one.
+/// Sends a probe to the source, and sets the timer for the next one.
 fn ask(
     question: MirrorEffect,
     context: Box<Context>,
@@ -210,8 +210,8 @@ fn ask(
     (state, effects)
 }
 
-/// Handles an answer of the source: a probe's, or the first after new settings or a failed login.
-/// Other failures follow their own timer and ignore it.
+/// Handles a response from the source: a probe's, or the first after new settings or a failed
+/// login. Other failures follow their own timer and ignore it.
 pub(super) fn on_source(
     context: Box<Context>,
     failure: Failure,

@@ -34,7 +34,7 @@ impl FencingStep {
     }
 }
 
-/// If `source_epoch` is `NONE`, the source is asked for it.
+/// If `source_epoch` is `NONE`, it is fetched from the source.
 pub(super) fn enter(context: Box<Context>, source_epoch: LeaderEpoch) -> Outcome {
     if source_epoch == LeaderEpoch::NONE {
         let step = FencingStep::AskingSource;

@@ -63,7 +63,7 @@ fn become_leader(lead: Lead) -> Outcome {
     )
 }
 
-/// Repeats the current step, whose answer may have been dropped with the old epoch.
+/// Repeats the current step, whose result may have been dropped with the old epoch.
 fn on_raised(mut state: PartitionMirror, leader_epoch: LeaderEpoch, now: TimestampMs) -> Outcome {
     if let Some(lead) = lead_mut(&mut state) {
         lead.leader_epoch = leader_epoch;
@@ -341,7 +341,7 @@ fn on_write_failed(
     }
 }
 
-/// The write in flight, if it has this number; a late answer about an older one returns the state.
+/// The write in flight, if it has this number; a late result for an older one returns the state.
 fn in_flight(
     state: PartitionMirror,
     transition: i64,

@@ -50,8 +50,8 @@ pub enum MirroringStep {
     },
     /// The log is being emptied, to copy it again from the start.
     CopyingAgain,
-    /// Followers that still hold what was cut. Once the log has grown past their end again, they
-    /// might no longer notice.
+    /// Followers that still hold the truncated records. Once the log has grown past their end
+    /// again, they might no longer notice.
     AwaitingFollowers {
         /// Our log end.
         end: Offset,
@@ -193,8 +193,8 @@ fn on_out_of_range(
     }
 }
 
-/// Cuts what the source does not have any more, but never everything: a source that lost all its
-/// records, as with a new disk, must not empty their last copy.
+/// Truncates what the source does not have any more, but never everything: a source that lost all
+/// its records, as with a new disk, must not empty their last copy.
 fn truncate(context: Box<Context>, attempt: i16, to: Offset, log_start: Offset) -> Outcome {
     if to > log_start {
         return go(context, MirroringStep::Truncating { to }, attempt);
@@ -279,7 +279,7 @@ fn on_divergence(
     failed::on_error(context, attempt, &reason)
 }
 
-/// Describes a cut in the next row, which is written once no follower holds more.
+/// Describes a truncation in the next row, which is written once no follower holds more.
 fn on_cut(
     mut context: Box<Context>,
     attempt: i16,

@@ -54,9 +54,9 @@ pub enum PreparingStep {
     AwaitingFollowers {
         /// Our log end.
         end: Offset,
-        /// The number of offsets cut.
+        /// The number of offsets truncated.
         cut: i64,
-        /// Whether the cut has emptied the log.
+        /// Whether the truncation has emptied the log.
         starts_over: bool,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
@@ -64,7 +64,7 @@ pub enum PreparingStep {
 }
 
 impl PreparingStep {
-    /// The effects that request the step's answer; they may be repeated.
+    /// The effects that request the step's result; they may be repeated.
     pub(super) fn effects(&self) -> Vec<MirrorEffect> {
         match self {
             PreparingStep::ReadingLog => vec![MirrorEffect::ReadLog],
@@ -153,7 +153,7 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
     }
 }
 
-/// Why local records keep the partition from starting, and the ways out.
+/// Why local records keep the partition from starting, and the remedies.
 fn refusal(records: i64, is_minimum: bool, has_open_transaction: bool) -> String {
     let at_least = if is_minimum { "at least " } else { "" };
     let warning = match has_open_transaction {

@@ -156,7 +156,7 @@ fn stop() -> impl Strategy<Value = StopEvent> {
     ]
 }
 
-/// An event, or a coordinator's answer that matches the row in flight.
+/// An event, or a coordinator's response that matches the row in flight.
 #[derive(Clone, Debug)]
 enum Step {
     Event(MirrorEvent),
@@ -165,7 +165,7 @@ enum Step {
     Fenced,
     WriteFailed,
     Wait(i64),
-    /// The answer that the machine waits for.
+    /// The result that the machine waits for.
     Fit(LeaderEpoch, LogFacts),
 }
 
@@ -229,7 +229,7 @@ fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
     }
 }
 
-/// The answer that the machine waits for.
+/// The result that the machine waits for.
 fn fit(
     machine: &PartitionMirror,
     durable: &mut Option<StoredState>,
@@ -396,7 +396,7 @@ fn play(mut durable: Option<StoredState>, steps: Vec<Step>) -> Played {
     Played { machine, durable, moves }
 }
 
-/// Answers whatever the machine asks, until it asks no more.
+/// Delivers the result of each effect, until the machine requests no more.
 fn settle(Played { mut machine, mut durable, .. }: Played) -> PartitionMirror {
     let log = LogFacts {
         start: Offset::ZERO,
@@ -459,7 +459,8 @@ fn exactly_the_documented_transitions_occur() {
     assert_eq!(seen, documented);
 }
 
-/// A cut is prepared before it happens. If the operator fails over meanwhile, clients may write.
+/// A truncation is prepared before it happens. If the operator fails over meanwhile, clients may
+/// write.
 #[test]
 fn stop_cancels_a_pending_truncation() {
     let log = LogFacts {

@@ -77,7 +77,7 @@ pub(super) fn profile(member: &ClassicMember, sent: &ConsumerProtocolSubscriptio
     }
 }
 
-/// The protocol that a classic member is told to use: the one it prefers.
+/// The protocol that a classic member is assigned: the one it prefers.
 fn protocol_of(member: &Member) -> Option<&ClassicProtocol> {
     member.classic()?.supported_protocols.first()
 }

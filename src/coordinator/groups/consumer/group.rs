@@ -201,7 +201,7 @@ impl ConsumerGroup {
         Some(member)
     }
 
-    /// Removes a member for good; its partitions go to the others.
+    /// Removes a member for good; its partitions are reassigned to the others.
     pub(super) fn remove_member(&mut self, cx: &mut Context<'_>, id: &str) {
         self.cancel_timers(cx, id);
         self.take_member(id);
@@ -221,7 +221,8 @@ impl ConsumerGroup {
         self.set_progress(new_id, old.progress.inherited(0));
     }
 
-    /// Moves a member towards its target. `owned` is what it says it has, if it says so.
+    /// Moves a member towards its target. `owned` has the partitions that it reports, if it
+    /// reports any.
     pub(super) fn reconcile(
         &mut self,
         cx: &mut Context<'_>,

@@ -133,7 +133,7 @@ impl ConsumerHeartbeat {
         }
     }
 
-    /// The partitions that the sender says it has.
+    /// The partitions that the sender reports as its own.
     fn owned(&self) -> Option<Partitions> {
         let topics = self.request.topic_partitions.as_ref()?;
         Some(topics.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect())
@@ -347,7 +347,7 @@ impl ConsumerGroup {
     }
 }
 
-/// A member that missed the response with its new epoch may go on, if it has no partition that
+/// A member that missed the response with its new epoch may continue, if it has no partition that
 /// could be another's by now.
 fn check_epoch(known: &Progress, epoch: i32, owned: Option<&Partitions>) -> Result<(), Refusal> {
     let is_held = |partition| known.assignment_epoch(partition).is_some();

@@ -85,7 +85,7 @@ impl Groups {
         self.journals.entry(group_id.to_owned()).or_default().next.keys.extend(keys);
     }
 
-    /// Writes the group's changes, and sends the answer once the log has them and all earlier
+    /// Writes the group's changes, and sends the response once the log has them and all earlier
     /// ones.
     pub(super) fn store(
         &mut self,

@@ -14,7 +14,7 @@ pub(super) type Partitions = BTreeSet<Partition>;
 /// Partitions, each with the member epoch in which it was assigned (KIP-1251).
 pub(super) type Held = BTreeMap<Partition, i32>;
 
-/// What a member has said about itself, as it is stored. Its topics are sorted and distinct.
+/// What a member has reported about itself, as it is stored. Its topics are sorted and distinct.
 pub(super) type Profile = ConsumerGroupMemberMetadataValue;
 
 /// The epoch of a static member that has left and is expected back.
@@ -31,7 +31,7 @@ pub(super) enum MemberState {
     Unreleased,
 }
 
-/// How far a member has come towards its target.
+/// A member's progress towards its target.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Progress {
     pub epoch: i32,
@@ -39,7 +39,7 @@ pub(super) struct Progress {
     pub previous_epoch: i32,
     pub state: MemberState,
     pub assigned: Held,
-    /// It was told to give these up, and has not confirmed that.
+    /// Partitions that it has to revoke; it has not confirmed that yet.
     pub revoking: Held,
 }
 
@@ -125,8 +125,9 @@ impl Progress {
         }
     }
 
-    /// The next step towards `target`, the assignment of `target_epoch`. `owned` is what the
-    /// member says it has, if it says so. `None` while it has not given up what it was told to.
+    /// The next step towards `target`, the assignment of `target_epoch`. `owned` has the
+    /// partitions that the member reports, if it reports any. `None` while a revocation is
+    /// outstanding.
     pub(super) fn advance(
         &self,
         (target_epoch, target): (i32, &Partitions),

@@ -31,7 +31,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Stores what a member says about itself, and adds it if it is new. Returns whether the
+    /// Stores what a member reports about itself, and adds it if it is new. Returns whether the
     /// target assignment depends on the change.
     pub(super) fn update_member(&mut self, cx: &Context<'_>, id: &str, profile: Profile) -> bool {
         let known = self.members().get(id).map(|member| &member.profile);
@@ -101,7 +101,7 @@ impl ConsumerGroup {
         names.filter_map(|name| Some((name, cx.metadata.topic(name)?))).collect()
     }
 
-    /// The assignor that most members ask for, or the default.
+    /// The assignor that most members prefer, or the default.
     pub(super) fn assignor(&self, cx: &Context<'_>) -> Assignor {
         let votes = |assignor: &Assignor| {
             let wishes = self.members().values().map(|it| it.profile.server_assignor.as_deref());
