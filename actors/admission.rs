@@ -38,7 +38,7 @@ pub const REQUEST_PARTS_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// at a time.
 pub const DESCRIBED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Pieces of long work that a node does at a time.
+/// Maximum number of long-running jobs that a node runs at a time.
 const LONG_WORK_MAX: usize = 4;
 
 /// Logs whose records a node counts at a time; more would take the threads that serve fetches.
@@ -107,7 +107,7 @@ impl Default for MirrorPermits {
     }
 }
 
-/// Runs what would keep an async thread busy for long, such as unpacking a large batch, on
+/// Runs work that would block an async thread for long, such as decompressing a large batch, on
 /// blocking threads: only a few at a time, because each may hold a whole batch in memory.
 #[derive(Debug)]
 pub struct LongWork {
@@ -129,7 +129,7 @@ impl LongWork {
         let permit = Arc::clone(&self.semaphore).acquire_owned().await.ok()?;
         let running = crate::runtimes::run_blocking(move || {
             let done = work();
-            // Here, so that it is held even if the request is gone.
+            // Dropped here, so that the permit is held even if the request was cancelled.
             drop(permit);
             done
         });

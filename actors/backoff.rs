@@ -1,4 +1,4 @@
-//! Growing pauses between the attempts of a call to another node.
+//! Exponential backoff between attempts to call another node.
 
 use std::time::Duration;
 

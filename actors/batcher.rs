@@ -55,7 +55,8 @@ where
     I: Ord + Clone + Send + 'static,
 {
     /// Adds an item to a batch and waits for its result; `None` if the batch ended without one.
-    /// The `send` of any caller with this destination may be used, so all must do the same.
+    /// The `send` of any caller with this destination may be used, so all callers must pass an
+    /// equivalent one.
     pub async fn submit<F: Future<Output = ()> + Send + 'static>(
         &self,
         destination: K,

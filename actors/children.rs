@@ -114,7 +114,7 @@ struct Entry {
     incarnation: Arc<Incarnation>,
     /// Number of the latest start.
     start: u64,
-    /// It ended too often and has not run since.
+    /// It failed too often and has not run since.
     offline: bool,
     history: RestartHistory,
     /// [`Branch::resets`] when it last ended.

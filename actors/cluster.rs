@@ -62,7 +62,7 @@ pub enum ClusterMsg {
         /// The caller that requested the start.
         reply: RpcReplyPort<Result<Arc<Broker>, Error>>,
     },
-    /// Ask why a node ended by itself.
+    /// Query why a node ended by itself.
     WhyEnded {
         /// The node's id.
         node: NodeId,
@@ -164,7 +164,8 @@ impl ClusterHandle {
     }
 
     /// While failures are expected, [`ClusterHandle::any_ended`] and [`ClusterHandle::last_ended`]
-    /// keep waiting: the process stays, so that whoever broke a node can start it again.
+    /// keep waiting: the process keeps running, so that a deliberately broken node can be started
+    /// again.
     pub fn expect_failures(&self, expected: bool) {
         self.failures_expected.store(expected, Ordering::Relaxed);
     }
@@ -201,7 +202,7 @@ impl ClusterHandle {
     /// Starts a node. Its parts run when this returns; it serves clients once it is registered.
     ///
     /// # Errors
-    /// Its start failed: a port in use, a locked folder, a corrupt store.
+    /// Its start failed: a port in use, a locked directory, a corrupt store.
     pub async fn start_node(&self, node: NodeId) -> Result<Arc<Broker>, Error> {
         let broker =
             self.ask(|reply| ClusterMsg::Start { node, reply }).await.ok_or(Error::Gone)??;

@@ -54,7 +54,7 @@ pub struct DevSpec {
     pub http_port: u16,
     /// Where clients reach the nodes.
     pub clients: ClientAccess,
-    /// The parent folder; each node gets its own in it.
+    /// The parent directory; each node gets a subdirectory.
     pub dir: PathBuf,
     /// Kafka settings that override the defaults.
     pub overrides: Properties,
@@ -184,7 +184,7 @@ impl DevCluster {
     /// returns.
     ///
     /// # Errors
-    /// Invalid settings, a port in use, a locked folder or a corrupt store.
+    /// Invalid settings, a port in use, a locked directory or a corrupt store.
     pub async fn start(process: &ProcessHandle, spec: &DevSpec) -> Result<DevCluster, Error> {
         DevCluster::start_with(process, spec, None).await
     }
@@ -389,7 +389,7 @@ fn node_config(
     set("default.replication.factor", replicas.clone());
     set("offsets.topic.replication.factor", replicas.clone());
     set("transaction.state.log.replication.factor", replicas.clone());
-    // Transactions go on while any one node is down.
+    // Transactions keep working while any one node is down.
     set("transaction.state.log.min.isr", if spec.nodes < 3 { "1" } else { "2" }.to_owned());
     set("mirror.topic.replication.factor", replicas);
     let DevSecurity { protocol, settings: secured, plain_users } = &spec.clients.security;

@@ -8,13 +8,13 @@ use protocol::ids::{LeaderEpoch, Offset};
 /// An error that an actor or a handle reports to its caller.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The actor is gone, restarting, or did not answer before the deadline.
+    /// The actor is gone, restarting, or did not reply before the deadline.
     #[error("{what} did not answer")]
     NoAnswer {
         /// Which actor, in words.
         what: &'static str,
     },
-    /// No controller answered in time. The request may still take effect.
+    /// No controller responded in time. The request may still take effect.
     #[error("the controller did not answer")]
     ControllerSilent,
     /// An actor refused a request.
@@ -87,13 +87,13 @@ pub enum Refusal {
         /// The mirror.
         mirror: String,
     },
-    /// The topic deletes nothing.
+    /// The topic's cleanup policy does not allow deleting records.
     #[error("records of topic {topic} cannot be deleted: add 'delete' to its cleanup.policy")]
     NothingDeleted {
         /// The topic.
         topic: String,
     },
-    /// A follower takes too long.
+    /// A follower did not delete the records in time.
     #[error("the records are deleted on the leader, but not on every live replica yet")]
     NotDeletedEverywhere,
     /// The partition currently accepts no batches from the source.
@@ -102,7 +102,7 @@ pub enum Refusal {
         /// Its current state.
         state: &'static str,
     },
-    /// The log of a mirror partition is being cut, and copied from there on afterwards.
+    /// The log of a mirror partition is being truncated; copying resumes from there afterwards.
     #[error("the log is being cut to agree with the source")]
     LogUnderRepair,
     /// The log directory is not open: the node is starting or stopping.

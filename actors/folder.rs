@@ -1,10 +1,11 @@
 //! `meta.properties`: which node and cluster a log directory belongs to. Written at the first
 //! start, bound to a cluster once the node has found one, and checked at every start. A foreign
-//! folder is refused before anything in it changes.
+//! directory is refused before anything in it changes.
 //!
-//! The keys are Kafka's plus `written.by`, which marks folders as ours: Apache Kafka's logs have
-//! the same format, but a node would not find their topics in its metadata. `instance.id` is the
-//! cluster's random id: people copy `cluster.id` from examples, so it does not identify a cluster.
+//! The keys are Kafka's plus `written.by`, which marks directories as ours: Apache Kafka's logs
+//! have the same format, but a node would not find their topics in its metadata. `instance.id` is
+//! the cluster's random id: people copy `cluster.id` from examples, so it does not identify a
+//! cluster.
 //!
 //! A voter with a separate `metadata.log.dir` keeps a copy of the file there, so that it stays a
 //! member of the quorum if either disk is replaced.
@@ -38,10 +39,10 @@ pub const PROGRESS_FILE: &str = "metadata-progress";
 /// The directory of Raft's store, in `metadata.log.dir`.
 pub const STORE_DIRECTORY: &str = "__cluster_metadata";
 
-/// Why a node cannot use a folder.
+/// Why a node cannot use a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The folder cannot be read or written.
+    /// The directory cannot be read or written.
     #[error("{path}: {cause}. Check the folder and its permissions")]
     Io {
         /// The file.
@@ -57,7 +58,7 @@ pub enum Error {
         /// What is wrong.
         why: String,
     },
-    /// The folder holds data, but nothing says whose.
+    /// The directory holds data, but no file identifies its owner.
     #[error(
         "{path} is missing, but its folder holds data of a node: restore the file from a backup, \
          or start with an empty folder"
@@ -76,7 +77,7 @@ pub enum Error {
         /// The log directory.
         path: String,
     },
-    /// Another node's folder.
+    /// Another node's directory.
     #[error("{path} belongs to node {found}, not to node {expected}: use another folder")]
     OtherNode {
         /// The file.
@@ -86,7 +87,7 @@ pub enum Error {
         /// This node.
         expected: i32,
     },
-    /// A folder of Apache Kafka.
+    /// A log directory of Apache Kafka.
     #[error(
         "{path} was written by Apache Kafka, or is damaged: the folder is left unchanged. Restore \
          the file from a backup, or use another folder and mirror that cluster to get its topics"
@@ -127,7 +128,7 @@ pub enum Error {
         /// The id in the directory, or that of the controllers.
         actual: String,
     },
-    /// Another cluster's folder.
+    /// Another cluster's directory.
     #[error(
         "{path} belongs to cluster {found}, but this node's cluster is {expected}: its logs are \
          left unchanged. Start the node with its own folder, or with an empty one"
@@ -456,7 +457,7 @@ fn read(disk: &Disk, path: &Path, node_id: i32) -> Result<Option<MetaProperties>
     if used { Err(Error::Missing { path: shown }) } else { Ok(None) }
 }
 
-/// Creates a folder that survives a power loss, like the files synced in it.
+/// Creates a directory that survives a power loss, like the files synced in it.
 fn create_durably(disk: &Disk, folder: &Path) -> std::io::Result<()> {
     let mut missing = Vec::new();
     for dir in folder.ancestors().filter(|dir| !dir.as_os_str().is_empty()) {

@@ -1,4 +1,4 @@
-//! Tests of which folders are accepted, and which are refused and left unchanged.
+//! Tests of which directories are accepted, and which are refused and left unchanged.
 
 use std::os::unix::fs::MetadataExt;
 

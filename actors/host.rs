@@ -109,7 +109,7 @@ pub struct Host {
     pub tree: Arc<ActorTree>,
     /// Limits the log lines that clients can cause.
     pub log_limits: LogLimits,
-    /// When the controller last answered a heartbeat.
+    /// When the controller last responded to a heartbeat.
     pub heartbeat_answered: SharedMoment,
     /// What the next heartbeat says about its replicas.
     pub replica_reports: ReplicaReports,
@@ -307,7 +307,7 @@ impl Host {
         self.image_version.load(Ordering::Acquire)
     }
 
-    /// The version of the last image in which topics came or went, or ACLs changed.
+    /// The version of the last image in which topics were created or deleted, or ACLs changed.
     pub fn names_version(&self) -> u64 {
         self.names_version.load(Ordering::Acquire)
     }

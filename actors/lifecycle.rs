@@ -1,5 +1,5 @@
 //! The broker's membership in its cluster: registration, heartbeats and controlled shutdown. It
-//! opens the listeners before it asks to be unfenced, but handles no requests.
+//! opens the listeners before it requests to be unfenced, but handles no requests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::runtimes::AbortOnDrop;
 
-/// How long one registration may look for a controller before it starts over.
+/// How long one registration may search for a controller before it starts over.
 const REGISTRATION_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Pause after a failed registration.
@@ -42,9 +42,9 @@ const SHUTDOWN_DEADLINE: Duration = Duration::from_secs(5);
 pub enum LifecycleMsg {
     /// Time for the next step: to register, or to send a heartbeat.
     StepTimeout,
-    /// The controller answered a registration.
+    /// The controller responded to a registration.
     Registered(Result<BrokerEpoch, Error>),
-    /// The controller answered a heartbeat.
+    /// The controller responded to a heartbeat.
     HeartbeatAnswered(Result<BrokerHeartbeatResponse, Error>),
 }
 
@@ -53,7 +53,7 @@ pub enum LifecycleMsg {
 pub struct LifecycleArgs {
     /// The node.
     pub host: Arc<Host>,
-    /// The ports it opens before it asks to be unfenced.
+    /// The ports it opens before it requests to be unfenced.
     pub sockets: Arc<SocketSlot>,
 }
 
@@ -325,7 +325,8 @@ async fn heartbeat(
     let me = host.node_id();
     let has_registration =
         |image: &MetadataImage| image.cluster.broker(me).is_some_and(|it| it.epoch == epoch);
-    // It usually arrives a moment after the response, and a heartbeat without it is in vain.
+    // It usually arrives a moment after the response, and a heartbeat before then would be
+    // useless.
     let registered = host.wait_for_image(FENCED_RETRY, has_registration).await;
     if registered
         && !want_shut_down
@@ -351,7 +352,7 @@ async fn heartbeat(
     }
 }
 
-/// Asks the controller to move this broker's leaderships away, and waits until it may shut down.
+/// Has the controller move this broker's leaderships away, and waits until it may shut down.
 pub async fn controlled_shutdown(host: &Arc<Host>) {
     let epoch = host.broker_epoch();
     if epoch == BrokerEpoch(-1) || !host.config.controlled_shutdown_enable {

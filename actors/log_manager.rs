@@ -34,7 +34,7 @@ pub enum LogManagerMsg {
 pub struct LogManagerArgs {
     /// The node.
     pub host: Arc<Host>,
-    /// The folder of the logs.
+    /// The directory of the logs.
     pub path: PathBuf,
     /// The disk they are on.
     pub disk: Disk,

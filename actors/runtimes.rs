@@ -1,5 +1,5 @@
-//! A node's two tokio runtimes, and a guard for tasks. What the cluster agrees on runs apart from
-//! what moves bytes, because a Raft heartbeat must not wait behind a write stall.
+//! A node's two tokio runtimes, and a guard for tasks. Consensus runs apart from the data path,
+//! because a Raft heartbeat must not wait behind a write stall.
 
 use std::convert::Infallible;
 use std::future::Future;

@@ -106,13 +106,13 @@ impl Server {
             && self.cluster.members().values().all(|node| node.broker().is_some_and(is_ready))
     }
 
-    /// Logs whom the nodes wait for whenever they are not ready, at the start and later.
+    /// Logs what the nodes are waiting for whenever they are not ready, at the start and later.
     pub async fn report_waiting(&self) -> Infallible {
         let mut reported: BTreeMap<NodeId, (String, Instant)> = BTreeMap::new();
         loop {
             tokio::time::sleep(REPORT_POLL).await;
             for (node, broker) in self.nodes() {
-                // Finding out would send requests in its name.
+                // Checking would send requests on its behalf.
                 if broker.host.runtimes.is_frozen() {
                     continue;
                 }

@@ -42,7 +42,7 @@ use crate::runtimes::RuntimeHandles;
 /// How long a test waits for anything before it fails.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The folder of every node's logs; each node has a disk of its own.
+/// The directory of every node's logs; each node has a disk of its own.
 pub const DATA: &str = "/data";
 
 /// Some nodes and their common metadata.
@@ -104,7 +104,7 @@ impl TestNodes {
         started
     }
 
-    /// Has the test answer what the others ask of a node that does not run.
+    /// Lets the test handle the requests that other nodes send to a node that does not run.
     pub fn stand_in(&self, id: i32, service: &Arc<impl PeerService + 'static>) {
         let service: Arc<dyn PeerService> = Arc::clone(service) as Arc<dyn PeerService>;
         self.neighbours.join(NodeId(id), Arc::downgrade(&service));

@@ -39,7 +39,7 @@ impl ThrottledRate {
         ThrottledRate { budget, changed: Notify::new(), started: Instant::now() }
     }
 
-    /// Changes the rate at once: nobody waits for what was fetched before.
+    /// Changes the rate at once: bytes fetched before no longer delay any request.
     pub fn set(&self, rate: u64) {
         let now = self.now();
         let mut budget = self.budget.lock();
@@ -73,7 +73,7 @@ impl ThrottledRate {
             if pause.is_zero() {
                 return;
             }
-            // After a change the pause is another one.
+            // After a change the pause has to be computed again.
             let _ = tokio::time::timeout(pause, changed).await;
         }
     }
@@ -88,7 +88,7 @@ impl ThrottledRate {
 struct Budget {
     /// Bytes per second.
     rate: u64,
-    /// When the bytes so far have taken their time; the time since then may be used.
+    /// When the bytes fetched so far are paid for; time after that may be used.
     paid_until: Duration,
 }
 

@@ -39,7 +39,7 @@ pub async fn apply(
     for id in &ids {
         injected.disk(*id).set(fault);
         if let (None, Some(node)) = (fault, members[id].broker()) {
-            // Partitions that went offline would wait for half a minute.
+            // Otherwise partitions that went offline would wait for half a minute.
             node.host.tree.end_backoffs();
         }
     }

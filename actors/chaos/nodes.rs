@@ -45,7 +45,7 @@ impl NodeAction {
 pub struct Nodes {
     cluster: ClusterHandle,
     runtime: Handle,
-    /// Whoever holds a node's turn may change it: a start must not overtake the stop before it.
+    /// One lock per node, held while changing it: a start must not overtake the stop before it.
     turns: BTreeMap<NodeId, Arc<Mutex<()>>>,
     is_closed: AtomicBool,
 }

@@ -38,8 +38,8 @@ pub async fn wait(cluster: &ClusterHandle, nodes: &Nodes, timeout: Duration) -> 
     Ok(())
 }
 
-/// Moves leaderships back now, as a start does. The controller would do it a moment later, under
-/// the next test. Best effort: the cluster has recovered either way.
+/// Moves leaderships back now, as a start does. The controller would do it a moment later, in the
+/// middle of the next test. Best effort: the cluster has recovered either way.
 async fn settle_leaders(cluster: &ClusterHandle, deadline: Instant) {
     let mut brokers: Vec<_> = cluster.brokers().into_values().collect();
     brokers.retain(|node| node.host.config.roles.broker);

@@ -21,7 +21,8 @@ const CACHED_TOPICS_MAX: usize = 256;
 /// A denial that keeps occurring is logged once in a period of this length.
 const LOG_PERIOD_MS: i64 = 600_000;
 
-/// How much of a name tells denials apart in the log. It is hashed for each denied partition.
+/// How many bytes of a name distinguish denials in the log. They are hashed for each denied
+/// partition.
 const HASHED_BYTES_MAX: usize = 256;
 
 /// A missing right. It does not name the resource, whose name the caller may not know.
@@ -148,7 +149,7 @@ impl Access<'_> {
 
     /// Whether an operation is allowed on some resource of a type, existing or not.
     pub fn allows_on_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        // No ACL has the empty name, so it stands for the resources that none names.
+        // No ACL has the empty name, so it stands for the resources that no ACL names.
         self.allows(operation, resource_type, "")
             || matches!(&self.policy, Policy::Acls { image, .. }
                 if image.acls.allows_on_any(self.caller(), resource_type, operation))

@@ -51,7 +51,7 @@ const SET: i8 = 0;
 /// `ConfigOperation`: delete.
 pub(super) const DELETE: i8 = 1;
 
-/// Forwards a request to the controller on the client's behalf. If no controller answers in time,
+/// Forwards a request to the controller on the client's behalf. If no controller responds in time,
 /// or it refuses the request as a whole, the response says so.
 pub(super) async fn forward<T>(context: &RequestContext, request: impl Into<Request>) -> T
 where

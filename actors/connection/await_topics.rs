@@ -23,8 +23,8 @@ use crate::partition::min_isr::is_under_min_isr;
 /// The longest wait for new partitions.
 pub(super) const SERVED_WAIT: Duration = Duration::from_secs(4);
 
-/// How long a broker holds one request. It is short, so that callers can tell a slow broker from a
-/// silent one.
+/// How long a broker holds one request. It is short, so that callers can distinguish a slow broker
+/// from a silent one.
 const HOLD: Duration = Duration::from_millis(250);
 
 /// A broker that is silent for this long is no longer waited for.

@@ -73,7 +73,7 @@ async fn delete(
     let found = serving_replica(running, &image, id, LeaderEpoch::NONE, leader)?;
     let deleted = found.handle.delete_records(to, timeout).await;
     deleted.map_err(|error| {
-        // The response has no room for it.
+        // The response has no field for the message.
         tracing::info!(topic, %partition, %error, "records not deleted");
         error.code()
     })

@@ -1,5 +1,5 @@
 //! DescribeProducers (version 0, KIP-664): the producers that this node's replicas know, with
-//! their open transactions. Followers answer too.
+//! their open transactions. Followers serve it too.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -60,9 +60,9 @@ fn find(
     let mut found = end_offset_for_epoch(view, epoch);
     let truncations = match image.topics.partition(id).map(|partition| &partition.history) {
         Some(history) if found.is_none_or(|(held, _)| held != epoch) => &history.truncations[..],
-        // Both clusters may have written in this epoch, and a consumer cannot say whose records it
-        // has read. At first it goes back: that may repeat records, but skips none. Mirrors name
-        // no current epoch, and compare the records themselves.
+        // Both clusters may have written in this epoch, and a consumer does not know whose records
+        // it has read. At first it is sent back: that may repeat records, but skips none. Mirrors
+        // name no current epoch, and compare the records themselves.
         Some(history) if current != LeaderEpoch::NONE => {
             let now = context.broker.host.clock.wall_time();
             history.truncations_since(TimestampMs(now.0 - VALIDATION_PERIOD_MS))
@@ -73,7 +73,8 @@ fn find(
         let end = offset.max(view.log_start()).min(found.map_or(view.log_end(), |(_, end)| end));
         found = Some((view.epoch_at(Offset(end.0 - 1)).unwrap_or(epoch), end));
     }
-    // A copy that was emptied knows no epoch. Unanswered, a consumer would reset its offset.
+    // An emptied mirror log knows no epoch. Without an end offset, a consumer would reset its
+    // position.
     let is_copy = image.mirror_of(topic_id, id.partition).is_some_and(|role| role.is_read_only());
     if is_copy && (LeaderEpoch(0)..=current).contains(&epoch) {
         found.get_or_insert((epoch, view.log_start()));
@@ -81,7 +82,7 @@ fn find(
     Ok(found.unwrap_or((LeaderEpoch::NONE, Offset::NONE)))
 }
 
-/// The offset from which a mirror discarded the records of an epoch. The log cannot tell: the
+/// The offset from which a mirror discarded the records of an epoch. The log does not show it: the
 /// source's records that replace them may have lower epochs.
 fn discarded_at(truncations: &[Truncation], epoch: LeaderEpoch) -> Option<Offset> {
     let discards = |one: &&Truncation| {

@@ -100,7 +100,7 @@ pub async fn join(context: &RequestContext, request: JoinGroupRequest) -> JoinGr
 /// Handles a SyncGroup request.
 pub async fn sync(context: &RequestContext, request: SyncGroupRequest) -> SyncGroupResponse {
     let group_id = request.group_id.clone();
-    // Kafka checks this before it looks for the group.
+    // Kafka checks this before it looks up the group.
     let names_protocol = request.protocol_type.is_some() && request.protocol_name.is_some();
     if context.version >= SYNC_NAMES_PROTOCOL_FROM && !names_protocol {
         let error_code = ErrorCode::InconsistentGroupProtocol.code();

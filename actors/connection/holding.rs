@@ -116,7 +116,7 @@ mod tests {
         assert!(overdrawn.overdraws());
         let others = budget.clone();
         let other = tokio::spawn(async move { granted(&others, 90 * MIB).await });
-        // Other requests that come and go change nothing.
+        // Other requests that start and finish meanwhile have no effect.
         let busy = async {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;

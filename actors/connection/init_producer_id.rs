@@ -1,5 +1,5 @@
 //! InitProducerId, versions 0 to 5: a new id for every idempotent producer, and the next epoch for
-//! a transactional one. As in Kafka, version 6 is not served, so no client can ask for two-phase
+//! a transactional one. As in Kafka, version 6 is not served, so no client can request two-phase
 //! commit (KIP-939).
 
 use coordinator::transactions::{Producer, ProducerRequest};

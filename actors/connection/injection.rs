@@ -32,8 +32,8 @@ pub fn client_apis() -> impl Iterator<Item = ApiKey> {
     all.filter(|api| !apis::callers(*api).are_nodes())
 }
 
-/// Finds out from a connection's first frame who has connected, and sets the route. The listener
-/// alone does not say, because nodes and clients may share one.
+/// Identifies the caller from a connection's first frame, and sets the route. The listener alone
+/// is not enough, because nodes and clients may share one.
 ///
 /// # Errors
 /// The frame has no header, or the route is cut with a reset.

@@ -37,10 +37,10 @@ const NOT_AVAILABLE_FROM: i16 = 5;
 
 /// A consumer's replica id.
 pub const CONSUMER: i32 = -1;
-/// The replica id of tools that inspect a single replica: followers answer them too.
+/// The replica id of tools that inspect a single replica: followers serve them too.
 const DEBUGGING: i32 = -2;
 
-/// Which replicas may answer, and how far into the log.
+/// Which replicas may serve the request, and how far into the log.
 #[derive(Debug, Clone, Copy)]
 struct Scope {
     replicas: AllowedReplicas,

@@ -1,5 +1,5 @@
-//! LocateOffsets (key 1006, version 0), which only brokers send: what offsets of a mirror's source
-//! mean in the logs led here. Owns the rule; commits nothing.
+//! LocateOffsets (key 1006, version 0), which only brokers send: translates offsets of a mirror's
+//! source to positions in the logs led here. Owns the rule; commits nothing.
 
 use futures_util::future::join_all;
 use protocol::error_code::ErrorCode;

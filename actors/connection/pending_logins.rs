@@ -19,7 +19,7 @@ use crate::log_limit::LogLimit;
 /// Per listener, however many files the process may open: each connection also holds buffers.
 const PENDING_MAX: usize = 4_096;
 
-/// How many connections of a listener may be pending. Sockets have as many descriptors as logs.
+/// How many connections of a listener may be pending. Sockets get as many descriptors as logs do.
 pub(super) fn limit() -> usize {
     (OpenFiles::of_process().limit() / 8).clamp(1, PENDING_MAX)
 }

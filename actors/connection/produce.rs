@@ -89,7 +89,7 @@ struct PendingTopic {
 
 /// The result of an append, known or pending.
 enum Pending {
-    /// Refused without asking the partition.
+    /// Refused without involving the partition.
     Refused(Box<PartitionProduceResponse>),
     /// Part of a transaction, and not verified yet.
     Unverified(Box<TransactionalBatch>),

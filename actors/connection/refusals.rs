@@ -1,4 +1,4 @@
-//! How each API reports that a whole request failed. Clients look for the error in the result of
+//! How each API reports that a whole request failed. Clients expect the error in the result of
 //! each item they named, so every item gets it.
 
 use std::collections::BTreeSet;

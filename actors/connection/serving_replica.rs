@@ -11,7 +11,7 @@ use storage::{ReadView, Serving, ServingRole};
 use crate::host::Host;
 use crate::partition::PartitionHandle;
 
-/// Which replicas may answer.
+/// Which replicas may serve a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AllowedReplicas {
     /// The leader alone.
@@ -20,7 +20,7 @@ pub enum AllowedReplicas {
     Any,
 }
 
-/// A replica on this node that may answer.
+/// A replica on this node that may serve a read.
 #[derive(Debug)]
 pub struct ServingReplica {
     /// Its partition.
@@ -32,8 +32,8 @@ pub struct ServingReplica {
     pub serving: Serving,
 }
 
-/// This node's replica of a partition, if it runs and may answer in the request's leader epoch
-/// (−1: any).
+/// This node's replica of a partition, if it runs and may serve reads in the request's leader
+/// epoch (−1: any).
 ///
 /// # Errors
 /// UNKNOWN_TOPIC_OR_PARTITION for a partition that does not exist, else the codes of

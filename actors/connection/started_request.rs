@@ -4,7 +4,7 @@ use std::pin::Pin;
 
 use protocol::api::Response;
 
-/// What goes back to the client.
+/// What is sent back to the client.
 #[derive(Debug)]
 pub enum Answer {
     /// A response.
@@ -19,7 +19,8 @@ pub enum Answer {
 pub enum StartedRequest {
     /// The response is ready.
     Done(Response),
-    /// The response comes from this future, which runs once all earlier requests are answered.
+    /// The response comes from this future, which runs once all earlier requests have their
+    /// responses.
     Later(Pin<Box<dyn Future<Output = Answer> + Send>>),
     /// Like `Later`, but the connection is closed in place of the response, and none of its later
     /// requests is started.

@@ -49,7 +49,8 @@ async fn call_coordinator(
 }
 
 /// Has the coordinator carry out a producer's request, which `request` builds with a fresh
-/// producer id if the coordinator needs one. Returns what the producer goes on as.
+/// producer id if the coordinator needs one. Returns the id and epoch that the producer continues
+/// with.
 pub(super) async fn change(
     context: &RequestContext,
     transactional_id: &str,

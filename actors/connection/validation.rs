@@ -31,7 +31,7 @@ impl<'a> Validation<'a> {
         rules: ProduceRules,
     ) -> Option<Result<ValidatedBatch, RefusedBatch>> {
         let Some(checked) = validate_if_quick(&records, &rules, self.quick_bytes_left) else {
-            // Trying the next one would cost as much again.
+            // Trying the next batch inline would cost as much again.
             self.quick_bytes_left = 0;
             return self.long_work.run(move || validate_produced(&records, &rules)).await;
         };

@@ -1,6 +1,6 @@
 //! Makes sure that a partition is part of a transaction before the transaction writes to it
-//! (KIP-890): otherwise no marker would ever end it there. The leader asks the transaction's
-//! coordinator once for each partition and transaction. The guard that goes with the write has the
+//! (KIP-890): otherwise no marker would ever end it there. The leader queries the transaction's
+//! coordinator once for each partition and transaction. The write carries a guard, which makes the
 //! log refuse it if the transaction has ended meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ pub(super) struct Transaction<'a> {
 /// What a write in a transaction needs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Verification {
-    /// Goes to the log with the write.
+    /// Passed to the log with the write.
     pub(super) guard: TransactionGuard,
     /// Whether [`Transaction::verify`] must succeed first.
     pub(super) needs_coordinator: bool,

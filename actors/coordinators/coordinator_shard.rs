@@ -52,7 +52,7 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
     },
     /// Reply whether the log has been loaded.
     IsLoaded {
-        /// Receives the answer.
+        /// Receives the result.
         reply: RpcReplyPort<bool>,
     },
     /// The log has been loaded.
@@ -94,7 +94,7 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
     RemoveStale(Arc<Stale>),
     /// Remove the stale data that could not be removed before.
     RemovalDue,
-    /// This node no longer leads the partition: answer pending requests, and stop.
+    /// This node no longer leads the partition: complete pending requests, and stop.
     Resign,
 }
 
@@ -152,7 +152,7 @@ pub struct CoordinatorShardState<M: ShardMachine> {
     /// Stale data whose removal is in progress.
     removing: BTreeMap<RequestId, Arc<Stale>>,
     /// Stale data to remove: once the log is loaded, or after a pause if an attempt failed. A
-    /// restarted actor starts without it and looks for whatever the image no longer has.
+    /// restarted actor starts without it and scans for whatever the image no longer has.
     to_remove: Vec<Arc<Stale>>,
     next_removal: Option<AbortOnDrop>,
     removal_pause: Duration,
@@ -399,7 +399,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.reload();
     }
 
-    /// Answers pending requests and loads the log again.
+    /// Completes pending requests and loads the log again.
     fn reload(&mut self) {
         self.resign();
         self.generation += 1;
@@ -413,7 +413,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         self.phase = start_load(source, self.myself.clone(), self.generation);
     }
 
-    /// Answers all pending requests, and keeps unfinished removals for the next load.
+    /// Completes all pending requests, and keeps unfinished removals for the next load.
     fn resign(&mut self) {
         self.to_remove.extend(std::mem::take(&mut self.removing).into_values());
         if let Phase::Serving(serving) = &mut self.phase {

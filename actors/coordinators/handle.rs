@@ -87,7 +87,7 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
 
 /// What can be done with a shard whatever its kind.
 pub trait AnyShard: Any + fmt::Debug + Send + Sync {
-    /// Whether it has loaded its log, and says so within `deadline`.
+    /// Whether it has loaded its log, and confirms that within `deadline`.
     fn is_loaded(&self, deadline: Duration) -> BoxFuture<'_, bool>;
 
     /// The actor, for its supervisor and for fault injection.
@@ -102,7 +102,7 @@ pub trait AnyShard: Any + fmt::Debug + Send + Sync {
     /// Has it remove data that is no longer used.
     fn remove_stale(&self, stale: &Arc<Stale>);
 
-    /// Has it answer its pending requests, and stop.
+    /// Makes it complete its pending requests, and stop.
     fn resign(&self);
 }
 

@@ -1,5 +1,5 @@
 //! Loads a shard: reads its partition's log from start to end and rebuilds the state machine. It
-//! runs beside the actor and answers no request.
+//! runs beside the actor and serves no request.
 //!
 //! A new leader's log may end with records that its predecessor never acknowledged, so the load
 //! first waits until the high watermark has passed them. The log cannot grow meanwhile, because

@@ -36,7 +36,7 @@ pub struct MarkerSender {
     batcher: Batcher<NodeId, WritableTxnMarker, ErrorCode, MarkerId>,
 }
 
-/// Where a partition's marker goes.
+/// Where a partition's marker is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Destination {
     Leader(NodeId),

@@ -40,7 +40,7 @@ pub type ReadStates = BTreeMap<TopicIdPartition, Result<StoredState, ErrorCode>>
 pub type WrittenStates = BTreeMap<TopicIdPartition, Result<(), ErrorCode>>;
 
 /// Reads the states of mirror partitions from their coordinators. Retries while one is moving or
-/// loading, until all have answered or `deadline` has passed. A partition reads as UNKNOWN if it
+/// loading, until all have responded or `deadline` has passed. A partition reads as UNKNOWN if it
 /// has no row, or only one from an earlier incarnation of the topic.
 pub async fn read(
     shards: &Shards,

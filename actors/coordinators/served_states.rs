@@ -1,6 +1,6 @@
 //! ReadMirrorStates and WriteMirrorStates (keys 100 and 101, version 0), which only brokers send.
 //! Routes a request's partitions to the shards that coordinate them, and merges the results; rows
-//! of other nodes' shards get NOT_COORDINATOR. A write is answered once it is durable.
+//! of other nodes' shards get NOT_COORDINATOR. A write is acknowledged once it is durable.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

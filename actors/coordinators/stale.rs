@@ -18,8 +18,8 @@ use super::ShardKind;
 /// Data that is no longer used.
 #[derive(Debug)]
 pub enum Stale {
-    /// Whatever the image no longer has. A shard looks for it once it has loaded: topics may have
-    /// been deleted while its partition had no coordinator.
+    /// Everything that the image no longer has. A shard scans for it once it has loaded: topics
+    /// may have been deleted while its partition had no coordinator.
     Anything,
     /// The data of some topics, because the image has changed.
     Topics(StaleTopics),
@@ -31,8 +31,8 @@ pub struct StaleTopics {
     deleted: Vec<(TopicId, TopicName)>,
     /// Topics in a mirror, possibly a different one than before, and those of deleted mirrors.
     mirrored: Vec<TopicId>,
-    /// When this node got the delta. A mirror topic can come back under the same id: what is
-    /// committed for it later stays.
+    /// When this node got the delta. A mirror topic can be recreated under the same id: offsets
+    /// committed for it later are kept.
     since: TimestampMs,
 }
 

@@ -703,7 +703,7 @@ async fn killed_partition_loses_no_acknowledged_commit() {
     for offset in 0..30 {
         let node = coordinator(&cluster).await;
         let image = node.host.image();
-        // Only from the node's own image: the client may have asked another node.
+        // Only from the node's own image: the client may have sent its request to another node.
         if offset % 5 == 4
             && let Some(topic_id) = image.topics.id_of(ShardKind::Group.topic())
             && let Some(partition) = locate::group_partition(&image, GROUP)

@@ -3,8 +3,9 @@
 //! when it ends.
 //!
 //! A controller listener accepts at once, because the quorum forms over it. The others start
-//! listening when the broker asks to be unfenced, so that clients can connect as soon as they find
-//! it in the metadata. Until then connections are refused, so that clients try another broker.
+//! listening when the broker requests to be unfenced, so that clients can connect as soon as they
+//! find it in the metadata. Until then connections are refused, so that clients try another
+//! broker.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -63,7 +64,7 @@ impl Actor for Listener {
         let missing = || format!("listener {name} has no socket: the node is stopping");
         let sockets = sockets.get().ok_or_else(missing)?;
         let socket = sockets.get(&name).ok_or_else(missing)?;
-        // If the port may be open already, it is open before the start returns.
+        // If the port is already allowed to open, it opens before the start returns.
         let at_once =
             sockets.opened().is_cancelled() || socket.kind() == ListenerPurpose::Controller;
         let backlog = broker.host.config.network.listen_backlog;

@@ -60,7 +60,8 @@ impl Scrapes {
         running.filter(|scrape| scrape.peek().is_none()).unwrap_or_else(|| {
             let scrape = collect(broker).boxed().shared();
             *latest = scrape.downgrade();
-            // It goes on without its clients, or they could start any number by disconnecting.
+            // The collection continues after its clients disconnect, or they could start any
+            // number of them.
             tokio::spawn(scrape.clone());
             scrape
         })

@@ -1,4 +1,4 @@
-//! A source of one broker for tests, over a real socket. The test says what it responds.
+//! A source of one broker for tests, over a real socket. The test supplies its responses.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ use tokio::net::{TcpListener, TcpStream};
 /// The id of its broker.
 pub const BROKER: i32 = 7;
 
-/// The response to a request other than Metadata and ApiVersions. `None` never comes.
+/// The response to a request other than Metadata and ApiVersions. With `None`, no response is
+/// sent.
 type Answer = dyn Fn(&Request) -> Option<Response> + Send + Sync;
 
 /// Lists the topics that a Metadata request names.

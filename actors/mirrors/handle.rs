@@ -22,10 +22,10 @@ use crate::error::Error;
 use crate::mailbox::{self, NoReply};
 use crate::partition::mirror::services::SourcePartition;
 
-/// How long to wait for the source's ends; the mirror gives up a little earlier.
+/// How long to wait for the source's end offsets; the mirror gives up a little earlier.
 const ENDS_DEADLINE: Duration = Duration::from_secs(1);
 
-/// How long a delay by the source's quota stays a problem to show: the next may follow.
+/// How long a delay by the source's quota is still shown as a problem: another delay may follow.
 const QUOTA_SHOWN_FOR_MS: i64 = 5_000;
 
 /// A cheap handle to a running mirror.
@@ -51,8 +51,8 @@ impl MirrorHandle {
         &self.shared
     }
 
-    /// Asks the source for a partition's leader epoch, its last mirror epoch for this cluster, and
-    /// whether it mirrors the partition from us. Concurrent questions share their requests.
+    /// Queries the source for a partition's leader epoch, its last mirror epoch for this cluster,
+    /// and whether it mirrors the partition from us. Concurrent callers share their requests.
     ///
     /// # Errors
     /// The error of the source or of the link to it. While the actor restarts it is `NotLeader`,
@@ -93,7 +93,7 @@ impl MirrorHandle {
     /// being fetched. The partition is notified of what happens.
     pub fn start_fetching(&self, partition: SourcePartition, leader_epoch: LeaderEpoch) {
         if self.actor.cast(MirrorMsg::StartFetching { partition, leader_epoch }).is_err() {
-            // After its restart it asks every partition that is led here to announce itself.
+            // After its restart, the mirror has every partition that is led here announce itself.
             tracing::debug!(mirror = %self.shared.name, "the mirror is restarting");
         }
     }
@@ -141,8 +141,8 @@ impl MirrorHandle {
         self.ask(deadline, |reply| MirrorMsg::TopicConfigs { topics, reply }).await
     }
 
-    /// Asks the source where partitions end, and returns once that is known or the source did not
-    /// answer in time. A source that is down is not asked.
+    /// Queries the source's end offsets, and returns once they are known or the request has timed
+    /// out. Skips a source that is down.
     pub async fn refresh_ends(&self, partitions: Vec<UnfetchedPartition>) {
         let shared = &self.shared;
         if shared.unreachable_since().is_some() || !shared.offsets.may_ask(shared.clock.now()) {
@@ -182,7 +182,7 @@ impl MirrorHandle {
         }
     }
 
-    /// Why a partition's leader at the source cannot be reached, although the source answers.
+    /// Why a partition's leader at the source cannot be reached, although the source responds.
     pub fn obstacle(&self, partition: TopicIdPartition) -> Option<Arc<str>> {
         let is_down = self.shared.unreachable_since().is_some();
         self.shared.offsets.obstacle(partition).filter(|_| !is_down)

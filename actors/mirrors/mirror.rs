@@ -45,7 +45,7 @@ use crate::throttled_rate::ThrottledRate;
 /// Deadline for requests to the source that are not part of the shared survey.
 const QUESTION_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Delay before looking for a moved leader, so that many partitions share one survey.
+/// Delay before looking up a moved leader, so that many partitions share one survey.
 const MOVED_PAUSE: Duration = Duration::from_millis(50);
 
 /// Minimum interval between periodic surveys.
@@ -83,7 +83,7 @@ pub enum MirrorMsg {
     StopFetching {
         /// Which partition.
         partition: TopicIdPartition,
-        /// Answered once no append is in progress.
+        /// Notified once no append is in progress.
         reply: RpcReplyPort<()>,
     },
     /// See [`super::handle::MirrorHandle::source_client`].
@@ -109,7 +109,7 @@ pub enum MirrorMsg {
     RefreshEnds {
         /// Which partitions.
         partitions: Vec<UnfetchedPartition>,
-        /// Answered when the source has answered, or has not in time.
+        /// Notified when the source has responded, or the request has timed out.
         reply: RpcReplyPort<()>,
     },
     /// See [`super::handle::MirrorHandle::probe_soon`].
@@ -132,13 +132,13 @@ pub enum MirrorMsg {
         /// Receives the result.
         reply: RpcReplyPort<Result<UncopiedOffsets, String>>,
     },
-    /// Topics of this mirror were started: its syncs follow each other closely for a while.
+    /// Topics of this mirror were started: it syncs more often for a while.
     TopicsStarted,
     /// Time for one of these syncs, unless topics were started since.
     EarlySyncTimeout {
         /// The number of the start.
         start: u64,
-        /// How long it was waited for.
+        /// The delay that preceded this sync.
         pause: Duration,
     },
     /// A fetcher was started, or is due for a restart.
@@ -198,7 +198,7 @@ pub struct MirrorState {
     fetching: Fetching,
     /// Requests to the source in progress.
     tasks: JoinSet<()>,
-    /// The source's cluster id that the controller was asked to record.
+    /// The source's cluster id that was sent to the controller for recording.
     recorded_cluster_id: Option<String>,
     /// The last periodic sync, which may still run.
     sync: Option<AbortHandle>,

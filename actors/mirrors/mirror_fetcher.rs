@@ -106,7 +106,7 @@ pub enum FetcherReport {
 pub enum MirrorFetcherMsg {
     /// Fetch this partition from its log end on; start over if it is already being fetched.
     Assign(Assignment),
-    /// Stop fetching it. Answered once no append to it is in progress.
+    /// Stop fetching it. Replies once no append to it is in progress.
     Release(TopicIdPartition, RpcReplyPort<()>),
     /// A request is over.
     Answered {
@@ -130,7 +130,7 @@ pub enum MirrorFetcherMsg {
     HistoryCompared {
         /// Which partition.
         partition: TopicIdPartition,
-        /// The number of the question; the answer to an earlier one is ignored.
+        /// The number of the query; the result of an earlier one is ignored.
         question: u64,
         /// Whether the source has replaced records before they were copied.
         outdated: Result<bool, Failure>,
@@ -221,7 +221,7 @@ pub struct MirrorFetcherState {
     /// Its shares of the mirror's and the node's memory budgets.
     seats: [Seat; 2],
     rate: Arc<ThrottledRate>,
-    /// The source's quota allows no request before.
+    /// The source's quota allows no request before this time.
     quota_until: Instant,
     partitions: BTreeMap<TopicIdPartition, AssignedPartition>,
     /// Partitions whose position did not come from the source, and the first request that has it.
@@ -233,7 +233,7 @@ pub struct MirrorFetcherState {
     second_lane: bool,
     short_until: Instant,
     backoff: Duration,
-    /// Whether the mirror was told that the broker does not respond.
+    /// Whether the mirror was notified that the broker does not respond.
     failing: bool,
     /// Whether the connection or the session was lost since the last response.
     was_interrupted: bool,
@@ -242,7 +242,7 @@ pub struct MirrorFetcherState {
     sent_at: TimestampMs,
     /// Requests other than fetches.
     tasks: JoinSet<()>,
-    /// The number of the last question about a partition's history.
+    /// The number of the last query about a partition's history.
     questions: u64,
 }
 
@@ -373,7 +373,7 @@ impl MirrorFetcherState {
         };
         self.partitions.insert(id, assigned);
         if self.failing {
-            // The mirror has forgotten that if nothing was fetched from this broker meanwhile.
+            // The mirror has forgotten it if nothing was fetched from this broker meanwhile.
             self.report(FetcherReport::LinkFailed(self.id, self.host.clock.now()));
         }
         self.renew |= self.session.has_sent(id);
@@ -481,7 +481,7 @@ impl MirrorFetcherState {
         }
         match outcome {
             Ok(answer) => {
-                // A client above its quota gets no records (KIP-219): that is no news of any.
+                // A throttled client gets an empty response (KIP-219), which confirms nothing.
                 let is_empty = answer.response.responses.is_empty();
                 let is_served = answer.response.throttle_time_ms <= 0 || !is_empty;
                 self.on_broker_answered(is_served && answer.response.error_code == 0);
@@ -563,7 +563,7 @@ impl MirrorFetcherState {
     fn on_refused(&mut self, error: &SourceError) {
         self.restart_session();
         let ids: Vec<TopicIdPartition> = self.partitions.keys().copied().collect();
-        // It can be reached: an earlier failure to do so would hide this one.
+        // The broker is reachable: an earlier connection error would hide this refusal.
         self.shared.offsets.clear(ids.iter().copied());
         for id in ids {
             self.end(id, SourceEvent::Failed(error.clone()));

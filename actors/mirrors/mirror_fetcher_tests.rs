@@ -111,7 +111,7 @@ impl Fetcher {
         }
     }
 
-    /// Answers a question about the partition's history.
+    /// Delivers the result of a query about the partition's history.
     fn compared(&self, question: u64, outdated: bool) {
         let (partition, outdated) = (self.partition.id(), Ok(outdated));
         let message = MirrorFetcherMsg::HistoryCompared { partition, question, outdated };
@@ -296,7 +296,7 @@ async fn compaction_history_is_checked_with_each_new_leader_before_copying() {
     let refused = PartitionData { error_code, current_leader, ..PartitionData::default() };
     fetcher.respond(2, refused);
     fetcher.event(FetchEvent::EpochSeen { epoch: LeaderEpoch(3) }).await;
-    // The answer of the earlier leader comes late.
+    // The earlier leader's response arrives late.
     fetcher.compared(1, false);
     fetcher.compared(2, true);
     fetcher.event(FetchEvent::Outdated).await;

@@ -54,7 +54,7 @@ impl OffsetChanges {
     }
 
     /// Members kept a group at `here`, above the source's `offset`, which is yet to be noted.
-    /// After a start, or a reset at the source, the rewind stays due unless they go on consuming:
+    /// After a start, or a reset at the source, the rewind stays due unless they keep consuming:
     /// their sessions may simply not have expired yet.
     pub(super) fn defer(&mut self, id: TopicIdPartition, group: &str, offset: i64, here: i64) {
         if let Some(known) = self.partitions.get_mut(&id)

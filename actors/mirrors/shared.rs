@@ -23,13 +23,13 @@ pub struct MirrorShared {
     pub offsets: SourceOffsets,
     /// The memory budget of its fetchers on this node.
     pub bytes: SharedBudget,
-    /// Until when the source's quota delayed the last fetch that it delayed.
+    /// When the source's most recent throttle time ends.
     pub quota_until: SharedMoment,
     pub(super) clock: Clock,
     /// All topics of the source as last listed; only the mirror's coordinator has them.
     pub(super) inventory: ArcSwapOption<TopicListing>,
     unreachable_since: Mutex<Option<TimestampMs>>,
-    /// How the periodic sync goes; only the mirror's coordinator runs it.
+    /// The status of the periodic sync; only the mirror's coordinator runs it.
     pub syncs: SyncStatus,
     /// One copy of the groups' offsets at a time: an older one must not overwrite a newer one.
     pub(super) offset_copies: Semaphore,

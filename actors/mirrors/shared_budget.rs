@@ -13,7 +13,7 @@ pub const MIRROR_BYTES_MAX: usize = 128 << 20;
 /// Fetchers pipeline: at most this many responses each are in memory.
 const ANSWERS_PER_FETCHER: usize = 2;
 
-/// Minimum size that a request asks for, in bytes; a source sends a first batch whole anyway.
+/// Minimum size limit of a request, in bytes; a source sends the first batch whole anyway.
 const SHARE_MIN: usize = 64 << 10;
 
 /// A byte budget that fetchers share.

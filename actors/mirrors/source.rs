@@ -1,5 +1,5 @@
-//! Requests to a mirror's source, each run by a task of the mirror or of a fetcher. Owns which API
-//! answers which question; keeps no state.
+//! Requests to a mirror's source, each run by a task of the mirror or of a fetcher. Chooses the
+//! API for each query; keeps no state.
 
 pub mod common_epoch;
 pub mod loops;
@@ -53,7 +53,7 @@ const SAMPLE_BYTES: i32 = 16 * 1024;
 /// How long a broker may take to learn about a new topic.
 const NEW_TOPIC_PAUSE: Duration = Duration::from_millis(500);
 
-/// How many brokers are asked about a missing topic, and the deadline for each.
+/// How many brokers are queried about a missing topic, and the deadline for each.
 const OPINIONS_MAX: usize = 4;
 const OPINION_DEADLINE: Duration = Duration::from_secs(2);
 
@@ -93,8 +93,8 @@ impl From<protocol::Error> for Failure {
     }
 }
 
-/// Says that a broker cannot be reached at the address that the source advertises. The source
-/// itself answers at another one.
+/// Reports that a broker cannot be reached at the address that the source advertises. The source
+/// itself responds at another one.
 pub fn unreachable_leader(why: &str) -> String {
     format!("{}; the source advertises this address", why.trim_end_matches('.'))
 }
@@ -178,7 +178,7 @@ pub async fn survey(
     Ok(survey.with_mirrors(mirrors))
 }
 
-/// Surveys topics that an operator named, or all. Asks again about missing ones before it reports
+/// Surveys topics that an operator named, or all. Checks missing ones again before it reports
 /// them: they may be so new that some brokers do not know them yet.
 ///
 /// # Errors
@@ -200,8 +200,8 @@ pub async fn survey_for_start(
     Ok(found)
 }
 
-/// Asks brokers one by one about topics that seem to be missing, until two agree or one has them.
-/// Brokers that do not respond do not count.
+/// Queries brokers one by one about topics that seem to be missing, until two agree or one has
+/// them. Brokers that do not respond do not count.
 async fn confirm_missing(client: &Client, survey: &mut Survey, deadline: Duration) {
     let brokers: Vec<i32> = client.view().brokers.into_keys().take(OPINIONS_MAX).collect();
     for broker in brokers {
@@ -313,7 +313,7 @@ pub async fn sample(
     let response = FetchResponse::try_from(client.call(leader, request, deadline).await?)?;
     check_partition("Fetch", partition, response.error_code)?;
     if response.responses.is_empty() && response.throttle_time_ms > 0 {
-        // A client above its quota gets no records (KIP-219), and asks again.
+        // A client above its quota gets no records (KIP-219), and has to retry.
         return Err(Failure::Source(SourceError::NotLeader));
     }
     let answer = response

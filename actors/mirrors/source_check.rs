@@ -47,7 +47,7 @@ pub struct SourceChecker<'a> {
     pub shared: &'a MirrorShared,
     /// The client for its source.
     pub client: Client,
-    /// What has not been answered by then stays unknown.
+    /// Anything without a response by this deadline stays unknown.
     pub until: Instant,
     /// What a copy of offsets for this check has left out, in all topics of the mirror.
     pub uncopied: UncopiedOffsets,

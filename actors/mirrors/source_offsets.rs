@@ -1,7 +1,6 @@
 //! The source's offsets for a mirror's partitions, which DescribeMirrors shows: as fetches saw
-//! them, or as the source answered when it was asked. Also why a partition's leader there cannot
-//! be reached. Owns the last values and never contacts the source; `mirror::describe` computes the
-//! lag.
+//! them, or as a query returned them. Also why a partition's leader there cannot be reached. Owns
+//! the last values and never contacts the source; `mirror::describe` computes the lag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,18 +11,18 @@ use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
 
 use crate::clock::SharedMoment;
 
-/// How long after a stop the source may still be asked what the copy lacks. Later, its end would
-/// say nothing about the stop.
+/// How long after a stop the source's end offset may still be queried to compute the loss. Later,
+/// it would say nothing about the stop.
 const STOPPED_RECENTLY_MS: i64 = 30_000;
 
-/// How long a source is not asked again after it left a question unanswered.
+/// How long queries to a source are suspended after one got no response.
 const SILENCE_MS: i64 = 3_000;
 
 /// The last values of every partition that was fetched here. They survive a source outage.
 #[derive(Debug, Default)]
 pub struct SourceOffsets {
     seen: Mutex<BTreeMap<TopicIdPartition, PartitionOffsets>>,
-    /// When the source last left a question for ends without an answer.
+    /// When a query for end offsets last got no response.
     silent_at: SharedMoment,
     /// Since when the source is down; `NONE` if it is not.
     down_since: SharedMoment,
@@ -35,9 +34,9 @@ struct PartitionOffsets {
     /// The last response in the partition's fetch session: a response that leaves a partition out
     /// means that nothing changed.
     session: Option<SharedMoment>,
-    /// When it was stopped without a recent end of the source.
+    /// When it was stopped without a recent source end offset.
     stopped_at: Option<TimestampMs>,
-    /// Why the last request to its leader got no answer.
+    /// Why the last request to its leader got no response.
     obstacle: Option<Arc<str>>,
     /// When the source last reported or confirmed its end, apart from the current session.
     heard_at: Option<TimestampMs>,
@@ -73,7 +72,7 @@ impl SourceOffsets {
         }
     }
 
-    /// Records the source's answer to a question for a partition's high watermark.
+    /// Records a partition's high watermark at the source, as returned by a query.
     pub fn answer(
         &self,
         partition: TopicIdPartition,
@@ -92,19 +91,19 @@ impl SourceOffsets {
         self.down_since.set(since.unwrap_or(TimestampMs::NONE));
     }
 
-    /// The source left a question unanswered: no more are sent for a while.
+    /// Records that a query got no response: no more are sent for a while.
     pub fn note_silence(&self, now: TimestampMs) {
         self.silent_at.set(now);
     }
 
-    /// Whether the source may be asked now.
+    /// Whether the source may be queried now.
     pub fn may_ask(&self, now: TimestampMs) -> bool {
         let silent_at = self.silent_at.get();
         silent_at == TimestampMs::NONE || now.0 - silent_at.0 >= SILENCE_MS
     }
 
-    /// Whether the source has to be asked where a partition ends that is not being stopped: no
-    /// fetch has reported that for `age_max_ms`.
+    /// Whether the source end offset of a partition that is not being stopped needs a query: no
+    /// fetch has reported it for `age_max_ms`.
     pub fn is_outdated(
         &self,
         partition: TopicIdPartition,
@@ -118,7 +117,7 @@ impl SourceOffsets {
         })
     }
 
-    /// Whether the source has to be asked what a partition lacks that was stopped just now.
+    /// Whether the source end offset of a partition that was just stopped needs a query.
     pub fn is_missing(&self, partition: TopicIdPartition, now: TimestampMs) -> bool {
         let stopped_at = self.seen.lock().get(&partition).and_then(|seen| seen.stopped_at);
         stopped_at.is_some_and(|at| now.0 - at.0 < STOPPED_RECENTLY_MS)
@@ -146,8 +145,8 @@ impl SourceOffsets {
         }
     }
 
-    /// The partition is stopped or paused though no fetch has reported its end lately. What is
-    /// known of it no longer counts, unless the source has been down since then.
+    /// The partition is stopped or paused though no fetch has reported its end lately. Its last
+    /// known offsets are discarded, unless the source has been down since then.
     pub fn outdate(&self, partition: TopicIdPartition, now: TimestampMs) {
         let mut all = self.seen.lock();
         let seen = all.entry(partition).or_default();

@@ -12,7 +12,7 @@ use crate::test_nodes::PATIENCE;
 
 const TOPIC_NAME: &str = "new";
 
-/// A source that knows the topic once it was asked about it `unknown` times.
+/// A source that knows the topic once it has been queried for it `unknown` times.
 async fn source(unknown: usize) -> Client {
     let asked = Arc::new(AtomicUsize::new(0));
     let code = move || {
@@ -42,7 +42,7 @@ async fn source(unknown: usize) -> Client {
 #[tokio::test]
 async fn topic_counts_as_missing_only_after_a_delayed_recheck() {
     let topic = TopicName::from(TOPIC_NAME);
-    // Each survey asks about a missing topic twice: any broker, then each one.
+    // Each survey requests a missing topic twice: from any broker, then from each one.
     for (unknown, is_missing) in [(2, false), (4, true)] {
         let client = source(unknown).await;
         let found = survey_for_start(client, Some(vec![topic.clone()]), PATIENCE).await.unwrap();

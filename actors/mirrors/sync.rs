@@ -1,6 +1,6 @@
 //! The periodic sync of a mirror: new topics and partitions, ACLs, topic settings, committed
 //! offsets and leader epochs. Owns the steps and their results. Runs only on the broker that
-//! coordinates the mirror, so that the source is asked once and not by every broker.
+//! coordinates the mirror, so that the source is queried once and not by every broker.
 //!
 //! The steps run one after another, and one that fails stops no other. Only topics that are active
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
@@ -65,7 +65,7 @@ pub async fn run(context: SyncContext) {
     };
     let (config, survey) = match survey_source(&context).await {
         Ok(found) => found,
-        // The survey that looks for leaders has logged why.
+        // The survey that finds the leaders has logged why.
         Err(error) => {
             settings::note_unread(&context, &error);
             Box::pin(acls::sync(&context, Err(&error))).await;
@@ -81,11 +81,11 @@ pub async fn run(context: SyncContext) {
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
 }
 
-/// The last sync of a drain: what a stop would leave outdated for ever. Returns the result for the
-/// offsets; errors of settings and ACLs appear in the stop's summary.
+/// The last sync of a drain: copies everything that would stay outdated after the stop. Returns
+/// the result for the offsets; errors of settings and ACLs appear in the stop's summary.
 ///
 /// # Errors
-/// The source does not answer, or as [`copy_offsets`].
+/// The source does not respond, or as [`copy_offsets`].
 pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, String> {
     let permit = context.shared.offset_copies.acquire().await;
     let (config, _survey) = survey_source(context).await?;

@@ -70,7 +70,8 @@ pub struct TopicStatus {
     pub offsets_copied_at: Option<TimestampMs>,
     /// The groups that the last copy left out because they have members here.
     pub groups_in_use: BTreeSet<String>,
-    /// The groups that the last copy left ahead of the source's, since they have read on here.
+    /// The groups that the last copy left ahead of the source's, since they have consumed further
+    /// here.
     pub groups_ahead: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
     pub uncopied_settings: Option<Result<ExplicitSettings, String>>,

@@ -72,8 +72,8 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
     problems
 }
 
-/// Ordinary topics here that have the name of one that the mirror should copy: somebody has
-/// created them, perhaps a client that was too early. And those that another mirror has.
+/// Local topics whose names the mirror should copy: ordinary ones, perhaps created by a client
+/// that was too early, and those that belong to another mirror.
 fn taken(
     source: &TopicListing,
     image: &MetadataImage,

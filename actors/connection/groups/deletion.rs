@@ -1,5 +1,5 @@
 //! DeleteGroups (versions 0 to 3) and OffsetDelete (version 0). The group's coordinator decides
-//! what may go; what names a missing topic or partition is refused here.
+//! what may be deleted; missing topics and partitions are refused here.
 
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::join_all;

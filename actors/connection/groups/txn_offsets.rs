@@ -96,7 +96,7 @@ async fn verified_command(
         let unverified = Unverified::from([(topic, [partition].into())]);
         match transaction.verify(host, &unverified).await.of(topic, partition) {
             ErrorCode::None => {}
-            // It is not the group's coordinator that the client would have to look for.
+            // The client must not conclude that the group's coordinator has moved.
             ErrorCode::CoordinatorNotAvailable | ErrorCode::UnknownTopicOrPartition => {
                 return Err(ErrorCode::CoordinatorLoadInProgress);
             }

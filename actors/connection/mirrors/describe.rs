@@ -1,8 +1,8 @@
-//! DescribeMirrors: any broker answers for all partitions. It asks partition leaders for states
+//! DescribeMirrors: any broker describes all partitions. It queries partition leaders for states
 //! and offsets, the mirror coordinators for what no leader knows, and each mirror's own
 //! coordinator for problems of the whole mirror. A partition without a leader keeps its row.
 //! Brokers send each other the same request, with a field that limits the response to what the
-//! receiver knows itself. Clients that send none of our tags ask every broker, and get each
+//! receiver knows itself. Clients that send none of our tags query every broker, and get each
 //! partition from exactly one.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,10 +49,10 @@ const STATES_DEADLINE: Duration = Duration::from_secs(3);
 /// Rows by mirror, topic name and partition.
 pub type Rows = BTreeMap<(String, String, PartitionIndex), DescribedMirrorPartition>;
 
-/// What concerns whole mirrors, by mirror.
+/// Information about whole mirrors, by mirror name.
 type Overviews = BTreeMap<String, Overview>;
 
-/// What concerns a mirror as a whole.
+/// Information about a mirror as a whole.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Overview {
     problems: Vec<String>,
@@ -106,7 +106,7 @@ pub async fn describe(
     DescribeMirrorsResponse { mirrors, ..DescribeMirrorsResponse::default() }
 }
 
-/// What this node knows of whole mirrors. Those of which it knows nothing are left out.
+/// This node's overviews of mirrors. Mirrors that it knows nothing about are left out.
 fn overviews_here<'a>(
     broker: &Broker,
     image: &MetadataImage,
@@ -202,7 +202,7 @@ fn lag_of(
         MirroringState::Stopping | MirroringState::Stopped => match last_copied(role, report) {
             // Nothing is known to be a copy, so nothing is missing.
             Some(NEVER_COMPARED) => Lag { lag: 0, lag_ms: 0, ..unknown },
-            // Records written here since then are no progress.
+            // Records written here since the stop do not reduce the lag.
             Some(last) => Lag { destination_offset, ..mirror.lag(at, Offset(last.0 + 1)) },
             None => mirror.lag(at, log_end),
         },
@@ -242,7 +242,7 @@ fn with_obstacle(
     DescribedMirrorPartition { reason, ..row }
 }
 
-/// What limits the rate at which a partition is copied, if anything does on purpose.
+/// The configured limit on the rate at which a partition is copied, if any.
 fn throttle(host: &Host, mirror: &MirrorHandle, partition: &SourcePartition) -> Option<String> {
     let rate = host.settings().broker().mirror_throttled_rate;
     if rate < i64::MAX.unsigned_abs() && is_throttled(host, &mirror.shared().name, partition) {

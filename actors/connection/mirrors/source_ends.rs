@@ -1,6 +1,7 @@
-//! Before partitions are described: finds those led here whose end at the source no fetch reports,
-//! because they are paused, FAILED, throttled or were just stopped. Owns that choice; their mirror
-//! asks the source about them, so that the cost follows the questions and not idle partitions.
+//! Refreshes source end offsets before partitions are described. Selects the partitions led here
+//! whose end no fetch reports, because they are paused, FAILED, throttled or were just stopped.
+//! Their mirror queries the source on demand, so that idle partitions cost nothing between
+//! descriptions.
 
 use futures_util::future::join_all;
 use protocol::ids::{TimestampMs, TopicIdPartition};
@@ -11,14 +12,14 @@ use crate::mirrors::MirrorHandle;
 use crate::mirrors::mirror::UnfetchedPartition;
 use crate::partition::mirror::services::SourcePartition;
 
-/// Fetches report an idle partition's end each time their wait at the source is over. This is
-/// added to that wait, in milliseconds.
+/// Fetches report an idle partition's end offset each time their wait at the source expires. This
+/// margin is added to that wait, in milliseconds.
 const SLACK_MS: i64 = 1_000;
 
 /// The lag counts as unknown soon after this age, however long the fetches wait.
 const AGE_MAX_MS: i64 = 4_000;
 
-/// Updates what is known of the sources of these mirrors. Does not wait for one that is down.
+/// Refreshes the source end offsets of these mirrors. Does not wait for a source that is down.
 pub async fn refresh(broker: &Broker, image: &MetadataImage, mirrors: &[String]) {
     let questions = mirrors.iter().filter_map(|name| {
         let mirror = broker.mirrors.get(name.as_str())?;
@@ -30,7 +31,7 @@ pub async fn refresh(broker: &Broker, image: &MetadataImage, mirrors: &[String])
     join_all(questions).await;
 }
 
-/// The partitions of a topic to ask about.
+/// The partitions of a topic whose end offsets need to be queried.
 fn unfetched(
     broker: &Broker,
     mirror: &MirrorHandle,
@@ -60,7 +61,7 @@ fn is_unknown(
     now: TimestampMs,
 ) -> bool {
     let offsets = &mirror.shared().offsets;
-    // What a stopped topic lacks was settled by the stop.
+    // A stopped topic's lag was fixed at the stop.
     if topic.mirror.as_ref().is_none_or(|held| held.desired == MirrorDesired::Stopped) {
         return offsets.is_missing(id, now);
     }

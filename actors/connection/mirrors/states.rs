@@ -1,5 +1,5 @@
 //! Checks the actual states of a mirror's partitions before a command, as their coordinators know
-//! them. A state that cannot be read refuses nothing: the partitions' state machines decide.
+//! them. A state that cannot be read causes no refusal: the partitions' state machines decide.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -80,7 +80,7 @@ async fn begin(
 }
 
 /// Producers expect no errors of coordinators here. As in Kafka they get NOT_ENOUGH_REPLICAS,
-/// which all of them retry, and without asking for metadata first.
+/// which all of them retry, and without refreshing their metadata first.
 fn refusal(code: ErrorCode, protocol: TransactionProtocol) -> Error {
     let is_temporary = code == ErrorCode::CoordinatorNotAvailable
         || (code == ErrorCode::ConcurrentTransactions

@@ -136,7 +136,8 @@ fn joining(
 }
 
 /// The code for a partition that a mirror writes. Its leader may already know that it is STOPPED,
-/// as does a leader that asks on behalf of a write. Then the producer must retry, not fail.
+/// as does a leader that sends this request on behalf of a write. Then the producer must retry,
+/// not fail.
 fn read_only(context: &RequestContext, desired: MirrorDesired) -> ErrorCode {
     match desired == MirrorDesired::Stopped || context.version >= BROKERS_FROM {
         true => ErrorCode::ConcurrentTransactions,

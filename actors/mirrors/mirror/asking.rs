@@ -1,4 +1,4 @@
-//! Surveys of the source, each shared by all questions that arrived before it. Owns when one
+//! Surveys of the source, each shared by all queries that arrived before it. Decides when one
 //! begins and who gets its result; `upkeep.rs` and `fetching.rs` act on it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,13 +23,13 @@ use crate::runtimes::AbortOnDrop;
 /// Deadline for one survey.
 const SURVEY_DEADLINE: Duration = Duration::from_secs(10);
 
-/// Minimum interval between surveys, so that concurrent questions share one.
+/// Minimum interval between surveys, so that concurrent queries share one.
 const SURVEY_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long a topic must be missing before it counts as deleted.
 const MISSING_PAUSE: Duration = Duration::from_secs(1);
 
-/// The same if only one broker of the source can be asked, or none knows any of the topics: they
+/// The same if only one broker of the source can be queried, or none knows any of the topics: they
 /// may have restarted and be outdated.
 const MISSING_UNCONFIRMED: Duration = Duration::from_secs(30);
 
@@ -37,11 +37,10 @@ const MISSING_UNCONFIRMED: Duration = Duration::from_secs(30);
 /// at a few seconds.
 const WATCHED_FAILURES: u32 = 2;
 
-/// How long the answer to a question about epochs may take: thousands of partitions may ask at
-/// once.
+/// Deadline for an epoch query: thousands of partitions may send one at once.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(15);
 
-/// A question for the next survey.
+/// A query that waits for the next survey.
 #[derive(Debug)]
 pub(super) enum Question {
     Facts { partition: SourcePartition, reply: Reply<SourceFacts> },
@@ -49,7 +48,7 @@ pub(super) enum Question {
     Probe { reply: Reply<()> },
 }
 
-/// A question for the newest epoch that a log here has in common with the source's.
+/// A query for the newest epoch that a log here has in common with the source's.
 #[derive(Debug)]
 pub struct EpochQuestion {
     /// Which partition.
@@ -68,7 +67,7 @@ pub(super) struct Surveys {
     /// The last successful survey.
     pub(super) latest: Option<Survey>,
     running: Option<Running>,
-    /// Questions for the next survey.
+    /// Queries that wait for the next survey.
     waiting: Vec<Question>,
     /// When the next survey begins, if scheduled.
     next_at: Option<Instant>,
@@ -136,7 +135,7 @@ impl Surveys {
         absence.is_confirmed = is_confirmed;
     }
 
-    /// Discards everything that may come from another cluster. Open questions wait for the next
+    /// Discards everything that may come from another cluster. Pending queries wait for the next
     /// survey.
     pub(super) fn forget(&mut self) {
         self.latest = None;
@@ -146,7 +145,7 @@ impl Surveys {
         self.abandon();
     }
 
-    /// Ends the running survey. Its questions wait for the next one.
+    /// Ends the running survey. Its queries wait for the next one.
     pub(super) fn abandon(&mut self) {
         // A survey that was scheduled behind it has no timer, and would block all later ones.
         self.next_at = None;
@@ -170,8 +169,8 @@ impl MirrorState {
         self.schedule_survey(at);
     }
 
-    /// An operator looks at a mirror whose source does not answer: tries again, and does not wait
-    /// for long afterwards.
+    /// An operator is watching a mirror whose source does not respond: retries, and keeps the
+    /// following backoff short.
     pub(super) fn on_probe_soon(&mut self) {
         let began = self.surveys.last_began;
         if self.surveys.running.is_none() && began.is_none_or(|at| at.elapsed() >= REFRESH_MIN) {
@@ -246,7 +245,7 @@ impl MirrorState {
         self.surveys.running = Some(Running { questions, began, _task: AbortOnDrop::new(task) });
     }
 
-    /// Active topics with a partition led here, and those being fetched or asked about.
+    /// Active topics with a partition led here, and those being fetched or queried.
     fn topics_to_survey(&self, questions: &[Question]) -> Vec<TopicName> {
         let (image, me) = (self.host.image(), self.host.node_id());
         let active = image.active_topics(&self.shared.name);
@@ -355,7 +354,7 @@ impl MirrorState {
         }
     }
 
-    /// A missing topic is looked for again before it counts as deleted. Until then the result is
+    /// A missing topic is checked again before it counts as deleted. Until then the result is
     /// `NotLeader`, which callers retry without failing.
     fn answer_fault(&mut self, fault: TopicFault, question: Question) {
         match fault {
@@ -385,7 +384,7 @@ impl MirrorState {
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
         self.spawn(async move {
-            // Whoever asked has given up by then, and asks again.
+            // By then the caller has timed out, and will retry.
             let asked = timeout(ANSWER_DEADLINE, source.common_prefix(&log, epoch)).await;
             let Ok(end) = asked else { return };
             let end = end.map_err(|failure| match failure {

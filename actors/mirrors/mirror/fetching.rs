@@ -185,7 +185,7 @@ impl MirrorState {
         });
     }
 
-    /// Whether fetches report in time where a partition ends at the source. Throttled ones do not.
+    /// Whether fetches report a partition's source end offset promptly. Throttled ones do not.
     fn reports_ends(&self, id: TopicIdPartition) -> bool {
         self.fetching.partitions.get(&id).is_some_and(|fetched| match fetched.placement {
             Placement::At(at, _) => !at.throttled,

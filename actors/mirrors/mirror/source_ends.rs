@@ -1,6 +1,5 @@
-//! Asks the source where partitions end that nobody fetches, or only rarely. Owns the questions:
-//! one for the leaders, and one for each broker that leads some of the partitions. The answers are
-//! kept with those of the fetches.
+//! Queries the source's end offsets for paused, failed or throttled partitions: one request to
+//! find the leaders, then one to each of them. The results are stored with those from fetches.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +20,7 @@ use crate::mirrors::source::survey::{Survey, metadata_request};
 use crate::mirrors::source::{self, Failure, check_cluster};
 use crate::partition::mirror::services::SourcePartition;
 
-/// Deadline for all answers: an operator waits for them.
+/// Deadline for all responses: an operator is waiting for them.
 const DEADLINE: Duration = Duration::from_millis(800);
 
 /// A partition whose end at the source no fetch reports.
@@ -45,7 +44,7 @@ impl MirrorState {
             if let Err(error) = refresh(&client, &host, &shared, partitions).await {
                 tracing::debug!(mirror = %shared.name, ?error, "some ends are not known");
                 shared.offsets.note_silence(host.clock.now());
-                // If the source is down, the next one who asks need not wait.
+                // If the source is down, the next caller need not wait.
                 if myself.cast(MirrorMsg::ProbeSoon).is_err() {
                     tracing::trace!("the mirror is gone");
                 }
@@ -55,7 +54,7 @@ impl MirrorState {
     }
 }
 
-/// Asks about all partitions and records the answers. Returns an error if one is missing.
+/// Queries all partitions and records their end offsets. Returns an error if one is missing.
 async fn refresh(
     client: &Client,
     host: &Host,

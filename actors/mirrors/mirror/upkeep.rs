@@ -1,5 +1,5 @@
 //! Reacts to changes of the source and of the mirror's settings: records the cluster id, connects
-//! to new addresses, and starts the periodic sync. It answers no questions.
+//! to new addresses, and starts the periodic sync. It serves no queries.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,7 +68,7 @@ impl MirrorState {
                 self.surveys.forget();
                 self.shared.set_refusal(None);
                 self.request_survey();
-                // What failed for good may work with the new settings.
+                // Partitions that failed permanently may work with the new settings.
                 tell_partitions(&self.host, &self.partitions, &self.shared.name, || {
                     MirrorInput::RetryNow
                 });
@@ -103,7 +103,7 @@ impl MirrorState {
         self.refresh();
     }
 
-    /// Notifies all partitions led here, fetched or not, that the source answers.
+    /// Notifies all partitions led here, fetched or not, that the source responds.
     pub(super) fn announce_reached(&self) {
         let (image, me) = (self.host.image(), self.host.node_id());
         for topic in image.mirror_topics(&self.shared.name) {
@@ -143,8 +143,8 @@ impl MirrorState {
         Ok(())
     }
 
-    /// Syncs soon, and again and again after longer pauses: the offsets of groups are copied as
-    /// far as the records are.
+    /// Syncs soon, and then at growing intervals: group offsets can only be copied as far as the
+    /// records have been.
     pub(super) fn on_topics_started(&mut self) {
         self.starts += 1;
         self.schedule_early_sync(EARLY_SYNC_PAUSE);

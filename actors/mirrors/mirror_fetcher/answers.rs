@@ -367,13 +367,13 @@ impl MirrorFetcherState {
         }
     }
 
-    /// The leader did not answer a question about a partition.
+    /// The leader did not respond to a query about a partition.
     pub(super) fn on_question_failed(&mut self, id: TopicIdPartition, failure: Failure) {
         match failure {
             Failure::Source(SourceError::NotLeader) => self.follow(id, None),
             Failure::Source(error) => self.end(id, SourceEvent::Failed(error)),
             Failure::Link(why) => {
-                // Perhaps nothing else is fetched from there, which would show it, too.
+                // There may be no other fetch from that broker to reveal the failure.
                 self.report_unreachable(&why, [id].into_iter());
                 self.report_link_failed(&why, self.host.clock.now());
                 self.hold_back(id);
@@ -385,8 +385,8 @@ impl MirrorFetcherState {
 /// What to do about a failed append.
 #[derive(Debug, PartialEq, Eq)]
 enum Remedy {
-    /// The partition is not MIRRORING, or its log is being cut: its state machine starts fetching
-    /// again when it is time.
+    /// The partition is not MIRRORING, or its log is being truncated: its state machine starts
+    /// fetching again when it is time.
     Wait,
     /// Fetch again from the log's end, after a pause.
     TryAgain,

@@ -64,8 +64,8 @@ fn is_new_start(history: &MirrorHistory) -> bool {
     history.fetched_at <= history.stopped_at
 }
 
-/// Since when a log that ends at `log_end` has missed the source's writes; `next` is the first
-/// batch that it lacks.
+/// Since when a log that ends at `log_end` has been missing the source's writes; `next` is the
+/// first batch that it lacks.
 ///
 /// Before a start the clusters may have been in touch the other way round, which no fetch here
 /// shows. But nothing is missing that is older than the batch right after the log end.

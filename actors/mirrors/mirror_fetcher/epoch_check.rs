@@ -27,8 +27,8 @@ pub(super) struct EpochCheck {
     pub(super) position: FetchPosition,
 }
 
-/// Asks where the last epoch of each position ends. It names the leader epoch, as the fetch does:
-/// if the leader changes in between, the fetch is refused.
+/// Requests the end offset of each position's last epoch. It names the leader epoch, as the fetch
+/// does: if the leader changes in between, the fetch is refused.
 pub(super) fn request(checks: &[EpochCheck]) -> OffsetForLeaderEpochRequest {
     let topics = checks.chunk_by(|one, next| one.id.topic_id == next.id.topic_id);
     let topics = topics.map(|checks| OffsetForLeaderTopic {

@@ -4,11 +4,11 @@
 //! A source that was restored from a backup can reuse leader epochs and offsets for other records,
 //! so the last records are compared. It may also have replaced records that compaction had read.
 //!
-//! Compaction removes the older record of a key because of a newer one. A copy that has not come
-//! as far as the newer one has neither, and needs the older one if another leader of the source
-//! has replaced the newer one. The first batches of that leader's epoch may be compacted away, and
-//! it may not have written any: so the batches do not show it, but the leader knows where the
-//! earlier epoch ended. Each new leader is asked once, before anything is fetched from it.
+//! Compaction removes the older record of a key because of a newer one. A copy that has not
+//! reached the newer one has neither, and needs the older one if another leader of the source has
+//! replaced the newer one. The first batches of that leader's epoch may be compacted away, and it
+//! may not have written any: so the batches do not show it, but the leader knows where the earlier
+//! epoch ended. Each new leader is queried once, before anything is fetched from it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,23 +22,23 @@ use super::{MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
 use crate::mirrors::source::common_epoch::SourceLog;
 use crate::mirrors::source::{self, Failure};
 
-/// Deadline for each question.
+/// Deadline for each query.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// How far the comparison with the source's current leader has come.
+/// The progress of the comparison with the source's current leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum HistoryCheck {
-    /// It is still to begin.
+    /// It has not begun.
     Due,
-    /// The question with this number is to be answered.
+    /// Waiting for the result of the query with this number.
     Running(u64),
     /// The source's log continues ours.
     Done,
 }
 
 impl MirrorFetcherState {
-    /// Whether a partition may be fetched from its log end on. If not, the source is asked first,
-    /// and the partition is positioned again afterwards.
+    /// Whether a partition may be fetched from its log end on. If not, the source is queried
+    /// first, and the partition is positioned again afterwards.
     pub(super) fn may_continue(&mut self, id: TopicIdPartition, view: &Arc<ReadView>) -> bool {
         let mut reaches = view.compaction_above(view.log_end());
         reaches.retain(CompactionReach::is_comparable);
@@ -104,7 +104,7 @@ impl MirrorFetcherState {
 }
 
 /// Whether a newer epoch has replaced records that compaction had read. Not if the source has lost
-/// everything: the copy must not begin anew then, and the next fetch finds out.
+/// everything: the copy must not start over then, and the next fetch detects it.
 async fn is_outdated(
     log: &SourceLog,
     reaches: &[CompactionReach],

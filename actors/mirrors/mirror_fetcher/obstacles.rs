@@ -1,4 +1,4 @@
-//! Says that a broker of the source cannot be reached, and why: in the log once when that begins
+//! Reports that a broker of the source is unreachable, and why: in the log when the outage begins
 //! and ends, and in the descriptions of the partitions that it leads. Decides no retry.
 
 use protocol::ids::TopicIdPartition;

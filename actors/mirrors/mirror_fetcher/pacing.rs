@@ -15,8 +15,8 @@ use crate::runtimes::AbortOnDrop;
 const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 impl MirrorFetcherState {
-    /// Counts a response, and records how long the source wants no request: until then it reads
-    /// nothing from this connection (KIP-219).
+    /// Counts a response, and records the source's throttle time: until then it reads nothing from
+    /// this connection (KIP-219).
     pub(super) fn count_response(&mut self, response: &FetchResponse) {
         if let Ok(pause @ 1..) = u64::try_from(response.throttle_time_ms) {
             let pause = Duration::from_millis(pause).min(QUOTA_PAUSE_MAX);
@@ -31,7 +31,7 @@ impl MirrorFetcherState {
         }
     }
 
-    /// How many bytes the next request may ask for. If it has to wait, it is sent later.
+    /// The size limit for the next request. If it has to wait, it is sent later.
     pub(super) fn allowance(&mut self) -> Option<usize> {
         let left = self.quota_until.saturating_duration_since(Instant::now());
         if !left.is_zero() {

@@ -25,8 +25,8 @@ pub(super) struct Fetch {
     pub(super) lane: u16,
     pub(super) client_id: String,
     pub(super) request: FetchRequest,
-    /// Partitions with a new position. A source before version 12 must be asked whether its log
-    /// continues from there; later ones check that with each fetch.
+    /// Partitions with a new position. With a source before version 12, a separate request checks
+    /// that its log continues from there; later ones check that with each fetch.
     pub(super) unchecked: Vec<EpochCheck>,
     pub(super) deadline: Duration,
 }

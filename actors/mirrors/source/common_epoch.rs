@@ -1,6 +1,6 @@
-//! Finds the newest leader epoch that a log here has in common with the source's. The number alone
-//! does not say: two clusters can have written different records in epochs of the same number. So
-//! the last records that both logs have in it are compared, too. Cuts nothing.
+//! Finds the newest leader epoch that a log here has in common with the source's. The epoch number
+//! alone is not enough: two clusters can have written different records in epochs of the same
+//! number. So the last records that both logs have in it are compared, too. Truncates nothing.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -78,8 +78,8 @@ impl SourceLog {
         source::epoch_end(client, partition, self.leader, epoch, self.deadline).await
     }
 
-    /// Whether the last record that both logs have at `offsets` is another one at the source.
-    /// `None` if the source has deleted them.
+    /// Whether the last record that both logs have at `offsets` differs at the source. `None` if
+    /// the source has deleted them.
     async fn differs(
         &self,
         log: &Arc<ReadView>,

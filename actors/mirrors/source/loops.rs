@@ -1,6 +1,6 @@
 //! Detects mirror loops: topics that the source copies from here, directly or through other
-//! clusters. Asks the source for its mirrors, then their sources, as far as they can be reached
-//! without credentials. Changes nothing.
+//! clusters. Lists the source's mirrors, then those of their sources, as far as they can be
+//! reached without credentials. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(3);
 /// Maximum number of clusters to query: a chain is rarely longer than three.
 const CLUSTERS_MAX: usize = 8;
 
-/// A cluster on the way that a topic takes, and its mirrors from there to here.
+/// A cluster on a topic's path, and the mirrors that lead from there to here.
 struct Hop {
     client: Client,
     /// The steps that follow this cluster, the nearest first.
@@ -85,7 +85,7 @@ fn plain_config(bootstrap: &str) -> Option<MirrorConfig> {
 }
 
 /// The cluster's mirrors that copy one of the topics; `None` if it has no mirrors or does not
-/// answer.
+/// respond.
 async fn active_mirrors(
     client: &Client,
     topics: &BTreeSet<String>,

@@ -37,7 +37,7 @@ enum SourceTopic {
         leaders: BTreeMap<PartitionIndex, SourceLeader>,
     },
     Missing {
-        /// How many brokers confirmed that when asked individually.
+        /// How many brokers confirmed that when queried individually.
         brokers: usize,
     },
     Refused(SourceError),
@@ -131,8 +131,8 @@ impl Survey {
         Survey { cluster_id: metadata.cluster_id, topics, has_any, mirrors: None }
     }
 
-    /// Refuses topics that were asked about and not answered: only a faulty source does that, and
-    /// asking again at once would not help.
+    /// Refuses topics that were requested but are missing from the response: only a faulty source
+    /// omits them, and an immediate retry would not help.
     pub fn refuse_left_out(&mut self, asked: &[TopicName]) {
         for name in asked {
             self.topics.entry(name.clone()).or_insert_with(|| {

@@ -1,7 +1,7 @@
 //! Reads the offsets that groups committed at the source. Owns which groups and topics count;
 //! `offsets.rs` commits them here.
 //!
-//! Each broker lists the groups it coordinates, so it is asked for their offsets too.
+//! Each broker lists the groups it coordinates, so their offsets are fetched from it too.
 
 use std::collections::BTreeMap;
 

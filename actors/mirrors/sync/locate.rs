@@ -1,4 +1,4 @@
-//! Asks the leaders of mirrored partitions where their logs have the source's offsets. Owns which
+//! Has the leaders of mirrored partitions locate the source's offsets in their logs. Decides which
 //! topics consist only of copies, so that the source's partitions and settings may be applied to
 //! them.
 
@@ -16,14 +16,14 @@ use raft::{MetadataImage, TopicImage};
 use super::{CALL_DEADLINE, SyncContext, expect};
 use crate::leader_client;
 
-/// What the partitions' leaders answered.
+/// The responses of the partitions' leaders.
 #[derive(Default)]
 pub(super) struct Located {
     /// Where their logs have the source's offsets.
     pub(super) offsets: BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
     /// The partitions that are copies of the source's.
     copies: BTreeSet<TopicIdPartition>,
-    /// Why nodes did not answer.
+    /// Why nodes did not respond.
     pub(super) errors: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
     partitions.map(|index| TopicIdPartition { topic_id: topic.id, partition: *index }).collect()
 }
 
-/// Asks the partitions' leaders where their logs have the offsets.
+/// Has the partitions' leaders locate the offsets in their logs.
 pub(super) async fn locate_offsets(
     context: &SyncContext,
     wanted: BTreeMap<TopicIdPartition, Vec<i64>>,

@@ -1,6 +1,6 @@
-//! Commits the offsets of the source's groups here. Owns what they become: an offset moves into
-//! the log as far as it is copied, and gets the epoch of the record before it. It goes back only
-//! when `offset_changes.rs` allows that. A group with members here is left alone.
+//! Commits the offsets of the source's groups here. An offset is clamped to the part of the log
+//! that has been copied, and gets the epoch of the record before it. It is rewound only when
+//! `offset_changes.rs` allows that. A group with members here is left alone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +24,7 @@ use super::{CALL_DEADLINE, SyncContext, expect};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::leader_client;
 
-/// How long a coordinator may load its state, and how often it is asked.
+/// How long a coordinator may take to load its state, and how often it is polled.
 const LOADING_PATIENCE: Duration = Duration::from_secs(5);
 const LOADING_PAUSE: Duration = Duration::from_millis(100);
 
@@ -182,11 +182,11 @@ fn coordinator(image: &MetadataImage, group: &str) -> Option<NodeId> {
 #[derive(Default)]
 struct Refused {
     errors: Vec<String>,
-    /// Whether a coordinator is about to answer: the first group creates its topic.
+    /// Whether a coordinator will be available soon: the first group creates its topic.
     is_loading: bool,
 }
 
-/// What the groups have committed here. A group whose coordinator does not answer is left out.
+/// What the groups have committed here. A group whose coordinator does not respond is left out.
 async fn known_offsets(
     context: &SyncContext,
     groups: &GroupOffsets,
@@ -244,7 +244,7 @@ fn commit_request(
     let mut topics: BTreeMap<TopicId, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
     for (id, found) in offsets {
         let Some(here) = located.get(&(*id, found.offset)) else { continue };
-        // A copy that lags is no reason to go back.
+        // A lagging copy is no reason to rewind.
         if known.get(id).is_some_and(|known| (here.offset..=found.offset).contains(known)) {
             continue;
         }

@@ -80,8 +80,9 @@ pub(super) async fn sync(
     join_errors(errors)
 }
 
-/// What turns our settings of a topic into the source's. Leaves out what this cluster refuses: it
-/// was reported when the topic was started, and must not keep the others from being copied.
+/// The changes that make a topic's settings equal the source's. Leaves out what this cluster
+/// refuses: it was reported when the topic was started, and must not keep the others from being
+/// copied.
 fn changes(
     ours: &ExplicitSettings,
     theirs: &ExplicitSettings,

@@ -1,5 +1,6 @@
 //! Carries out the effects of the mirror state machine. Those that involve other parts run as
-//! tasks and come back as an answer; what the partition itself knows is answered at once.
+//! tasks and return their result later; those that the partition can resolve itself return it at
+//! once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +94,7 @@ impl MirrorRunner {
         );
     }
 
-    /// Cuts the log, and counts the records that this removes.
+    /// Truncates the log, and counts the records that this removes.
     pub(super) fn cut(&self, change: LogChange) {
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
         let mirror = self.mirror.clone();
@@ -155,7 +156,7 @@ impl MirrorRunner {
         self.answer()(MirrorEvent::StepFailed { reason: reason.to_string() });
     }
 
-    /// The function that a task calls with the answer to an effect.
+    /// The function that a task calls with the result of an effect.
     pub(super) fn answer<E: Into<MirrorEvent>>(&self) -> impl Fn(E) + Send + 'static + use<E> {
         let partition = self.partition.clone();
         let generation = self.generation;
@@ -165,7 +166,7 @@ impl MirrorRunner {
         }
     }
 
-    /// Like [`MirrorRunner::answer`], for an answer that holds only once the whole log is
+    /// Like [`MirrorRunner::answer`], for a result that holds only once the whole log is
     /// committed.
     pub(super) fn answer_once_committed(&self) -> impl Fn(MirrorEvent) + Send + 'static + use<> {
         let partition = self.partition.clone();

@@ -1,4 +1,4 @@
-//! What a mirror partition's rules ask of its own log. Only reads; a view stays readable while the
+//! Queries on a mirror partition's own log. Only reads; a view stays readable while the
 //! partition's actor works.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +95,7 @@ pub fn epoch_end(view: &ReadView, limit: LeaderEpoch) -> Option<EpochEnd> {
     } else {
         view.end_offset_for_epoch(limit)?
     };
-    // Below all epochs of a log, Kafka's answer is where the first one begins.
+    // Below all epochs of a log, Kafka returns where the first one begins.
     if epoch == limit && view.epoch_start(limit).is_none() {
         return None;
     }
@@ -254,7 +254,7 @@ mod tests {
         records.add(&header(0, 99, 0), Offset(0));
         assert_eq!(records, LocalRecords::default());
         records.add(&header(100, 99, 2), Offset(0));
-        // The cut is inside the batch.
+        // The truncation point is inside the batch.
         records.add(&header(200, 9, 10), Offset(207));
         assert_eq!(records.count, 5);
     }

@@ -1,5 +1,5 @@
-//! What a start would cut here, found out by the partition's own state machine: it runs through
-//! PREPARING up to the first change, which is not carried out.
+//! Previews what a start would truncate here, using the partition's own state machine: it runs
+//! through PREPARING up to the first change, which is not carried out.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use super::own_log::{self, LocalRecords};
 use super::services::{MirrorServices, SourcePartition};
 use crate::host::Host;
 
-/// What a start would cut from one partition.
+/// What a start would truncate from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cut {
-    /// The first offset that would go.
+    /// The first offset that would be removed.
     pub from: Offset,
     /// The clients' records among them.
     pub records: LocalRecords,
@@ -37,7 +37,7 @@ pub struct PreviewedPartition {
     pub view: Arc<ReadView>,
 }
 
-/// Why it is not known what a start would cut.
+/// Why it is not known what a start would truncate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Obstacle {
     /// For the operator.
@@ -52,7 +52,7 @@ impl From<String> for Obstacle {
     }
 }
 
-/// What a start would cut; `None` if nothing. The records are counted until `until`.
+/// What a start would truncate; `None` if nothing. The records are counted until `until`.
 ///
 /// # Errors
 /// What keeps the start from comparing the logs.
@@ -98,12 +98,12 @@ pub async fn preview(
     }
 }
 
-/// What the machine wants to know next, or the end of the preview.
+/// The state machine's next query, or the end of the preview.
 enum Question {
     Log,
     Source,
     CompareLogs(LeaderEpoch),
-    /// It would wait and ask the source again.
+    /// It would wait and query the source again.
     Retry,
     Cut(Offset),
     Nothing,
@@ -123,7 +123,7 @@ fn first_question(effects: &[MirrorEffect]) -> Result<Question, Obstacle> {
                 let reason = row.reason.clone().unwrap_or_else(|| row.state.to_string());
                 return Err(Obstacle { reason, is_final: row.attempt < 0 });
             }
-            // Nothing is left to cut: at most a log without records begins again.
+            // Nothing is left to truncate: at most a log without records is reset.
             MirrorEffect::AwaitFollowers { .. } | MirrorEffect::Truncate { .. } => {
                 Question::Nothing
             }

@@ -1,5 +1,5 @@
-//! Effects that involve other parts. Each is a task with at most one answer; [`super::services`]
-//! decides who answers, and how long that may take.
+//! Effects that involve other parts. Each is a task with at most one result; [`super::services`]
+//! decides who handles it, and how long that may take.
 
 use std::sync::Arc;
 

@@ -99,7 +99,7 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         discarded: RangeInclusive<LeaderEpoch>,
     ) -> BoxFuture<'static, Result<(), Error>>;
 
-    /// Whether the source answers at all.
+    /// Whether the source responds at all.
     fn probe_source(&self, mirror: &MirrorName) -> BoxFuture<'static, Result<(), SourceError>>;
 
     /// Assigns the partition to the mirror's fetchers, as soon as the mirror runs.

@@ -56,7 +56,7 @@ impl MirrorRunner {
         crash_point_of("mirror-stop-find-reset", &self.shared.topic);
         let view = Arc::clone(&self.lease.view);
         let (answer, done) = (self.answer(), self.answer_once_committed());
-        // Only a stop that is taken up again has anything to read.
+        // Only a resumed stop has anything to read.
         if from >= view.log_end() {
             return done(StopEvent::ResetSearched { epoch: LeaderEpoch::NONE }.into());
         }

@@ -1,5 +1,5 @@
-//! What a start would cut: each partition's leader compares its log with the source's, and nothing
-//! changes. Owns who is asked and how the answers add up.
+//! Previews what a start would truncate: each partition's leader compares its log with the
+//! source's, and nothing changes. Sends the requests to the leaders and merges their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,10 +22,10 @@ use crate::partition::mirror::own_log;
 use crate::partition::mirror::preview::{Cut, Obstacle, PreviewedPartition, preview};
 use crate::partition::mirror::services::SourcePartition;
 
-/// Deadline for a leader, which asks the source and counts the records that would be cut.
+/// Deadline for a leader, which queries the source and counts the records to be truncated.
 const LEADER_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Adds to each successful result what a start would cut of its topic.
+/// Adds to each successful result what a start would truncate from its topic.
 pub(super) async fn add(
     context: &RequestContext,
     mirror: &str,
@@ -80,7 +80,7 @@ async fn ask(
     Some(PreviewMirrorStartResponse::try_from(answer.await.ok()?).ok()?.topics)
 }
 
-/// Adds one partition's preview. An obstacle that stays outweighs one that passes.
+/// Adds one partition's preview. A permanent obstacle takes precedence over a temporary one.
 fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
     let passing = ErrorCode::LeaderNotAvailable.code();
     if result.error_code != 0 && (result.error_code != passing || part.error_code == 0) {
@@ -101,14 +101,14 @@ fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
     (result.first_timestamp, result.last_timestamp) = (first.unwrap_or(-1), last.unwrap_or(-1));
 }
 
-/// Says that a topic cannot be compared now. The code tells that from a topic that never can.
+/// Reports that a topic cannot be compared now. The code distinguishes it from one that never can.
 fn refuse(result: &mut MirrorTopicResult, why: &str) {
     result.error_code = ErrorCode::LeaderNotAvailable.code();
     result.error_message = Some(format!("It is not known what a start would cut: {why}."));
     result.records_to_cut = -1;
 }
 
-/// Handles a PreviewMirrorStart request: what a start would cut of the partitions led here.
+/// Handles a PreviewMirrorStart request: what a start would truncate from the partitions led here.
 pub async fn here(
     context: &RequestContext,
     request: &PreviewMirrorStartRequest,
@@ -175,7 +175,8 @@ async fn of_partition(
 ) -> (PartitionIndex, Result<Option<Cut>, Obstacle>) {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let partition = &topic.partitions[&index];
-    // A start changes nothing of a copy, and compares an active topic only if that is not done.
+    // A start does not change a log that is already a copy, and compares an active topic only if
+    // that has not happened yet.
     if topic.is_active_in(mirror)
         && (topic.mirror.as_ref().is_some_and(|held| !held.keeps_local_records)
             || describe::is_copy(broker, id).await)

@@ -1,5 +1,5 @@
-//! The settings that the topics of a start have at the source: new topics are created with them,
-//! and the operator is warned where the values in force will differ all the same. Changes none.
+//! Reads the source's settings for the topics of a start: new topics are created with them, and
+//! the operator is warned where the effective values will still differ. Changes no setting.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl StartSettings {
     /// Reads the settings of the topics that the mirror does not copy yet.
     ///
     /// # Errors
-    /// There are new topics, and the source does not answer.
+    /// There are new topics, and the source does not respond.
     pub(super) async fn read(
         context: &RequestContext,
         request: &StartMirrorTopicsRequest,
