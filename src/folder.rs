@@ -1,5 +1,5 @@
-//! The data folder of a cluster: the user's own, which is kept, or a temporary one, which is
-//! always removed. Refuses a folder that does not fit the requested nodes; never changes their
+//! The data directory of a cluster: the user's own, which is kept, or a temporary one, which is
+//! always removed. Refuses a directory that does not fit the requested nodes; never changes their
 //! files.
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use storage::disk::Disk;
 
 use crate::temporary::{self, TemporaryDir};
 
-/// Where the data is. Dropping a temporary folder removes it.
+/// Where the data is. Dropping a temporary directory removes it.
 #[derive(Debug)]
 pub enum Folder {
     /// Named by the user.
@@ -21,11 +21,11 @@ pub enum Folder {
 }
 
 impl Folder {
-    /// Opens the folder `named`, creating it if needed, or a temporary one for `command`. In the
-    /// background, removes the temporary folders of killed runs.
+    /// Opens the directory `named`, creating it if needed, or a temporary one for `command`. In
+    /// the background, removes the temporary directories of killed runs.
     ///
     /// # Errors
-    /// One sentence, when the folder cannot be created.
+    /// One sentence, when the directory cannot be created.
     pub fn open(named: Option<&Path>, command: &str) -> Result<Folder> {
         let parent = std::env::temp_dir();
         let folder = match named {
@@ -55,7 +55,7 @@ impl Folder {
         }
     }
 
-    /// The folder to remove when the process exits without dropping this.
+    /// The directory to remove when the process exits without dropping this.
     pub fn temporary(&self) -> Option<PathBuf> {
         match self {
             Folder::Kept(_) => None,
@@ -64,17 +64,17 @@ impl Folder {
     }
 
     /// The number of nodes that an earlier run had, counting from id `first`; `None` in a new
-    /// folder.
+    /// directory.
     ///
     /// # Errors
-    /// The folder cannot be read.
+    /// The directory cannot be read.
     pub fn nodes(&self, first: usize) -> Result<Option<usize>> {
         let last = node_ids(self.path())?.pop_last();
         Ok(last.and_then(|last| last.checked_sub(first)?.checked_add(1)))
     }
 
-    /// Refuses a folder made by a different set of nodes, because the cluster would wait forever
-    /// for the missing voters, and one that has lost a node's data. Node ids count up from
+    /// Refuses a directory made by a different set of nodes, because the cluster would wait
+    /// forever for the missing voters, and one that has lost a node's data. Node ids count up from
     /// `first`.
     ///
     /// # Errors
@@ -144,7 +144,7 @@ fn has_logs(node: &Path) -> bool {
     storage::log_dir::holds_logs(&Disk::os(), &node.join("data")).unwrap_or(false)
 }
 
-/// The ids of the nodes that have a folder in `path`.
+/// The ids of the nodes that have a directory in `path`.
 fn node_ids(path: &Path) -> Result<BTreeSet<usize>> {
     let context = || format!("cannot read folder {}", path.display());
     let mut ids = BTreeSet::new();
@@ -161,12 +161,12 @@ fn node_ids(path: &Path) -> Result<BTreeSet<usize>> {
     Ok(ids)
 }
 
-/// Attempts to remove a folder that writers still create files in, and the pause between them.
+/// Attempts to remove a directory that writers still create files in, and the pause between them.
 const REMOVALS_MAX: usize = 20;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(5);
 
-/// Removes a temporary folder just before the process exits. Nodes may still be creating files in
-/// it, hence more than one attempt.
+/// Removes a temporary directory just before the process exits. Nodes may still be creating files
+/// in it, hence more than one attempt.
 pub fn remove_at_once(path: &Path) {
     for _ in 0..REMOVALS_MAX {
         if std::fs::remove_dir_all(path).is_ok() || !path.exists() {

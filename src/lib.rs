@@ -29,8 +29,8 @@
 //! # In async tests
 //!
 //! A cluster runs on threads of its own. Its methods block the calling thread, and work the same
-//! in `#[test]` and `#[tokio::test]`. On a single-threaded runtime your other tasks stand still
-//! during a call: where they must go on, use [`Cluster::execute_async`] and
+//! in `#[test]` and `#[tokio::test]`. On a single-threaded runtime your other tasks are blocked
+//! during a call: where they must keep running, use [`Cluster::execute_async`] and
 //! [`Cluster::await_rule_async`].
 //!
 //! ```

@@ -76,7 +76,7 @@ fn has_prefix(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(PREFIX))
 }
 
-/// The lock file goes last, so that the next start continues an interrupted removal.
+/// The lock file is removed last, so that the next start continues an interrupted removal.
 fn remove(path: &Path) -> io::Result<()> {
     for entry in fs::read_dir(path)? {
         let entry = entry?;

@@ -150,7 +150,7 @@ fn malformed(partition: &TopicPartition, error: impl std::fmt::Display) -> Error
     Error::Malformed(format!("{partition}: {error}"))
 }
 
-/// The batches in a response, without a last one that was cut at the size limit.
+/// The batches in a response, without a last one that was truncated at the size limit.
 pub fn whole_batches(records: Bytes) -> std::result::Result<Vec<RecordBatch>, batch::Error> {
     batch::split(records)
         .filter(|batch| !matches!(batch, Err(batch::Error::Torn { .. })))

@@ -72,7 +72,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     cluster::run_tool("Error: ", execute(arguments))
 }
 
-/// The request that a broker answers with its versions.
+/// The request to which a broker responds with its versions.
 pub fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: SOFTWARE_NAME.to_owned(),

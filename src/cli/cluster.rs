@@ -136,7 +136,7 @@ pub fn secured_client(bootstrap: &[String], settings: &ClientSettings) -> Client
         .client(settings)
 }
 
-/// Sends a request that any node can answer.
+/// Sends a request that any node can serve.
 pub async fn call<T>(client: &Client, request: impl Into<Request>) -> Result<T>
 where
     T: TryFrom<Response, Error = protocol::Error>,
@@ -182,7 +182,7 @@ pub async fn connect(
     }
 }
 
-/// Says on standard error why a tool is waiting: after a second, and each reason once.
+/// Prints to standard error why a tool is waiting: after a second, and each reason once.
 #[derive(Debug, Default)]
 pub struct RetryNotice {
     failing_since: Option<Instant>,

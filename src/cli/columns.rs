@@ -1,10 +1,10 @@
-//! Lays out text in columns as wide as their content. On a narrow terminal, long names are cut.
-//! Knows nothing about what it shows.
+//! Lays out text in columns as wide as their content. On a narrow terminal, long names are
+//! shortened. Knows nothing about what it shows.
 
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Names are never cut below this width.
+/// Names are never shortened below this width.
 const NAME_WIDTH_MIN: usize = 8;
 
 tokio::task_local! {
@@ -28,7 +28,7 @@ pub fn terminal_width() -> Option<usize> {
 }
 
 /// Escapes control characters except line breaks: names and messages from another cluster could
-/// otherwise steer the terminal.
+/// otherwise send commands to the terminal.
 pub fn printable(text: &str) -> Cow<'_, str> {
     let steers = |character: char| character.is_control() && character != '\n';
     if !text.contains(steers) {

@@ -72,7 +72,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     let printed = dump(arguments, &mut output).and_then(|()| output.text.flush());
     match printed {
         Ok(()) if !output.has_faults => ExitCode::SUCCESS,
-        // The reader has seen enough.
+        // The reader has closed the pipe.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Ok(()) => ExitCode::FAILURE,
         Err(error) => {

@@ -1,4 +1,4 @@
-//! Handles Ctrl-C, SIGTERM and a closed terminal: the first signal asks for a clean shutdown, the
+//! Handles Ctrl-C, SIGTERM and a closed terminal: the first signal requests a clean shutdown, the
 //! second one exits immediately. Owns these signals for commands that run until they are stopped.
 
 use std::io;
@@ -38,7 +38,7 @@ impl Interrupt {
             signals.next().await;
             sender.send_replace(true);
             signals.next().await;
-            // Nodes still run while their folder is removed: their errors would only confuse.
+            // Nodes still run while their directory is removed: their errors would only confuse.
             logging::silence();
             before_exit();
             std::process::exit(EXIT_AT_ONCE);
@@ -79,7 +79,7 @@ impl Signals {
     }
 }
 
-/// Whether SIGHUP was ignored at startup, as under nohup. True if there is no way to tell.
+/// Whether SIGHUP was ignored at startup, as under nohup. True if that cannot be determined.
 fn hangups_are_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

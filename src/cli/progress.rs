@@ -1,4 +1,4 @@
-//! Shows how far a long step has come: a bar on a terminal, a line now and then elsewhere. Owns
+//! Shows the progress of a long step: a bar on a terminal, a line now and then elsewhere. Owns
 //! when to print; measures nothing.
 
 use std::io::IsTerminal;

@@ -76,7 +76,7 @@ pub enum WriteError {
 /// Why a partition was not read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The leader returned an error that does not pass.
+    /// The leader returned a non-retriable error.
     #[error("{at}: {code:?} ({}): {}", code.code(), code.message())]
     Code {
         /// Topic and partition.
@@ -84,7 +84,7 @@ pub enum ReadError {
         /// Kafka's code.
         code: ErrorCode,
     },
-    /// No leader answered in time, or its response makes no sense.
+    /// No leader responded in time, or its response makes no sense.
     #[error(transparent)]
     Other(#[from] anyhow::Error),
 }
@@ -102,7 +102,7 @@ impl Topic {
     /// Creates the topic with the cluster's default replication, and waits for its leaders.
     ///
     /// # Errors
-    /// The cluster refuses or does not answer.
+    /// The cluster refuses or does not respond.
     pub async fn create(client: &Client, name: &str, partitions: i32) -> Result<Topic> {
         let definition = create_topics_request::CreatableTopic {
             name: name.to_owned(),
@@ -116,7 +116,7 @@ impl Topic {
     /// Like [`Topic::create`], with the given replication and settings.
     ///
     /// # Errors
-    /// The cluster refuses or does not answer.
+    /// The cluster refuses or does not respond.
     pub async fn create_as(
         client: &Client,
         definition: create_topics_request::CreatableTopic,
@@ -161,7 +161,7 @@ impl Topic {
     /// Finds a topic as it is now, perhaps without some leaders.
     ///
     /// # Errors
-    /// The cluster does not answer, or has no such topic.
+    /// The cluster does not respond, or has no such topic.
     pub async fn open(client: &Client, name: &str) -> Result<Topic> {
         let Described { id, listed, leaders } = describe(client, name).await?;
         let leaders = watch::Sender::new(leaders);
@@ -272,7 +272,7 @@ impl Topic {
     /// All batches of a partition below `end`.
     ///
     /// # Errors
-    /// The leader refuses, does not answer, or has nothing there.
+    /// The leader refuses, does not respond, or has nothing there.
     pub async fn read(&self, partition: i32, end: i64) -> Result<Vec<RecordBatch>> {
         let mut reader = PartitionReader::new(self, partition, 0..end, Isolation::Uncommitted);
         let mut batches: Vec<RecordBatch> = Vec::new();
@@ -385,7 +385,7 @@ impl Topic {
 /// Deletes the topic if it exists.
 ///
 /// # Errors
-/// The cluster refuses or does not answer.
+/// The cluster refuses or does not respond.
 pub async fn delete(client: &Client, name: &str) -> Result<()> {
     let request = DeleteTopicsRequest {
         topics: vec![delete_topics_request::DeleteTopicState {

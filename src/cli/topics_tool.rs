@@ -311,7 +311,7 @@ fn names(topics: &[TopicDescription]) -> Vec<String> {
 }
 
 /// Waits briefly until every broker that responds shows a change. The next command of a script
-/// starts within milliseconds, and may ask any of them.
+/// starts within milliseconds, and may connect to any of them.
 async fn await_brokers(
     admin: &Admin,
     names: &[String],

@@ -130,7 +130,7 @@ pub async fn describe(
 ) -> Reply<GroupDetails> {
     let survey = Survey::begin(&console).await?;
     let unknown = || ErrorKind::NoMatch.because(format!("there is no group '{name}'"));
-    // Looking for a coordinator would create this topic.
+    // Looking up a coordinator would create this topic.
     survey.topic(raft::CONSUMER_OFFSETS).map_err(|_| unknown())?;
     let found = survey.ask("the group", Box::pin(read_group(&survey.admin, &name))).await;
     let found = found.ok_or_else(|| ErrorKind::Failed.because(survey.problems().join(" ")))?;

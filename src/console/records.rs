@@ -41,7 +41,7 @@ const SHOWN_BYTES_MAX: usize = 4_096;
 const HEADER_BYTES_MAX: usize = 256;
 const HEADERS_MAX: usize = 20;
 
-/// Limits the threads that decode batches. They go on after their request has timed out.
+/// Limits the threads that decode batches. They keep running after their request has timed out.
 static DECODERS: Semaphore = Semaphore::const_new(2);
 
 #[derive(Deserialize, IntoParams)]

@@ -1,5 +1,5 @@
-//! Counts what flows through the nodes of this process. It samples their logs and counters when it
-//! is asked, so it costs a write nothing.
+//! Counts what flows through the nodes of this process. It samples their logs and counters on
+//! demand, so it costs a write nothing.
 
 use std::collections::BTreeMap;
 

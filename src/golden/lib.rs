@@ -18,7 +18,7 @@ impl Golden {
         Golden { crate_folder }
     }
 
-    /// The folder that holds the files.
+    /// The directory that holds the files.
     #[must_use]
     pub fn folder(self) -> PathBuf {
         Path::new(self.crate_folder).join("testscripts")

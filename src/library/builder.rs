@@ -65,8 +65,8 @@ impl ClusterBuilder {
         self
     }
 
-    /// Keeps the data in this directory, for a later cluster to continue with. By default it goes
-    /// to a temporary one.
+    /// Keeps the data in this directory, for a later cluster to continue with. By default a
+    /// temporary one is used.
     pub fn dir(self, dir: impl Into<PathBuf>) -> Self {
         ClusterBuilder { dir: Some(dir.into()), ..self }
     }

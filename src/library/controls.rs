@@ -29,7 +29,7 @@ impl Cluster {
         self.execute(Command::Panic { actors: actors.into() })
     }
 
-    /// Holds the mailboxes of actors. Work that needs no message, such as a fetch, goes on.
+    /// Holds the mailboxes of actors. Work that needs no message, such as a fetch, continues.
     pub fn pause(&self, actors: impl Into<String>) -> Result<Report> {
         self.execute(Command::Pause { actors: actors.into() })
     }
@@ -59,7 +59,8 @@ impl Cluster {
         self.execute(Command::Restart { node: parse(node)? })
     }
 
-    /// Suspends a node like SIGSTOP: its sockets stay open, but it answers and sends nothing.
+    /// Suspends a node like SIGSTOP: its sockets stay open, but it responds to nothing and sends
+    /// nothing.
     pub fn freeze(&self, node: impl Display) -> Result<Report> {
         self.execute(Command::Freeze { node: parse(node)? })
     }
@@ -130,7 +131,8 @@ impl Cluster {
         self.block_on(async || self.await_rule_async(name).await)
     }
 
-    /// [`await_rule`](Self::await_rule) for async tests, whose clients must go on meanwhile.
+    /// [`await_rule`](Self::await_rule) for async tests, whose clients must keep running
+    /// meanwhile.
     pub async fn await_rule_async(&self, name: &str) -> Result<Report> {
         let rule = name.to_owned();
         self.execute_async(Command::AwaitRule { rule, hits: None, timeout_ms: None }).await

@@ -185,7 +185,8 @@ impl Cluster {
         MirrorAdmin::with_client(secured_client(&servers, &settings))
     }
 
-    /// Each call connects anew, so that none fails on a connection that chaos has broken earlier.
+    /// Each call opens new connections, so that none fails on a connection that chaos has broken
+    /// earlier.
     fn admin<T: Send>(
         &self,
         call: impl AsyncFnOnce(&MirrorAdmin) -> anyhow::Result<T> + Send,

@@ -41,7 +41,7 @@ pub struct Security {
     users: Vec<Credentials>,
     directory: PathBuf,
     pub ca_certificate: Option<PathBuf>,
-    /// Only if a listener asks for certificates.
+    /// Only if a listener requests certificates.
     client_keystore: Option<PathBuf>,
     pub http_token: Option<Secret>,
     /// Those of the first user, or of an anonymous client.

@@ -28,7 +28,7 @@ use crate::versions::{self, Dialect, PeerVersions};
 /// How long one broker may take to accept a connection before another is tried at the same time.
 const CONNECT_PAUSE: Duration = Duration::from_millis(250);
 
-/// How long a connected broker may take to answer before another is asked, too.
+/// How long a connected broker may take to respond before another is tried, too.
 const ANSWER_PAUSE: Duration = Duration::from_secs(2);
 
 /// The listeners that a client talks to, with their numbers on the wire (KIP-919).
@@ -43,7 +43,7 @@ pub enum EndpointType {
 /// How a client reaches its cluster.
 #[derive(Clone)]
 pub struct ClientOptions {
-    /// Each is `host:port`; one that answers is enough.
+    /// Each is `host:port`; one that responds is enough.
     pub bootstrap: Vec<String>,
     /// What listens at those addresses.
     pub endpoint_type: EndpointType,
@@ -190,8 +190,8 @@ impl Client {
     }
 
     /// Sends a request to any broker: a connected one, then any known one, then the bootstrap
-    /// list, until one answers. While one takes its time, the next is tried, too. Only for
-    /// requests that may safely take effect several times.
+    /// list, until one responds. While one is slow, the next is tried, too. Only for requests that
+    /// may safely take effect several times.
     pub async fn call_any(
         &self,
         request: impl Into<Request>,
@@ -223,7 +223,7 @@ impl Client {
                     return Ok(response);
                 }
                 Ok(Some(Err(error @ Error::Unsupported { .. }))) => return Err(error),
-                // A broker that refuses us says more than one that is down.
+                // A refusal by a broker is a more useful error than a broker that is down.
                 Ok(Some(Err(_))) if matches!(last, Error::NotAuthenticated { .. }) => {}
                 Ok(Some(Err(error))) => last = error,
                 Ok(None) => return Err(last),

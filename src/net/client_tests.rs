@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const SERVED: &[(ApiKey, i16, i16)] =
     &[(ApiKey::ApiVersions, 0, 4), (ApiKey::Metadata, 0, 12), (ApiKey::DescribeCluster, 0, 1)];
 
-/// A broker that answers DescribeCluster with its name and Metadata with the given brokers.
+/// A broker that responds to DescribeCluster with its name and to Metadata with the given brokers.
 struct Broker {
     port: u16,
     accepted: Arc<AtomicUsize>,

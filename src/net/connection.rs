@@ -45,7 +45,7 @@ pub struct ConnectionOptions {
     pub frame_bytes_max: usize,
     /// Timeout for opening a connection, including the handshake.
     pub connect_timeout: Duration,
-    /// A peer that has not answered the oldest request this long after its deadline is
+    /// A peer that has not responded to the oldest request this long after its deadline is
     /// disconnected.
     pub hang_timeout: Duration,
     /// Logs in, if the peer requires it.
@@ -335,7 +335,7 @@ impl Link {
         }
     }
 
-    /// Takes the request that a response with this id has to answer.
+    /// Takes the request that a response with this id belongs to.
     fn take_pending(&self, correlation_id: i32) -> Option<Pending> {
         match &mut *self.unanswered() {
             Unanswered::Open(queue) if self.is_between_nodes => {
@@ -407,7 +407,7 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
                 let reason = "the peer closed it during the handshake".to_owned();
                 return Err(Error::Disconnected { peer: peer.to_owned(), reason });
             }
-            // The alert with which a TLS listener answers reads as an impossible length.
+            // The alert with which a TLS listener responds reads as an impossible length.
             Err(Error::Frame(_)) => {
                 let reason = "the listener may require TLS: check the port and security.protocol";
                 let (peer, reason) = (peer.to_owned(), reason.to_owned());

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 /// The head start of one address over the next.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// While a dial gets no answer, a new one starts beside it at this interval: the name may have
+/// While a dial gets no response, a new one starts beside it at this interval: the name may have
 /// another address by now, and TCP itself retries less and less often.
 const REDIAL_INTERVAL: Duration = Duration::from_secs(1);
 

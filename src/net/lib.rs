@@ -2,8 +2,8 @@
 //! client to other clusters, peer links.
 //!
 //! Owns everything between a socket and a frame, and the client side of connections. It never
-//! answers a request: the node decides what a frame means. Everything works over any `AsyncRead +
-//! AsyncWrite`, so that a simulation can provide its own streams.
+//! handles a request: the node decides what a frame means. Everything works over any
+//! `AsyncRead + AsyncWrite`, so that a simulation can provide its own streams.
 
 pub mod budget;
 pub mod framing;

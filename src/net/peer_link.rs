@@ -22,7 +22,7 @@ pub trait PeerLink: Send + Sync {
     ) -> BoxFuture<'_, Result<Response, LinkError>>;
 }
 
-/// Why a peer did not answer.
+/// Why a peer did not respond.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum LinkError {
     /// The peer cannot be reached; the request did not take effect.

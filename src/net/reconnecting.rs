@@ -1,8 +1,8 @@
 //! A connection that is opened when needed and reopened after it was lost, with growing pauses.
 //!
-//! Owns the backoff; makes only one attempt at a time, for all callers together. An attempt goes
-//! on when its callers have given up: to a peer far away it may take longer than they wait. It
-//! never sends a request twice.
+//! Owns the backoff; makes only one attempt at a time, for all callers together. An attempt
+//! continues when its callers have given up: to a peer far away it may take longer than they wait.
+//! It never sends a request twice.
 
 use std::fmt;
 use std::io;

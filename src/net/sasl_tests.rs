@@ -25,7 +25,7 @@ fn credentials() -> Credentials {
     Credentials { username: "alice".to_owned(), password: Secret::new("hunter2") }
 }
 
-/// Accepts the mechanism and gives these answers, one per message. Returns the messages.
+/// Accepts the mechanism and gives these responses, one per message. Returns the messages.
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     peer: &mut Peer<S>,
     answers: Vec<SaslAuthenticateResponse>,
@@ -60,7 +60,7 @@ fn refused() -> SaslAuthenticateResponse {
     }
 }
 
-/// Opens a connection to a peer that gives these answers.
+/// Opens a connection to a peer that gives these responses.
 async fn open(
     sasl: &Arc<Sasl>,
     answers: Vec<SaslAuthenticateResponse>,
@@ -170,7 +170,7 @@ async fn unsupported_mechanism_error_lists_the_enabled_ones() {
     assert!(text.contains("does not accept PLAIN, only SCRAM-SHA-256, OAUTHBEARER"), "{text}");
 }
 
-/// A request in flight is answered, one that comes during the login waits, and both succeed.
+/// A request in flight gets its response, one that comes during the login waits, and both succeed.
 #[tokio::test(start_paused = true)]
 async fn client_reauthenticates_before_the_session_expires() {
     let sasl = sasl(SaslConfig::Plain(credentials()));

@@ -63,7 +63,7 @@ impl TcpLinkOptions {
 }
 
 /// Opens connections that discard unsent bytes when they are closed. TCP would otherwise deliver
-/// requests when the network heals, long after their callers were told that they failed.
+/// requests when the network heals, long after their callers were notified that they failed.
 struct LinkConnector;
 
 impl Connector for LinkConnector {

@@ -37,7 +37,7 @@ pub struct PeerVersions {
     dialect: Dialect,
 }
 
-/// The request that a peer answers with its versions.
+/// The request to which a peer responds with its versions.
 pub(crate) fn request() -> ApiVersionsRequest {
     ApiVersionsRequest {
         client_software_name: protocol::api::SOFTWARE_NAME.to_owned(),

@@ -59,7 +59,7 @@ impl Request {
     ///
     /// # Errors
     ///
-    /// If the version is out of range, or the bytes do not decode or go on after the body;
+    /// If the version is out of range, or the bytes do not decode or continue after the body;
     /// [`Error::UnregisterController`] if key 94 carries Kafka's own request.
     pub fn decode(key: ApiKey, version: i16, input: &mut Reader) -> Result<Request, Error> {
         let request = Request::decode_first(key, version, input)?;
@@ -88,7 +88,7 @@ impl Response {
     ///
     /// # Errors
     ///
-    /// If the version is out of range, or the bytes do not decode or go on after the body.
+    /// If the version is out of range, or the bytes do not decode or continue after the body.
     pub fn decode(key: ApiKey, version: i16, input: &mut Reader) -> Result<Response, Error> {
         let response = Response::decode_body(key, version, input)?;
         input.finish()?;

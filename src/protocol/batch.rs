@@ -88,7 +88,7 @@ pub enum TimestampType {
 /// Why bytes are not a valid batch.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The bytes end inside a batch: a torn tail, or a fetch cut at its limit.
+    /// The bytes end inside a batch: a torn tail, or a fetch truncated at its limit.
     #[error("a batch of {needed} bytes at offset {base_offset} has only {available}")]
     Torn {
         /// The base offset of the batch, -1 if even that is cut off.

@@ -62,7 +62,7 @@ impl Processes {
     }
 
     /// A process has a port for each of its nodes, but must get a command only once. One that does
-    /// not answer stays listed: the command will report it, and still reach the others.
+    /// not respond stays listed: the command will report it, and still reach the others.
     async fn distinct_urls(&self) -> anyhow::Result<Vec<JsonApi>> {
         let (mut clusters, mut hosted, mut urls) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
         for (url, status) in self.urls.iter().zip(self.query::<Status>(API, &[]).await) {
@@ -155,7 +155,7 @@ impl Processes {
     }
 
     /// Resolves a role once, or a slow process would hit the successor of the node that a fast one
-    /// has hit. The most frequent answer wins, because an isolated process has stale metadata.
+    /// has hit. The most frequent result wins, because an isolated process has stale metadata.
     async fn resolve(&self, node: &NodeRef) -> Result<NodeRef, Error> {
         if matches!(node, NodeRef::Id(_) | NodeRef::All) {
             return Ok(node.clone());

@@ -1,5 +1,5 @@
-//! Sends the configs tool's requests. Owns which broker answers for what, and the text of errors;
-//! prints nothing.
+//! Sends the configs tool's requests. Chooses the broker for each, and words the errors; prints
+//! nothing.
 
 use std::collections::BTreeMap;
 

@@ -10,7 +10,7 @@ pub type Subscriptions = BTreeMap<String, Vec<String>>;
 /// How a group's partitions are shared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignor {
-    /// Each topic is cut into one range for each of its subscribers.
+    /// Each topic is split into one range for each of its subscribers.
     Range,
     /// The partitions of all topics are dealt out in turn.
     RoundRobin,

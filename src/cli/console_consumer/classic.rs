@@ -54,7 +54,7 @@ struct Session<'a> {
     notice: RetryNotice,
 }
 
-/// Takes part in the group until an error that does not pass.
+/// Takes part in the group until a non-retriable error.
 pub async fn run(
     member: &Member,
     group: &Group,

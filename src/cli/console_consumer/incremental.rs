@@ -21,13 +21,13 @@ use crate::cli::cluster::RetryNotice;
 /// The member epochs that stand for joining and for leaving.
 const JOINING: i32 = 0;
 const LEAVING: i32 = -1;
-/// A member without partitions asks this often, so that it starts reading promptly.
+/// The heartbeat interval of a member without partitions, so that it starts reading promptly.
 const UNASSIGNED_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Partitions by the id of their topic.
 type Owned = BTreeMap<TopicId, Vec<i32>>;
 
-/// Takes part in the group until an error that does not pass.
+/// Takes part in the group until a non-retriable error.
 pub async fn run(
     member: &Member,
     group: &Group,

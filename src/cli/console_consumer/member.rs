@@ -23,7 +23,7 @@ use crate::cli::properties::Properties;
 pub const DISCOVERY_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the tool waits at its exit to leave the group.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(5);
-/// How long a topic that the consumer has asked for may take to be created.
+/// How long a topic that the consumer has requested may take to be created.
 const CREATION_MAX: Duration = Duration::from_secs(1);
 
 /// What the consumer wants to read.

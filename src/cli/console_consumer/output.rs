@@ -8,8 +8,8 @@ use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 
-/// Writes on another thread, so that heartbeats go on while the receiver is slow. Returns how many
-/// bytes were written, and why not all.
+/// Writes on another thread, so that heartbeats continue while the receiver is slow. Returns how
+/// many bytes were written, and why not all.
 pub async fn write(text: Vec<u8>) -> (usize, io::Result<()>) {
     let work = move || {
         let mut written = 0;

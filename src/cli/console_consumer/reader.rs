@@ -34,7 +34,7 @@ const EPOCH_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Where to begin, how to fetch, and when to stop.
 #[derive(Debug)]
 pub struct ReaderSettings {
-    /// Where to go without a valid offset; `None` makes that an error.
+    /// Where to start without a valid offset; `None` makes that an error.
     pub reset: Option<OffsetSpec>,
     /// `--offset`.
     pub first_offset: Option<i64>,
@@ -72,7 +72,7 @@ pub struct Reader {
 /// How far a partition has been read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cursor {
-    /// Its leader has yet to say where this is.
+    /// The offset is still being requested from the leader.
     Seeking(OffsetSpec),
     At(Commit),
 }
@@ -292,7 +292,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Unless the error is final, looks up the leaders again and lets the broker rest.
+    /// Unless the error is final, looks up the leaders again and backs off from the broker.
     fn on_failure(&mut self, broker: Option<i32>, error: admin::Error) -> Result<()> {
         if !error.is_retriable() {
             return Err(error.into());
@@ -425,7 +425,7 @@ impl Reader {
         Ok(())
     }
 
-    /// Commits while the tool goes on. A rebalance or an outage may get in the way of that.
+    /// Commits while the tool keeps running. A rebalance or an outage may get in the way of that.
     async fn commit_or_warn(&mut self) -> Result<()> {
         const REBALANCE_CODES: [ErrorCode; 5] = [
             ErrorCode::RebalanceInProgress,

@@ -14,7 +14,7 @@ use crate::cli::say;
 
 /// Standard input is read in pieces of this size.
 const READ_BYTES: usize = 64 * 1024;
-/// So many pieces wait for the producer at most.
+/// Maximum number of pieces that wait for the producer.
 const PIECES_MAX: usize = 16;
 /// An upper bound for the lengths, deltas and attributes of a record, and of a header.
 const RECORD_OVERHEAD_BYTES: usize = 20;

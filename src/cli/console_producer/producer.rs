@@ -132,7 +132,7 @@ struct Batch {
 }
 
 impl Producer {
-    /// Sends nothing until there is a record, so that no input creates no topic.
+    /// Sends nothing until there is a record, so that empty input does not create a topic.
     pub fn new(admin: Admin, topic: &str, settings: ProducerSettings) -> Producer {
         let seed = std::process::id() as usize;
         Producer {

@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Kills a partition leader, a mirror fetcher and the controller, one after the other.
 ///
 /// # Errors
-/// An actor does not return, or mirroring does not go on.
+/// An actor does not return, or mirroring does not continue.
 pub async fn kill_actors(chaos: &Chaos, topic: &str, watch: &Watch<'_>) -> Result<()> {
     let leader = NodeRef::Leader { topic: topic.to_owned(), partition: 0 };
     for (what, node, name) in [

@@ -165,7 +165,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Fetches each partition once, and commits how far it came.
+    /// Fetches each partition once, and commits the new positions.
     async fn poll(&self) -> admin::Result<()> {
         let (name, topic_id) = &self.topic;
         let assigned = self.assigned.iter().map(|index| TopicPartition::new(name, *index));

@@ -25,10 +25,11 @@ impl Equal {
     }
 }
 
-/// The folders of a partition's replicas under a cluster's folder, in the order of the nodes.
+/// The directories of a partition's replicas under a cluster's directory, in the order of the
+/// nodes.
 ///
 /// # Errors
-/// The cluster's folder cannot be read.
+/// The cluster's directory cannot be read.
 pub fn replicas(cluster: &Path, topic: &str, partition: i32) -> Result<Vec<PathBuf>> {
     let nodes = fs::read_dir(cluster).with_context(|| cluster.display().to_string())?;
     let mut found = Vec::new();

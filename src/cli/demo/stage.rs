@@ -1,6 +1,6 @@
 //! The demo's clusters: the standby in this process, and a source, either in this process or
 //! running elsewhere behind a link that can be cut. Owns their startup, the loss of the source,
-//! and the shutdown: every started node ends before its folder is removed, even if the startup
+//! and the shutdown: every started node ends before its directory is removed, even if the startup
 //! fails. Knows nothing about topics and mirrors.
 
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ impl Stage {
     /// Starts the standby, and a primary beside it unless there is a running source.
     ///
     /// # Errors
-    /// One sentence: a cluster does not start, the source does not answer, or the demo was
+    /// One sentence: a cluster does not start, the source does not respond, or the demo was
     /// interrupted.
     pub async fn set(
         source: Option<&str>,
@@ -143,7 +143,7 @@ impl Stage {
         self.standby.bootstrap()
     }
 
-    /// The folder of the primary's nodes; `None` if the source runs elsewhere.
+    /// The directory of the primary's nodes; `None` if the source runs elsewhere.
     pub fn primary_folder(&self) -> Option<PathBuf> {
         match &self.source {
             Source::Primary(_) => Some(self.folder.join("primary")),
@@ -151,7 +151,7 @@ impl Stage {
         }
     }
 
-    /// The folder of the standby's nodes.
+    /// The directory of the standby's nodes.
     pub fn standby_folder(&self) -> PathBuf {
         self.folder.join("standby")
     }

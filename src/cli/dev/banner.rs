@@ -24,7 +24,7 @@ pub struct Facts {
     pub nodes: Vec<NodeFacts>,
     /// The default replication factor.
     pub replication: usize,
-    /// The data folder, and whether it is temporary.
+    /// The data directory, and whether it is temporary.
     pub folder: (String, bool),
     /// From the start of the process until the cluster was ready.
     pub ready: Duration,

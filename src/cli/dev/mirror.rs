@@ -46,7 +46,7 @@ impl MirrorSpec {
     }
 }
 
-/// Starts mirroring the topics and prints how to watch them. If the source does not answer or
+/// Starts mirroring the topics and prints how to watch them. If the source does not respond or
 /// lacks a topic, reports it once and keeps retrying.
 ///
 /// # Errors
@@ -65,7 +65,7 @@ pub async fn start_topics(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec)
     loop {
         let problem = match start(&admin, &topics).await {
             Ok(Started::Refused(lines)) => {
-                // The cluster runs on: the ways out need it.
+                // The cluster keeps running: the suggested remedies need it.
                 eprintln!("heliograph dev: --mirror-from {source}:\n{}", lines.join("\n"));
                 return Ok(());
             }

@@ -18,7 +18,8 @@ use super::Output;
 use super::decoder::Decoder;
 use super::json::Object;
 
-/// A running node may be writing the last batch: how often to look again, and when.
+/// A running node may be writing the last batch: how many times to read it again, and at what
+/// interval.
 const LOOKS_MAX: u32 = 5;
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 

@@ -34,7 +34,7 @@ const DEADLINE: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long a preview is repeated while partitions elect leaders, here or at the source.
 const PREVIEW_PATIENCE: Duration = Duration::from_secs(10);
-/// Pause between two previews, each of which asks all leaders.
+/// Pause between two previews, each of which queries all leaders.
 const PREVIEW_PAUSE: Duration = Duration::from_millis(500);
 /// How long a broker holds back a description while partitions are being stopped.
 const AWAIT_STOPS_MS: i32 = 1_000;
@@ -76,7 +76,7 @@ pub struct TopicPreview {
     pub is_minimum: bool,
     /// The timestamps of the first and the last of them; -1 if unknown.
     pub timestamps: (i64, i64),
-    /// For each partition, the offset from which on it would be cut.
+    /// For each partition, the offset at which it would be truncated.
     pub cuts: BTreeMap<i32, i64>,
 }
 
@@ -99,7 +99,7 @@ pub struct TopicOutcome {
     pub code: i16,
     /// Why it failed.
     pub failure: Option<String>,
-    /// What the server has to say about a success.
+    /// The server's note on a success.
     pub note: Option<String>,
     /// Whether a stop found the topic writable already.
     pub was_stopped: bool,

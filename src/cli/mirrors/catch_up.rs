@@ -1,5 +1,5 @@
-//! `--start --wait`: waits until the started topics have what the source has, and sums up. Owns
-//! what counts as caught up and as failed; the copy continues without this tool.
+//! `--start --wait`: waits until the started topics have caught up with the source, and prints a
+//! summary. Owns what counts as caught up and as failed; the copy continues without this tool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -17,14 +17,14 @@ use super::{Outcome, problems};
 use crate::cli::columns::{columns, terminal_width};
 use crate::cli::interrupt::Interrupt;
 
-/// How long partitions stay FAILED before that is the result: some errors pass with the first
+/// How long partitions stay FAILED before that is the result: some errors clear with the first
 /// retries, and a start itself retries old failures.
 const FAILURE_PATIENCE: Duration = Duration::from_secs(5);
 
 /// Time limit for the copy of committed offsets.
 const OFFSETS_TIMEOUT_MS: i32 = 10_000;
 
-/// Waits for the topics that `outcome` says were started, and adds to it how that went.
+/// Waits for the topics that `outcome` says were started, and adds the result to it.
 pub async fn wait(admin: &MirrorAdmin, mirror: &str, mut outcome: Outcome) -> Result<Outcome> {
     let topics = std::mem::take(&mut outcome.started);
     if topics.is_empty() {
@@ -98,8 +98,8 @@ struct CatchUp {
     begun: BTreeSet<(String, i32)>,
     /// Topics that were described.
     described: BTreeSet<String>,
-    /// Where the source ended when a partition's leader first had everything. Under load, the
-    /// next records are always on their way.
+    /// The source's end offset when a partition's leader first caught up. Under load, more records
+    /// are always in flight.
     targets: BTreeMap<(String, i32), i64>,
     /// Since when none of the others catches up by itself.
     ended_since: Option<Instant>,
@@ -119,7 +119,7 @@ impl CatchUp {
         let has_begun =
             |row: &&PartitionRow| self.begun.contains(&(row.topic.clone(), row.partition));
         let ended = rows.iter().filter(has_begun).filter(|row| has_ended(row)).count();
-        // A broker that has just been asked may not know a new topic yet.
+        // A broker may not know a new topic yet right after the start request.
         self.described.extend(rows.iter().map(|row| row.topic.clone()));
         let left = topics.iter().any(|topic| !rows.iter().any(|row| row.topic == *topic));
         let is_settled = done + ended == rows.len()
@@ -213,7 +213,7 @@ mod tests {
         let status = progress.status(&["a"], &rows, now);
         assert!(!status.is_over);
         assert_eq!(status.text, "1 of 2 partitions; a-1: the user lacks READ");
-        // A retry begins the time anew.
+        // A retry restarts the wait.
         assert!(!progress.status(&["a"], &[row("a", 0, 0), row("a", 1, -1)], now).is_over);
         let later = now + FAILURE_PATIENCE;
         assert!(!progress.status(&["a"], &rows, later).is_over);

@@ -73,7 +73,7 @@ pub async fn send(
     cluster::send_to_a_broker(client, request, deadline).await.map(without_summary)
 }
 
-/// KIP-1279 describes an unknown mirror like an empty one, so only the list tells them apart.
+/// KIP-1279 describes an unknown mirror like an empty one, so only the list distinguishes them.
 async fn describe_foreign(
     client: &Client,
     names: Vec<String>,

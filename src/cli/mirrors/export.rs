@@ -1,10 +1,10 @@
 //! `--start --discard-local-records --export FILE`: saves the records that a start discards. Owns
 //! the order of the steps, which loses no record even if clients still write:
 //!
-//! 1. Start the topics so that nothing may be cut. They take no writes from then on, and a
-//!    partition that would have to cut becomes FAILED with all its records.
+//! 1. Start the topics so that nothing may be truncated. They take no writes from then on, and a
+//!    partition that would have to truncate becomes FAILED with all its records.
 //! 2. Save the records that those partitions would lose.
-//! 3. Once the file is on disk, start the same topics so that the records may be cut.
+//! 3. Once the file is on disk, start the same topics so that the records may be truncated.
 //!
 //! If the records cannot be saved, the topics are stopped again, and so writable as before. Those
 //! with an open transaction are not: a stop aborts it, even if its commit was acknowledged.
@@ -40,7 +40,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Where each partition would be cut, by topic.
+/// Where each partition would be truncated, by topic.
 type Cuts = BTreeMap<String, BTreeMap<i32, i64>>;
 
 /// Saves the records to a new file, and starts the topics.
@@ -125,11 +125,11 @@ struct Saved {
     records: u64,
     /// How many of them belong to open transactions.
     open: u64,
-    /// The partitions that have to cut them.
+    /// The partitions that have to truncate them.
     blocked: Vec<PartitionRow>,
 }
 
-/// Saves what partitions have to cut.
+/// Saves the records that partitions have to truncate.
 async fn save(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -144,7 +144,7 @@ async fn save(
         let (name, partition) = (&row.topic, row.partition);
         let topic = Topic::open(admin.client(), name).await?;
         let cut = cuts.get(name).and_then(|cuts| cuts.get(&partition)).copied();
-        // Without a cut so far, only writes since then can be in the way.
+        // Without a truncation so far, only writes since then can block the start.
         let from = cut.unwrap_or(row.last_mirrored_offset + 1);
         let end = topic.end(partition, Isolation::Uncommitted).await?.max(row.destination_offset);
         let show = |next| {
@@ -176,7 +176,8 @@ async fn save(
     Ok(Saved { records, open, blocked })
 }
 
-/// Waits until every partition has compared its log, and returns those that would have to cut.
+/// Waits until every partition has compared its log, and returns those that would have to
+/// truncate.
 async fn blocked(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -203,7 +204,7 @@ async fn blocked(
     }
 }
 
-/// FAILED for good, as a partition is that may not cut.
+/// Permanently FAILED, like a partition that is not allowed to truncate.
 fn is_blocked(row: &PartitionRow) -> bool {
     row.is(MirroringState::Failed) && row.attempt < 0
 }
@@ -258,8 +259,8 @@ async fn go_back(
     })
 }
 
-/// Starts the topics of these partitions again, now with the right to cut, and waits until they
-/// do. Returns a line for each partition that does not.
+/// Starts the topics of these partitions again, now with permission to truncate, and waits until
+/// they do. Returns a line for each partition that does not.
 async fn cut(admin: &MirrorAdmin, mirror: &str, blocked: &[PartitionRow]) -> Result<Vec<String>> {
     if blocked.is_empty() {
         return Ok(Vec::new());

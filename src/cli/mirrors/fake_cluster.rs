@@ -1,5 +1,5 @@
-//! A cluster of one broker for tests, which answers as a test says and remembers every request.
-//! Owns only the handshake and the list of brokers.
+//! A cluster of one broker for tests, which responds as the test specifies and records every
+//! request. Owns only the handshake and the list of brokers.
 
 use std::sync::{Arc, Mutex};
 

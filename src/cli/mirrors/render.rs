@@ -79,7 +79,7 @@ impl PartitionRow {
         self.is(MirroringState::Stopping) || self.is(MirroringState::Stopped)
     }
 
-    /// Whether the lag has become unknown because the source stopped answering.
+    /// Whether the lag has become unknown because the source stopped responding.
     pub fn is_silent(&self) -> bool {
         self.lag == -1 && self.source_offset_age_ms >= 1_000
     }
@@ -141,7 +141,7 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
     text
 }
 
-/// The lag or, if the source stopped answering, for how long.
+/// The lag or, if the source stopped responding, for how long.
 fn lag(row: &PartitionRow) -> String {
     if row.is_silent() {
         format!("? ({} s)", row.source_offset_age_ms / 1_000)

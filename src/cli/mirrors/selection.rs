@@ -1,5 +1,6 @@
-//! Finds the topics of a mirror that names and patterns mean, for requests that carry names only.
-//! Owns the lines about patterns without a match; a named topic is left to the server to judge.
+//! Finds the topics of a mirror that names and patterns select, for requests that carry names
+//! only. Owns the lines about patterns without a match; a named topic is left to the server to
+//! judge.
 
 use std::collections::{BTreeMap, BTreeSet};
 

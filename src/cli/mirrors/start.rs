@@ -1,9 +1,9 @@
-//! `--start`: mirrors topics, and never discards local records unasked. Owns the order of the
-//! requests and their texts; the servers compare the logs and cut them.
+//! `--start`: mirrors topics, and never discards local records without consent. Owns the order of
+//! the requests and their texts; the servers compare the logs and truncate them.
 //!
-//! The servers first say what a start would cut. If that includes records, nothing is started.
-//! Otherwise the start itself forbids a cut, because clients may write in between: a partition
-//! where they did becomes FAILED, and `--stop` makes it writable again.
+//! The servers first report what a start would truncate. If that includes records, nothing is
+//! started. Otherwise the start itself forbids truncation, because clients may write in between: a
+//! partition where they did becomes FAILED, and `--stop` makes it writable again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,7 +26,7 @@ use crate::cli::columns::{paragraph, terminal_width};
 /// Time limit for reading the previous states, which `discard` needs only for a note.
 const NOTE_PATIENCE: Duration = Duration::from_secs(2);
 
-/// Starts the topics if no local record stands in the way.
+/// Starts the topics unless local records would be discarded.
 pub async fn keep(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {
     let policy = LocalRecordsPolicy::Keep;
     if dialect::is_foreign(admin.client()).await? {
@@ -40,7 +40,8 @@ pub async fn keep(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Out
     Ok(outcome(request.mirror, request.topics, &outcomes))
 }
 
-/// Starts topics on a cluster that is not Heliograph, which truncates existing ones unasked.
+/// Starts topics on a cluster that is not Heliograph, which truncates existing ones without
+/// consent.
 async fn without_preview(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
@@ -64,7 +65,7 @@ async fn without_preview(
     Ok(outcome)
 }
 
-/// Why nothing may be started, and the ways out; empty if nothing is in the way.
+/// Why nothing may be started, and the remedies; empty if nothing blocks the start.
 pub fn obstacles(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<String> {
     let incomparable = incomparable(previews);
     let in_the_way: Vec<String> = match policy {
@@ -157,7 +158,7 @@ pub fn outcome(mirror: &str, topics: &TopicArguments, outcomes: &[TopicOutcome])
     Outcome { output, notes, failures, started, ..Outcome::default() }
 }
 
-/// What the server has to say about topics that start. Topics with the same note share a line.
+/// The server's notes on topics that start. Topics with the same note share a line.
 pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<String> {
     let mut topics: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for outcome in outcomes {

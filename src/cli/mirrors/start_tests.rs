@@ -135,7 +135,7 @@ async fn cluster(failed_over: &FailedOver) -> FakeCluster {
     FakeCluster::start(move |request| failed_over.answer(request)).await
 }
 
-/// What each start and stop said: `validate`, `keep`, `discard`, `stop`.
+/// What each start and stop requested: `validate`, `keep`, `discard`, `stop`.
 fn orders(cluster: &FakeCluster) -> Vec<&'static str> {
     cluster.requests(|request| {
         if let Request::StartMirrorTopics(request) = request {

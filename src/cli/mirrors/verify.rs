@@ -33,7 +33,7 @@ use crate::cli::node_settings::read_properties;
 use crate::cli::progress::Progress;
 use crate::cli::topic::Topic;
 
-/// Deadline for the source's first answer.
+/// Deadline for the source's first response.
 const SOURCE_DEADLINE: Duration = Duration::from_secs(30);
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
@@ -124,7 +124,7 @@ async fn check_source(
     config: &Path,
 ) -> Result<()> {
     let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
-    // Each topic says so if the source does not answer.
+    // If the source does not respond, that is reported for each topic.
     let Ok(answer) = source.call_any(request, SOURCE_DEADLINE).await else { return Ok(()) };
     let found = MetadataResponse::try_from(answer)?.cluster_id.unwrap_or_default();
     let mirrors = admin.list().await?;

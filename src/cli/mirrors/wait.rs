@@ -1,4 +1,4 @@
-//! `--wait`: follows topics until they are where a command takes them. Owns the polling, the
+//! `--wait`: polls topics until they reach a command's target state. Owns the polling, the
 //! progress and the end by Ctrl-C; the command itself continues without this tool.
 
 use std::collections::BTreeSet;
@@ -17,9 +17,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
 
-/// How far the partitions are.
+/// The progress of the partitions.
 pub struct WaitStatus {
-    /// Partitions that are where they should be.
+    /// Partitions that have reached the target state.
     pub done: usize,
     /// Whether there is nothing more to wait for.
     pub is_over: bool,
@@ -27,8 +27,8 @@ pub struct WaitStatus {
     pub text: String,
 }
 
-/// Looks at the partitions of `topics` until that is over, and returns their description;
-/// `None` after Ctrl-C. `label` stands before the progress.
+/// Polls the partitions of `topics` until the wait is over, and returns their description; `None`
+/// after Ctrl-C. `label` precedes the progress.
 pub async fn follow(
     admin: &MirrorAdmin,
     mirror: &str,
@@ -78,7 +78,7 @@ async fn poll(
     }
 }
 
-/// How many partitions are done, and why the first one that says so is not.
+/// How many partitions are done, and the first reason given by one that is not.
 pub fn text(
     done: usize,
     rows: &[PartitionRow],

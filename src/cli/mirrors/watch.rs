@@ -1,4 +1,4 @@
-//! `--describe --watch`: shows again and again how far the copies are. Owns the interval, the end
+//! `--describe --watch`: repeatedly shows the progress of the copies. Owns the interval, the end
 //! by Ctrl-C, and drawing in place on a terminal; elsewhere each table is a block of its own.
 
 mod rates;

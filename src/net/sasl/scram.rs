@@ -67,8 +67,8 @@ impl Scram {
         format!("n,,{}", self.first)
     }
 
-    /// Answers the server's challenge. The computation is slow on purpose, so it gets a thread of
-    /// its own.
+    /// Responds to the server's challenge. The computation is slow on purpose, so it gets a thread
+    /// of its own.
     pub(super) async fn answer(self, challenge: bytes::Bytes) -> Result<Answer, Fault> {
         spawn_blocking(move || self.compute(&challenge)).await.unwrap_or(Err(Fault::Stopping))
     }

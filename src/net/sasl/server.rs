@@ -57,7 +57,7 @@ enum State {
     TokenRefused(LoginError),
 }
 
-/// How a login goes on after a message.
+/// How a login continues after a message.
 #[derive(Debug)]
 pub enum LoginProgress {
     /// The client has to send another message.

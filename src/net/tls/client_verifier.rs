@@ -27,7 +27,7 @@ struct ClientVerifier {
     is_required: bool,
 }
 
-/// Reads the truststore if the listener asks for certificates. Blocks.
+/// Reads the truststore if the listener requests certificates. Blocks.
 pub(super) fn client_verifier(
     config: &ListenerTls,
 ) -> Result<Arc<dyn ClientCertVerifier>, StoreError> {

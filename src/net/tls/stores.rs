@@ -173,7 +173,7 @@ pub(super) fn check_passwords(config: &TlsConfig) -> Result<(), StoreError> {
     }
 }
 
-/// How errors call a store.
+/// The name of a store in errors.
 fn name(store: &Store) -> String {
     match store {
         Store::File { path, .. } => path.clone(),
@@ -195,7 +195,7 @@ const STORE_BYTES_MAX: u64 = 1 << 20;
 const KEY_BYTES_MAX: u64 = 64 << 20;
 const KEY_ROUNDS_MAX: u32 = 10_000_000;
 
-/// Reads a store that a client has named, which may be a device without an end.
+/// Reads a store that a client has named, which may be an endless device.
 pub(super) fn read_file(path: &str) -> io::Result<Vec<u8>> {
     // Opening a named pipe would wait for somebody to write to it.
     let metadata = std::fs::metadata(path)?;

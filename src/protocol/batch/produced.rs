@@ -240,7 +240,7 @@ pub fn validate_produced(
 }
 
 /// Does what [`validate_produced`] does if that takes little time: `None` if the batch must be
-/// compressed anew or decompresses to `plain_bytes_max` bytes or more. A small batch may stand for
+/// recompressed or decompresses to `plain_bytes_max` bytes or more. A small batch may stand for
 /// gigabytes.
 pub fn validate_if_quick(
     records: &Bytes,

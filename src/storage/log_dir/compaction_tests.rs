@@ -150,7 +150,7 @@ enum Step {
         hours: i64,
         few_keys: bool,
     },
-    /// Cuts the batches that are not committed.
+    /// Truncates the batches that are not committed.
     Truncate,
     Commit,
     DeleteTo(u8),
@@ -201,7 +201,7 @@ struct Run {
     sequences: BTreeMap<i64, i32>,
     committed: i64,
     now: i64,
-    /// Whether the last cut would be undone by a power cut.
+    /// Whether the last truncation would be undone by a power loss.
     is_cut_open: bool,
 }
 
@@ -285,7 +285,7 @@ impl Run {
         advance(&self.lease, self.committed);
     }
 
-    /// After a cut, producers continue where the log ends.
+    /// After a truncation, producers continue where the log ends.
     fn restore_sequences(&mut self) {
         self.sequences.clear();
         for written in &self.written {
@@ -542,7 +542,7 @@ fn segments_deleted_meanwhile_do_not_stop_a_compaction() {
     while !names(&run.bench).iter().any(|name| name.ends_with(".cleaned")) {
         std::thread::yield_now();
     }
-    // The first new segment is ready, but the first old one goes.
+    // The first new segment is ready, but the first old one is deleted.
     let segments = view.segments();
     view.replace_segments(segments[1..].to_vec());
     drop(swap);

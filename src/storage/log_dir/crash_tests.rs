@@ -88,8 +88,8 @@ impl Model {
         self.batches.iter().filter(|batch| batch.next > start).cloned().collect()
     }
 
-    /// A log that was cut inside a gap and reopened ends with its last batch, or at the cut if a
-    /// segment begins there.
+    /// A log that was truncated inside a gap and reopened ends with its last batch, or at the
+    /// truncation point if a segment begins there.
     fn forget_gap(&mut self, found: Offset) {
         let last = self.batches.last().map_or(self.start, |batch| batch.next.max(self.start));
         assert!([last, self.end].contains(&found.0), "{found} is neither {last} nor {}", self.end);
@@ -346,7 +346,7 @@ proptest! {
     ) {
         let mut run = Run::new(LogConfig { flush_messages: 1, ..small() });
         run.bench.disk.halt_at_sync(nth);
-        // The log after the last acknowledged append: the crash may undo later cuts.
+        // The log after the last acknowledged append: the crash may undo later truncations.
         let mut durable = Model::default();
         let mut pending = Vec::new();
         for step in steps.iter().filter(|step| !matches!(step, Step::Kill | Step::Stop)) {
@@ -366,8 +366,8 @@ proptest! {
         for one in pending.iter().filter(|one| one.0.base >= run.model.end) {
             with_pending.push(one);
         }
-        // The crash may have undone a cut or a raised start, but no acknowledged batch may be
-        // missing.
+        // The crash may have undone a truncation or a raised start, but no acknowledged batch may
+        // be missing.
         let visible = start.max(run.model.start);
         let kept: Vec<Batch> = found.iter().filter(|one| one.next > visible).cloned().collect();
         let at_least = run.model.from(visible);

@@ -445,7 +445,7 @@ fn a_log_that_cannot_be_opened_keeps_no_other_down() {
         let is_damaged = |(path, _): &(PathBuf, usize)| path.starts_with("/logs/t-0");
         let (path, _) = batches(&disk).into_iter().rfind(is_damaged).unwrap();
         assert!(damage(&disk, &path, Damage::Bit, &Files::new()));
-        // Recovery copies a damaged segment before cutting it.
+        // Recovery copies a damaged segment before truncating it.
         match nearly_full {
             true => bench.disk.set_free_bytes(1_000),
             false => bench.disk.set_full(true),

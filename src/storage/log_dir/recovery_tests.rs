@@ -111,7 +111,7 @@ fn segments_below_the_recovery_point_are_not_checked() {
         flip(disk, &file_of(first, SegmentFile::Log), 70);
     });
     assert_eq!(lease.view.log_end(), Offset(60));
-    // Readers are told which file is damaged.
+    // Readers get an error that names the damaged file.
     let refused = read(&lease, 0).unwrap_err().to_string();
     assert!(refused.contains("00000000000000000000.log"), "{refused}");
 }
@@ -353,7 +353,7 @@ fn stray_log_is_kept_and_does_not_block_a_new_log() {
     bench.dir = open(&bench.disk);
     assert_eq!(bench.dir.found(), [id()]);
     assert_eq!(bench.lease().view.log_end(), Offset(0));
-    // An operator restores the folder's name.
+    // An operator restores the directory's name.
     stop(&bench);
     disk(&bench).remove_dir(&log_path("")).unwrap();
     disk(&bench).rename(&stray, &log_path("")).unwrap();

@@ -1,4 +1,5 @@
-//! Tests of retention: which segments go, when their files go, and what outlives them.
+//! Tests of retention: which segments are deleted, when their files are removed, and what outlives
+//! them.
 
 use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 

@@ -189,7 +189,7 @@ pub(crate) fn read_all(lease: &Lease) -> Vec<RecordBatch> {
     while offset < lease.view.log_end() {
         let answer = read(lease, offset.0).unwrap();
         if answer.bytes.is_empty() {
-            // The log was cut inside a gap: there is no batch before its end.
+            // The log was truncated inside a gap: there is no batch before its end.
             break;
         }
         assert!(answer.next_offset > offset, "no progress at {offset}");
@@ -809,7 +809,7 @@ fn log_belongs_to_one_incarnation_of_its_topic() {
     let lease = |bench: &Bench, number| {
         ask(&bench.dir, |reply| bench.dir.lease(of(number), small(), reply))
     };
-    // A folder without an incarnation takes that of its next lease, and keeps its records.
+    // A directory without an incarnation takes that of its next lease, and keeps its records.
     bench.produce(&bench.lease(), produced(2)).unwrap();
     assert_eq!(lease(&bench, 3).unwrap().view.log_end(), Offset(2));
     bench.stop_and_start();

@@ -287,7 +287,7 @@ fn new_log_inherits_nothing_from_one_whose_deletion_is_pending() {
     let bench = Bench::new();
     let lease = bench.lease();
     bench.produce(&lease, produced(1)).unwrap();
-    // A folder cannot be renamed over an existing one.
+    // A directory cannot be renamed over an existing one.
     let disk = Disk::Memory(bench.disk.clone());
     disk.create_dir(&Path::new(DIR).join("t-0.2-delete")).unwrap();
     ask(&bench.dir, |reply| bench.dir.delete(id(), reply)).unwrap_err();

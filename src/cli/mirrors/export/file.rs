@@ -96,7 +96,7 @@ impl ExportFile {
         let partial = partial.with_context(context)?;
         partial.as_file().sync_all().with_context(context)?;
         partial.persist_noclobber(&path).map_err(|error| error.error).with_context(context)?;
-        // The name is on disk once the folder is.
+        // The name is durable once the directory is synced.
         File::open(folder(&path)).and_then(|folder| folder.sync_all()).with_context(context)
     }
 }

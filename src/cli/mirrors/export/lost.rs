@@ -1,6 +1,7 @@
-//! Finds the records that applications lose with the end of a log: those from the cut on that are
-//! not aborted, and those below it whose transaction had not ended there, since the source has
-//! aborted them. An open transaction counts, because its commit may be acknowledged already.
+//! Finds the records that applications lose with the end of a log: those from the truncation point
+//! on that are not aborted, and those below it whose transaction had not ended there, since the
+//! source has aborted them. An open transaction counts, because its commit may be acknowledged
+//! already.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,7 +17,7 @@ use crate::cli::topic::{Isolation, PartitionReader, Topic};
 /// long.
 const FIRST_STEP: i64 = 1_000;
 
-/// What a cut takes from one partition.
+/// The records that a truncation removes from one partition.
 #[derive(Debug)]
 pub struct LostRecords {
     /// Every lost record is in this range.
@@ -151,7 +152,7 @@ mod tests {
             written(2, 0),
             written(3, 0),
             written(0, 0),
-            // The cut.
+            // The truncation point.
             ended(1, TransactionEnd::Commit),
             written(2, 1),
             ended(2, TransactionEnd::Abort),

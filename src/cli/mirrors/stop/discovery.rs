@@ -1,5 +1,5 @@
 //! What a stop means for topics that appear at the source later: its own patterns are removed from
-//! `mirror.topics.include`, and all others go on discovering topics. `.*` removes them all.
+//! `mirror.topics.include`, and all others keep discovering topics. `.*` removes them all.
 
 use std::time::Duration;
 

@@ -135,7 +135,7 @@ struct Drain {
 }
 
 impl Drain {
-    /// Returns what to wait for. The source answered between `sent` and `received`, so a quiet
+    /// Returns what to wait for. The source responded between `sent` and `received`, so a quiet
     /// period counts from one response's arrival to a later request's departure.
     fn update(
         &mut self,

@@ -180,7 +180,7 @@ impl Pair {
     }
 }
 
-/// Looks for later records of the keys that one side lacks where only one log continues: a copy
+/// Searches for later records of the keys that one side lacks where only one log continues: a copy
 /// that is behind does not have them yet, but compaction at the source has read them.
 async fn find_later(mut rest: Side, shadowed: &mut Shadowed) -> Result<(), ReadError> {
     while shadowed.is_waiting()

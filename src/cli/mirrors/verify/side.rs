@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::cli::topic::{Isolation, PartitionReader, ReadError, Topic};
 
-/// Bytes per second that may be read, as MB.
+/// Read limit in MB/s.
 #[derive(Clone, Copy, Debug)]
 pub struct Rate(pub u32);
 
@@ -68,7 +68,7 @@ impl Side {
         Ok(self.batch.as_ref())
     }
 
-    /// Goes on to the next batch.
+    /// Advances to the next batch.
     pub fn skip_batch(&mut self) {
         self.batch = None;
     }
@@ -89,7 +89,7 @@ impl Side {
         Ok(self.record.as_ref())
     }
 
-    /// Goes on to the next record.
+    /// Advances to the next record.
     pub fn skip_record(&mut self) {
         self.record = None;
     }

@@ -10,7 +10,7 @@ use crate::cli::mirrors::count::Count;
 use crate::cli::mirrors::render::{PartitionRow, known};
 use crate::cli::mirrors::{problems, syncs};
 
-/// Lines below the table for which rows give way on a small terminal.
+/// Lines reserved below the table on a small terminal, at the expense of rows.
 const NOTES_MIN: usize = 8;
 /// Stands for all partitions of a topic.
 const ALL: i32 = -1;
@@ -41,7 +41,7 @@ struct Row {
     catch_up: Option<f64>,
 }
 
-/// The table with the problems and syncs below it, cut to the terminal if there is one.
+/// The table with the problems and syncs below it, truncated to fit the terminal if there is one.
 pub fn text(
     description: &Description,
     rates: &Rates,

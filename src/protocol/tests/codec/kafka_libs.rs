@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// The folder that holds the jars.
+/// The directory that holds the jars.
 pub fn folder() -> PathBuf {
     let folder = match std::env::var_os("HELIOGRAPH_KAFKA_LIBS") {
         Some(folder) => PathBuf::from(folder),

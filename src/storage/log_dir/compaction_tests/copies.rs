@@ -1,5 +1,5 @@
-//! Compacted logs that are cut, emptied or copied: which of them may lack records that others
-//! have.
+//! Compacted logs that are truncated, emptied or copied: which of them may lack records that
+//! others have.
 
 use super::*;
 
@@ -36,8 +36,8 @@ fn copy_of(origin: Origin, at: i64, epoch: i32, read_to: i64, read_epoch: i32) -
 
 #[test]
 fn truncation_also_empties_a_copy_of_a_compacted_log() {
-    // After a mirror's cut, the leader supplies what was not committed here. A follower's own high
-    // watermark may be too old to say that.
+    // After a mirror's truncation, the leader supplies what was not committed here. A follower's
+    // own high watermark may be too old to say that.
     for (next, committed, high_watermark, to, mirrored, copied) in
         [(1, 50, 2, 1, 1, 1), (5, 50, 6, 1, 0, 0), (5, 50, 5, 5, 5, 0), (5, 6, 6, 6, 6, 6)]
     {
@@ -65,8 +65,8 @@ fn truncation_also_empties_a_copy_of_a_compacted_log() {
     }
 }
 
-/// The records of a stop are cut when the topic is mirrored again. The first copy continues, and
-/// what the source's compaction had read is still to be compared.
+/// The records of a stop are truncated when the topic is mirrored again. The first copy continues,
+/// and what the source's compaction had read is still to be compared.
 #[test]
 fn stop_during_the_first_copy_of_a_compacted_log_keeps_the_copy() {
     type Restart = fn(&mut Bench);
@@ -130,7 +130,8 @@ fn an_emptied_follower_remembers_that_it_lacks_records() {
     }
 }
 
-/// Another copy with the same gap asks for the rest in vain, however far the log has come since.
+/// Another copy with the same gap can never get the missing records, however far the log has grown
+/// since.
 #[test]
 fn log_permanently_records_replacements_below_the_compaction_point() {
     let mut bench = Bench::new();
@@ -203,8 +204,8 @@ fn a_copy_is_outdated_if_records_are_replaced_before_they_are_copied() {
     }
 }
 
-/// The high watermark on the disk may be some seconds old, so it does not say whether what is cut
-/// was committed.
+/// The high watermark on the disk may be some seconds old, so it does not say whether the
+/// truncated records were committed.
 #[test]
 fn killed_mirror_leader_detects_replaced_source_records() {
     let mut bench = Bench::new();
