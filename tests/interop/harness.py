@@ -390,7 +390,7 @@ def archive_classes():
     if ARCHIVE.exists():
         return
     staging = ARCHIVE.with_suffix(f".{os.getpid()}")
-    # An archive allows no folder on the class path.
+    # An archive allows no directory on the class path.
     options = ["-cp", f"{LIBS}/*", f"-XX:ArchiveClassesAtExit={staging}"]
     try:
         with Kafka(java_options=options) as kafka:

@@ -159,7 +159,7 @@ def run_jvm(binary, on_path, selection, seconds, name):
     log, lines = BUILT / f"{name}.log", BUILT / f"{name}.tsv"
     lines.unlink(missing_ok=True)
     agent = next(jar for jar in on_path.split(":") if "/mockito-core-" in jar)
-    # Some tests write files into the folder where they run.
+    # Some tests write files into the directory where they run.
     with tempfile.TemporaryDirectory(prefix="kafka-own-") as folder, log.open("wb") as output:
         command = ["java", "-Xmx1g", *harness.QUICK_START, f"-javaagent:{agent}", "-cp", on_path,
                    f"-Djava.io.tmpdir={folder}", f"-Dheliograph.results={lines}",

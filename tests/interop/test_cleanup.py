@@ -19,7 +19,7 @@ from test_mirror import wait_equal
 from test_tools import dump
 
 GROUPS_TOOL = "consumer.group.ConsumerGroupCommand"
-# Whatever is due goes within a second.
+# Whatever is due is deleted within a second.
 QUICK = {"log.retention.check.interval.ms": 200, "log.cleaner.backoff.ms": 200}
 COMPACTED = {"cleanup.policy": "compact", "segment.ms": "1000",
              "min.cleanable.dirty.ratio": "0.01"}

@@ -61,7 +61,7 @@ def test_many_partitions_recover_from_a_flapping_link_to_the_source():
 
         def is_complete():
             copied = sum(row["destinationOffset"] for row in cli.describe("many"))
-            # More, if an answer was lost.
+            # More, if a response was lost.
             return copied >= len(acknowledged) + 100 * (TOPICS - 1)
         harness.eventually(is_complete, 120, "all records", interval=1)
         found = load.read_all(destination.bootstrap, topics[0], PARTITIONS, timeout=120)

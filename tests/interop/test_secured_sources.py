@@ -350,7 +350,7 @@ def test_mirror_renews_its_sasl_session(source, destination, issuer, unique, end
 def test_secrets_are_not_described(source, destination, issuer, unique):
     mirror = unique("mirror")
     destination.mirrors().create(mirror, source.listener("SASL"), **login(issuer))
-    # A secret is listed only if it is asked for by name, and then without its value.
+    # A secret is listed only if it is requested by name, and then without its value.
     for keys in (b"\0", wire.compact_array([wire.compact_string("sasl.jaas.config")])):
         resource = b"\x40" + wire.compact_string(mirror) + keys + wire.TAGS
         body = wire.compact_array([resource]) + b"\1\1" + wire.TAGS

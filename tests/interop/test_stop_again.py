@@ -96,7 +96,7 @@ def test_stop_never_marks_local_records_as_mirrored(source, destination, unique)
         done = cli.run("--start", "--mirror", mirror, "--topics", topic, *arguments)
         assert done.returncode == 1 and "never came from a mirror" in done.stderr, done.stderr
         assert not cli.rows(mirror, topic), "nothing was started"
-    # Another client's tool asks nothing first.
+    # Another client's tool sends no preview first.
     for _ in range(3):
         with wire.Connection(destination.bootstrap.split(",")[0]) as connection:
             assert wire.start_mirror_topic(connection, mirror, topic, identity, 1) == 0

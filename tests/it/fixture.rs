@@ -1,5 +1,5 @@
-//! Shared by the tests of this ring: a cluster in temporary folders, clients over real sockets,
-//! and waiting for conditions. Asserts only that each wait ends.
+//! Shared by the tests of this ring: a cluster in temporary directories, clients over real
+//! sockets, and waiting for conditions. Asserts only that each wait ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -150,7 +150,7 @@ pub struct Fixture {
     pub cluster: Nodes,
     /// A client that knows every node that was running when it was created.
     pub client: Client,
-    /// The folders, removed with the fixture.
+    /// The directories, removed with the fixture.
     pub dir: tempfile::TempDir,
 }
 
@@ -165,7 +165,7 @@ impl Fixture {
         Fixture::open(name, nodes, links, tempfile::tempdir().unwrap(), settings).await
     }
 
-    /// Like [`Fixture::start`], on the folders that an earlier cluster left in `dir`.
+    /// Like [`Fixture::start`], on the directories that an earlier cluster left in `dir`.
     pub async fn open(
         name: &str,
         nodes: usize,
@@ -493,7 +493,7 @@ impl Fixture {
         Ok((partition.high_watermark, records))
     }
 
-    /// The folder of a partition on a node.
+    /// The directory of a partition on a node.
     pub fn folder(&self, node: NodeId, topic: &str, partition: i32) -> PathBuf {
         self.data(node).join(format!("{topic}-{partition}"))
     }
@@ -525,7 +525,7 @@ impl Fixture {
     }
 }
 
-/// The segment files of a partition's folder: contents by name.
+/// The segment files of a partition's directory: contents by name.
 pub fn segments(folder: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(folder).into_iter().flatten() {

@@ -1,4 +1,4 @@
-//! Integration tests: whole clusters, real sockets, temporary folders.
+//! Integration tests: whole clusters, real sockets, temporary directories.
 
 #![allow(
     clippy::unwrap_used,

@@ -66,9 +66,9 @@ pub fn resume(topic: &str) -> ResumeMirrorTopicsRequest {
 /// How a test starts a topic.
 #[derive(Clone, Copy, Default)]
 pub struct Start {
-    /// Fail rather than cut records that were written here.
+    /// Fail rather than truncate records that were written here.
     pub keep_local_records: bool,
-    /// Only say what would be cut.
+    /// Only report what would be truncated.
     pub validate_only: bool,
 }
 

@@ -1,6 +1,6 @@
-//! The worked example of the mirroring design, with its exact epochs and offsets: a failover while
-//! the source is ahead, a failback, and the way back again. Checks at each step what must always
-//! hold: epochs never fall within a log, and the leader's own is at least as high.
+//! A worked example with exact epochs and offsets: a failover while the source is ahead, a
+//! failback, and the way back again. Checks at each step what must always hold: epochs never fall
+//! within a log, and the leader's own is at least as high.
 
 use actors::peers::LinkMode;
 use protocol::ids::{LeaderEpoch, NodeId, ProducerId};
@@ -49,7 +49,7 @@ async fn write(cluster: &Fixture, offsets: std::ops::RangeInclusive<i64>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_failover_and_a_failback_have_the_epochs_of_the_worked_example() {
+async fn failover_and_failback_have_the_expected_epochs_and_offsets() {
     let settings = [("mirror.topic.num.partitions", "1")];
     let mut a = Fixture::start("a", 1, LinkMode::Local, &settings).await;
     let mut b = Fixture::start("b", 1, LinkMode::Local, &settings).await;
@@ -67,7 +67,7 @@ async fn a_failover_and_a_failback_have_the_epochs_of_the_worked_example() {
     wait_for_log(&b, &[(0, 0), (5, 10)], 20).await;
     wait_for_epoch(&b, 16).await;
 
-    // The link is down while A goes on.
+    // The link is down while A keeps writing.
     b.wait_for_mirror_state("t", 0, "MIRRORING").await;
     let paused: PauseMirrorTopicsResponse = b.ask(1, pause("t")).await;
     assert_eq!(paused.topics[0].error_code, 0, "{paused:?}");

@@ -1,5 +1,5 @@
 //! Failover and failback. Leaders restart without writing: the epochs they add to their logs must
-//! not look like records that the other cluster lacks. Topics come home one by one, and each start
+//! not look like records that the other cluster lacks. Topics fail back one by one, and each start
 //! leaves all other topics alone. Once nothing moves, no leader epoch climbs.
 
 use std::collections::BTreeMap;
@@ -95,7 +95,7 @@ async fn empty_partition_fails_back_after_a_restart() {
     new.cluster.stop().await;
 }
 
-/// The topics that fail over and come home, under mirrors of the same name.
+/// The topics that fail over and fail back, under mirrors of the same name.
 const MOVED: [&str; 2] = ["first", "second"];
 
 /// A topic of the new cluster, copied by another mirror of the old one.
@@ -201,7 +201,7 @@ async fn partitions_added_during_a_truncation_are_mirrored() {
     let (mut here, leader, follower) = failed_over(&source).await;
     let fetches = here.cluster.handle().neighbours().faults(follower, leader);
     fetches.cut();
-    // A fetch that was waiting at the leader is still answered.
+    // A fetch that was waiting at the leader still gets its response.
     tokio::time::sleep(Duration::from_millis(500)).await;
     here.start_mirroring("t").await;
     here.wait_for_mirror_state("t", 0, "PREPARING").await;

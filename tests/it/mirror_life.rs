@@ -129,7 +129,8 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     assert!(found.cuts[0].offset <= first_local && found.first_timestamp > 0, "{found:?}");
     here.produce(id, "still writable").await;
 
-    // A start that keeps them fails for good, also after a restart, and a stop leads back.
+    // A start that keeps them fails for good, also after a restart, and a stop makes the topic
+    // writable again.
     assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
     let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
     assert!(failed.reason.as_ref().unwrap().starts_with("3 record(s) "), "{failed:?}");
@@ -209,15 +210,16 @@ async fn paused_and_stopped_topics_report_their_lag() {
     };
     let preview: StopMirrorTopicsResponse = here.ask(1, request).await;
     assert_eq!(preview.topics[0].records_not_copied, 3, "{preview:?}");
-    // A leader that never fetched anything asks, too.
+    // A leader that never fetched anything queries the source, too.
     here.restart().await;
     here.wait_for_lag("PAUSED", 3).await;
 
-    // Nobody has looked since the last record, and the stop itself asks nobody.
+    // Nothing has described the topic since the last record, and the stop itself does not query
+    // the source.
     source.produce(id, "four").await;
     here.stop_mirroring("t").await;
     here.wait_for_lag("STOPPED", 4).await;
-    // What was written here since the stop is no progress.
+    // Records written here since the stop do not reduce the lag.
     for _ in 0..5 {
         here.produce(here.id("t", 0), "local").await;
     }

@@ -57,7 +57,7 @@ async fn kafkas_own_request_under_key_94_is_unsupported(here: &Fixture) {
     assert!(connection.answers().await, "the connection stays open");
 }
 
-/// The field for it is for brokers. Without an answer from the source, the id stays empty.
+/// The field for it is for brokers. Without a response from the source, the id stays empty.
 async fn only_the_source_says_which_cluster_it_is(here: &Fixture) {
     let bootstrap = CreatableMirrorConfig {
         name: "bootstrap.servers".to_owned(),
@@ -168,7 +168,7 @@ async fn create_with_id(here: &Fixture, name: &str, id: TopicId) -> (i16, String
     (created.error_code, created.error_message.unwrap_or_default())
 }
 
-/// A topic that was never mirrored has records, so nothing is cut, and it cannot be a copy.
+/// A topic that was never mirrored has records, so nothing is truncated, and it cannot be a copy.
 async fn a_failed_partition_cannot_be_paused(here: &Fixture, id: TopicId) {
     assert_eq!(create_with_id(here, "held", id).await.0, 0);
     assert_eq!(here.id("held", 0).topic_id, id);

@@ -1,4 +1,4 @@
-//! A topic goes back and forth between two clusters, ten times, with writes on both sides in
+//! A topic fails over and back between two clusters, ten times, with writes on both sides in
 //! between, restarts, leader moves and unclean elections. Another topic of the same mirror and one
 //! of this cluster stay as they are.
 
@@ -161,7 +161,7 @@ async fn topic_fails_over_and_back_ten_times() {
         for partition in 0..PARTITIONS {
             to.wait_for_mirror_state("t", partition, "STOPPED").await;
         }
-        // Both sides go on: what the old side writes now is lost with the next failback.
+        // Both sides keep writing: what the old side writes now is lost with the next failback.
         write(&from, "t", &format!("lost-{round}"), 2).await;
         write(&to, "t", &format!("kept-{round}"), 2).await;
         let now = records(&to, "t").await;

@@ -1,6 +1,6 @@
 //! Two clusters write different records in leader epochs of the same number. Epochs and offsets
-//! then agree, and only the records show where a copy has to be cut: when it changes to the other
-//! cluster, on a replica that was down meanwhile, and further along a chain.
+//! then agree, and only the records show where a copy has to be truncated: when it changes to the
+//! other cluster, on a replica that was down meanwhile, and further along a chain.
 
 use actors::peers::LinkMode;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
@@ -53,7 +53,7 @@ impl Fixture {
         self.node(leader).partitions.get(&id).unwrap().shared().view().unwrap().last_epoch()
     }
 
-    /// Goes on writing in an epoch that another cluster has used, too.
+    /// Continues writing in an epoch that another cluster has used, too.
     async fn write_in(&self, epoch: LeaderEpoch, name: &str, count: usize) {
         let id = self.id("t", 0);
         self.raise_leader_epoch(id, epoch).await;

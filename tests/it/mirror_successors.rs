@@ -1,6 +1,6 @@
 //! The leader of a mirror partition dies at every point where it has stored what it does next, and
-//! has not done it: on entering each state, and in each step of a stop. The next leader goes on
-//! where it was: no record is lost, copied twice or written twice.
+//! has not done it: on entering each state, and in each step of a stop. The next leader resumes
+//! where it left off: no record is lost, copied twice or written twice.
 
 use std::collections::BTreeMap;
 
@@ -87,7 +87,7 @@ impl Pair {
         })
         .unwrap();
         let other = NODES.into_iter().find(|node| *node != leader).unwrap();
-        // The answer is lost if the killed node is the controller, too.
+        // The response is lost if the killed node is the controller, too.
         tokio::select! {
             () = stopped.cancelled() => {}
             answer = self.here.client.call(other.0, request, PATIENCE) => {

@@ -58,7 +58,7 @@ async fn two_copies_fail_over_independently_and_one_then_mirrors_the_other() {
     let sources = [source, near].map(Fixture::cluster_id);
     assert_eq!([stopped_sources(near), stopped_sources(far)], [&sources[..1], &sources[..1]]);
 
-    // What near never had goes: a record of the source, and one written here.
+    // Records that `near` never had are discarded: one of the source, and one written here.
     far.create_mirror_named("from-near", &near.cluster.bootstrap()).await;
     far.start_mirroring_in("from-near", "t").await;
     far.wait_for_values("t", &["first", "near"]).await;

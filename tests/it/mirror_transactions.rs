@@ -1,4 +1,4 @@
-//! Transactions and mirrors: only its source ends a mirrored transaction, an application goes on
+//! Transactions and mirrors: only its source ends a mirrored transaction, an application continues
 //! after a failover, and a failback aborts what was open here.
 
 use std::time::Duration;
@@ -104,7 +104,7 @@ async fn early_transaction_waits_for_the_failover_and_an_empty_one_does_not_bloc
     tokio::join!(old.cluster.stop(), new.cluster.stop());
 }
 
-/// How many local records a start would cut, and whether that is a minimum.
+/// How many local records a start would truncate, and whether that is a minimum.
 async fn preview(cluster: &Fixture) -> (i64, bool) {
     let how = Start { keep_local_records: true, validate_only: true };
     let preview = cluster.start_as(MIRROR, "t", how).await;

@@ -36,7 +36,7 @@ async fn in_sync(
 }
 
 /// Reads all records, and checks that the acknowledged ones are among them. A new leader shows the
-/// last ones once it has heard from its followers.
+/// last ones once its followers have fetched.
 async fn read_all_of(
     fixture: &Fixture,
     id: TopicIdPartition,
@@ -203,7 +203,7 @@ async fn write(
     }
 }
 
-/// Cuts a node off from others, or mends the links.
+/// Cuts a node off from others, or heals the links.
 fn cut(fixture: &Fixture, one: NodeId, others: &[NodeId], cut: bool) {
     let neighbours = fixture.cluster.handle().neighbours();
     for other in others {

@@ -1,4 +1,4 @@
-//! Topics on the nodes: in every image, and as folders where the replicas are.
+//! Topics on the nodes: in every image, and as directories where the replicas are.
 
 use std::collections::BTreeSet;
 
@@ -72,8 +72,8 @@ async fn topic_deleted_while_a_node_is_down_is_removed_there_too(links: LinkMode
     delete(&fixture, "gone").await;
     fixture.cluster.start_node(away).await.unwrap();
     fixture.wait_for_images("it is gone", |image| image.topics.by_name("gone").is_none()).await;
-    // The node sets the folders aside: for all it knows, it may have lost its metadata, and the
-    // records may still be needed.
+    // The node sets the directories aside: for all it knows, it may have lost its metadata, and
+    // the records may still be needed.
     eventually("its folders are gone, and set aside on the node that was away", async || {
         NODES.iter().all(|node| {
             let left = folders(&fixture, *node, "gone");
@@ -108,7 +108,7 @@ async fn delete(fixture: &Fixture, topic: &str) {
     assert_eq!(gone.responses[0].error_code, 0, "{gone:?}");
 }
 
-/// Waits until each node has a folder for exactly the replicas it holds.
+/// Waits until each node has a directory for exactly the replicas it holds.
 async fn wait_for_folders(fixture: &Fixture, topic: &str) {
     eventually("folders are where the replicas are", async || {
         NODES.iter().all(|node| {
@@ -123,7 +123,7 @@ async fn wait_for_folders(fixture: &Fixture, topic: &str) {
     .await;
 }
 
-/// The folders of a topic on a node, including those renamed by a deletion.
+/// The directories of a topic on a node, including those renamed by a deletion.
 fn folders(fixture: &Fixture, node: NodeId, topic: &str) -> BTreeSet<String> {
     let names = std::fs::read_dir(fixture.data(node)).unwrap();
     names

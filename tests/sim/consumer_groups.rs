@@ -35,7 +35,7 @@ const SETTINGS: [(&str, &str); 4] = [
 
 /// How long a member keeps its partitions after it sent its last successful heartbeat. It is
 /// shorter than a session by more than a node can be cut off: as in Kafka, a coordinator that was
-/// replaced answers heartbeats until it finds out.
+/// replaced responds to heartbeats until it finds out.
 const LEASE: Duration = Duration::from_secs(3);
 
 /// What the members own, and until when.

@@ -30,7 +30,7 @@ async fn assert_ends(simulation: &Simulation, node: NodeId) {
 fn node_ends_when_its_log_has_an_unsupported_level() {
     simulation::run(1, 1, async |simulation| {
         let consensus = simulation.running.lock().unwrap()[&NodeId(1)].host.consensus().unwrap();
-        // The node may end before the proposal is answered.
+        // The node may end before the proposal completes.
         drop(consensus.propose(level_of_a_newer_release()).await);
         drop(consensus);
         assert_ends(simulation, NodeId(1)).await;

@@ -3,7 +3,7 @@
 //!
 //! `HELIOGRAPH_SIM_SEEDS=100` runs 100 seeds instead of the gate's few,
 //! `HELIOGRAPH_SIM_SEEDS=7..9` the seeds 7 and 8. A failed run prints its seed and its last
-//! events; `HELIOGRAPH_SIM_TRACES=<folder>` makes it save its whole trace there.
+//! events; `HELIOGRAPH_SIM_TRACES=<directory>` makes it save its whole trace there.
 
 #![allow(
     clippy::unwrap_used,

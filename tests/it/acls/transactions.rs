@@ -60,7 +60,7 @@ pub fn cases(of: &Inputs) -> Vec<Case> {
     cases
 }
 
-/// What transactions ask of partitions and group coordinators.
+/// The requests that transactions send to partitions and group coordinators.
 fn writes(of: &Inputs) -> Vec<Case> {
     let commit = build(|it: &mut TxnOffsetCommitRequest| {
         (it.transactional_id, it.group_id) = (missing(GROUP), GROUP.to_owned());

@@ -20,7 +20,7 @@ pub struct Model {
     histories: [Records; 2],
     /// The offset below which each site was allowed to delete.
     floors: [i64; 2],
-    /// Where the logs parted at the last stop.
+    /// Where the logs diverged at the last stop.
     fork: i64,
     /// Values that a source had compacted away before its copy was stopped.
     never_copied: BTreeSet<u64>,

@@ -139,7 +139,7 @@ impl Site {
         .await
     }
 
-    /// Asks where the source's partitions end, as the summary of a stop does.
+    /// Queries the source's end offsets, as the summary of a stop does.
     pub async fn check_source(&self) -> SourceStatus {
         let request = DescribeMirrorsRequest {
             mirror_names: vec![MIRROR.to_owned()],

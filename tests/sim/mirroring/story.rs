@@ -1,5 +1,5 @@
 //! The steps of a run, chosen by its seed. They follow each other, so that the model knows the
-//! result of each; copying, syncs, elections and cleanup go on in the background.
+//! result of each; copying, syncs, elections and cleanup continue in the background.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

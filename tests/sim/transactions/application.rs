@@ -1,6 +1,6 @@
 //! An application that writes to several partitions in each transaction, and commits the
 //! transaction's number as its group's offset. It aborts some transactions, abandons others, and
-//! restarts after an error. Where it got no answer, the group's offset tells it the outcome, so
+//! restarts after an error. Where it got no response, the group's offset reveals the outcome, so
 //! the check of the output also shows that offsets and output commit together.
 
 use std::collections::BTreeMap;
