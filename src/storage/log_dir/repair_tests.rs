@@ -234,14 +234,15 @@ fn no_flipped_bit_in_an_offset_stalls_a_reader_or_hides_records() {
 }
 
 #[test]
-fn failed_read_is_damage_but_failed_open_is_not() {
-    let (_bench, lease) = filled(small());
+fn disk_error_is_damage_but_lack_of_descriptors_is_not() {
     let path = SegmentFile::Log.path(&folder(), Offset(12));
-    let failure = std::io::Error::other("the operating system refuses");
-    lease.view.note_damage(&Error::io("open", &path, &failure));
-    assert_eq!(lease.view.repair_start(), None);
-    lease.view.note_damage(&Error::io("read", &path, &failure));
-    assert_eq!(lease.view.repair_start(), Some(Offset(12)));
+    for operation in ["open", "read"] {
+        let (_bench, lease) = filled(small());
+        lease.view.note_damage(&Error::io("open", &path, &rustix::io::Errno::MFILE.into()));
+        assert_eq!(lease.view.repair_start(), None);
+        lease.view.note_damage(&Error::io(operation, &path, &rustix::io::Errno::IO.into()));
+        assert_eq!(lease.view.repair_start(), Some(Offset(12)));
+    }
 }
 
 #[test]

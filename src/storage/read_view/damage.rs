@@ -14,13 +14,13 @@ use crate::error::Error;
 use crate::segment::SegmentFile;
 
 impl ReadView {
-    /// Marks the segment that `error` blames, if any: a batch is corrupt, or the disk cannot read
-    /// it. A failure to open a file says nothing about it, since the process may lack descriptors.
+    /// Marks the segment that `error` blames, if any: a batch is corrupt, or its file cannot be
+    /// read.
     pub(crate) fn note_damage(&self, error: &Error) {
         if let Error::CorruptBatch { segment: Some(base), .. } = error {
             self.mark(*base, error);
-        } else if let Error::Io { operation: "read", path, kind, .. } = error
-            && *kind != ErrorKind::OutOfMemory
+        } else if let Error::Io { operation, path, kind, reason } = error
+            && is_file_to_blame(operation, *kind, reason)
             && path.extension().is_some_and(|extension| extension == "log")
         {
             self.mark_file(path, error);
@@ -71,5 +71,16 @@ impl ReadView {
         let first = segments.iter().find(|segment| segment.is_damaged.load(Ordering::Acquire))?;
         let is_compacted = !self.compaction.read().is_empty();
         Some(if is_compacted { self.log_start() } else { first.base.max(self.log_start()) })
+    }
+}
+
+/// Whether a failure lies with the file, and not with a process that lacks descriptors or memory.
+fn is_file_to_blame(operation: &str, kind: ErrorKind, reason: &str) -> bool {
+    // The standard library has no kind that tells EIO from EMFILE.
+    let is_eio = || reason == std::io::Error::from(rustix::io::Errno::IO).to_string();
+    match operation {
+        "read" => kind != ErrorKind::OutOfMemory,
+        "open" => kind == ErrorKind::IsADirectory || is_eio(),
+        _ => false,
     }
 }
