@@ -69,7 +69,7 @@ impl MetadataImage {
         let mut records = self.updates_for(id, |at| {
             if is_same_directory && complete.contains(&at) {
                 BrokerStatus::Restarted(id)
-            } else if known.is_some_and(|known| known.directory_id != args.directory_id) {
+            } else if known.is_none_or(|known| known.directory_id != args.directory_id) {
                 BrokerStatus::Emptied(id)
             } else {
                 BrokerStatus::Unclean(id)

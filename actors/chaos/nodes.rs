@@ -107,7 +107,7 @@ impl Nodes {
             nodes.push(NodeInfo {
                 id: id.0,
                 state: state_of(&node),
-                address: node.address.map(|address| address.to_string()),
+                address: node.address.as_ref().map(ToString::to_string),
                 voter: node
                     .broker()
                     .map_or(node.config.roles.controller, |it| it.host.voters().contains(&id)),

@@ -51,8 +51,11 @@ pub(super) fn credential_of(
 ) -> ScramCredential {
     // Right after a restart, only the store knows that the initial users no longer apply.
     let image = host.newest_image();
-    let is_new =
-        host.consensus().is_some() && image.cluster.id().is_none() && host.instance_id().is_nil();
+    // An observer's store stays empty. A founder's may be, if it crashed right after the creation.
+    let is_new = image.cluster.id().is_none()
+        && host.consensus().is_some_and(|own| {
+            host.instance_id().is_nil() || own.metrics().voters.contains(&own.raft_id())
+        });
     let users = if is_new { &host.identity.initial_users } else { &image.scram };
     let decoy = ScramCredential::decoy(user, mechanism, image.cluster.instance_id.as_bytes());
     users.get(user, mechanism).cloned().unwrap_or(decoy)

@@ -134,11 +134,14 @@ impl<'a> Draft<'a> {
             Some(LastKnownReplica { broker: *id, directory_id })
         };
         let last_in_sync = before.isr.iter().filter(|_| next.isr.is_empty());
+        // The last leader stays first. Behind it, a replica that left later has more records.
+        let earlier = || before.eligibility.last_known_elr.iter().copied();
         let mut last_known: Vec<LastKnownReplica> = Vec::new();
         for replica in last_in_sync
             .filter_map(with_directory)
-            .chain(before.eligibility.last_known_elr.iter().copied())
+            .chain(earlier().take(usize::from(before.isr.is_empty())))
             .chain(doubtful.iter().filter_map(with_directory))
+            .chain(earlier())
         {
             let is_listed = last_known.iter().any(|known| known.broker == replica.broker);
             if is_outside(&replica.broker) && !is_listed {
@@ -224,7 +227,9 @@ impl<'a> Draft<'a> {
 
     /// Whether a reassignment adds the replica, and it may not have caught up yet.
     fn is_new(&self, id: NodeId) -> bool {
-        self.next.adding().contains(&id) && !self.next.is_in_sync(id)
+        self.next.adding().contains(&id)
+            && !self.next.is_in_sync(id)
+            && !self.next.eligibility.last_known_elr.iter().any(|known| known.broker == id)
     }
 
     fn can_lead(&self, id: NodeId) -> bool {

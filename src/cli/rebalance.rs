@@ -84,7 +84,7 @@ struct Survey {
     leaderless: BTreeSet<TopicPartition>,
     /// Topics that have logs, but are not in the metadata that this user sees.
     hidden: BTreeSet<String>,
-    /// The largest replica of each partition, among the brokers that responded.
+    /// The largest replica of each partition, among the running brokers.
     sizes: Sizes,
 }
 
@@ -104,7 +104,11 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let mut is_first = true;
     loop {
         let mut survey = with_spinner("reading the cluster", survey(&admin)).await?;
-        let (moves, stuck) = next_moves(&mut survey, &drained)?;
+        let planned = next_moves(&mut survey, &drained);
+        if planned.is_err() && !is_first {
+            throttle.remove().await?;
+        }
+        let (moves, stuck) = planned?;
         // Partitions may be created on a broker while it is drained, so a drain plans again.
         let is_due = is_first || !drained.is_empty();
         if arguments.dry_run {
@@ -121,7 +125,7 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
             bail!(obstacles);
         }
         if !arguments.dry_run {
-            say(&report::conclusion(&drained));
+            say(&report::conclusion(&survey, &drained));
         }
         return Ok(ExitCode::SUCCESS);
     }
@@ -138,7 +142,18 @@ fn next_moves(
         let found = moves.binary_search_by(|it| it.partition.cmp(&running.partition));
         found.map(|at| moves[at].from.clone_from(&running.from)).is_err()
     });
-    Ok(moves.into_iter().partition(|it| !survey.leaderless.contains(&it.partition)))
+    let is_stuck = |it: &Reassignment| survey.leaderless.contains(&it.partition);
+    let (mut stuck, moves): (Vec<_>, Vec<_>) = moves.into_iter().partition(is_stuck);
+    stuck.extend(survey.running.extract_if(.., |it| is_stuck(it)));
+    for running in &survey.running {
+        if let Some(down) = running.adding().find(|id| !survey.layout.racks.contains_key(id)) {
+            bail!(
+                "Broker {down} is to receive {}, but is down. Start it, or add it to --drain.",
+                running.partition
+            );
+        }
+    }
+    Ok((moves, stuck))
 }
 
 /// Waits for the reassignments in progress, then runs the moves.
@@ -183,12 +198,11 @@ async fn survey(admin: &Admin) -> Result<Survey> {
     let racks = brokers.iter().map(rack).collect();
     let mut sizes = Sizes::new();
     for broker in brokers {
-        match admin.log_sizes(broker, None).await {
-            Ok(logs) => logs.into_iter().for_each(|(partition, size)| {
-                let largest = sizes.entry(partition).or_default();
-                *largest = size.max(*largest);
-            }),
-            Err(error) => warn(&format!("The sizes on broker {broker} are unknown: {error}")),
+        let logs = admin.retry(|| admin.log_sizes(broker, None)).await;
+        let logs = logs.with_context(|| format!("cannot list the logs of broker {broker}"))?;
+        for (partition, size) in logs {
+            let largest = sizes.entry(partition).or_default();
+            *largest = size.max(*largest);
         }
     }
     // In this order: a reassignment that ends in between is then known from both.

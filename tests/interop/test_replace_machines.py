@@ -135,6 +135,7 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
         harness.eventually(lambda: all(4 not in servers.metadata(cluster.address(node)).brokers
                                        for node in (1, 2, 3)))
         assert "Broker 4 holds " in rebalance(cluster, code=1)
+        assert "Broker 4 is to receive " in rebalance(cluster, "--drain", 3, code=1)
         output = rebalance(cluster, "--drain", "3,4", "--throttle", 100_000_000, code=1)
         assert "1 partition cannot move, for lack of a leader; the first is alone-0" in output
         assert {node for (topic, _), nodes in assignment(cluster).items() for node in nodes

@@ -18,7 +18,9 @@ over_both_links! {
 }
 
 async fn five_nodes_have_three_voters_and_survive_an_observer_crash(links: LinkMode) {
-    let mut fixture = Fixture::start("five", 5, links, &[]).await;
+    // Long enough that a busy machine does not leave the observer alone in sync.
+    let session = [("broker.session.timeout.ms", "4000")];
+    let mut fixture = Fixture::start("five", 5, links, &session).await;
     eventually("three vote, and two fetch from their leader", async || {
         let nodes = fixture.cluster.brokers().values();
         let voters: Vec<_> = nodes.filter_map(|node| node.host.consensus()).collect();
@@ -43,6 +45,10 @@ async fn five_nodes_have_three_voters_and_survive_an_observer_crash(links: LinkM
     let led = |fixture: &Fixture| {
         ids.iter().filter(|id| fixture.seen(**id).leader == Some(observer)).count()
     };
+    eventually("all replicas are in sync", async || {
+        ids.iter().all(|id| fixture.seen(*id).isr.len() == 3)
+    })
+    .await;
     assert!(led(&fixture) > 0, "it leads something");
     fixture.cluster.crash_node(observer).await;
     eventually("others lead", async || led(&fixture) == 0).await;

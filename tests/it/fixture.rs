@@ -393,7 +393,8 @@ impl Fixture {
                     return offset;
                 }
             }
-            assert!(Instant::now() < end, "{value} was not acknowledged: {last:?}");
+            let partition = self.seen(id);
+            assert!(Instant::now() < end, "{value} was not acknowledged: {last:?}, {partition:?}");
             tokio::time::sleep(POLL).await;
         }
     }

@@ -82,11 +82,14 @@ pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
 }
 
 /// The last line of a run that has succeeded.
-pub fn conclusion(drained: &BTreeSet<i32>) -> String {
+pub fn conclusion(survey: &Survey, drained: &BTreeSet<i32>) -> String {
     if drained.is_empty() {
         return "The cluster is balanced.\n".to_owned();
     }
-    let line = |id| format!("Broker {id} holds no replicas. While it runs, new topics use it.\n");
+    let line = |id| match survey.layout.racks.contains_key(id) {
+        true => format!("Broker {id} holds no replicas. While it runs, new topics use it.\n"),
+        false => format!("Broker {id} holds no replicas of the topics that you may describe.\n"),
+    };
     drained.iter().map(line).collect()
 }
 

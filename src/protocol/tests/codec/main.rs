@@ -2,7 +2,7 @@
 //! bytes, against Kafka's own layouts and classes, and against the committed vectors.
 //!
 //! The tests in `java` and `layouts` need Kafka's jars, which `scripts/kafka.sh fetch` downloads.
-//! They run only with `--include-ignored`, as in the gate.
+//! They are ignored by default; the gate runs them in its step `java`.
 
 #[cfg(test)]
 mod filling;
