@@ -334,7 +334,7 @@ mod tests {
                     let replicas = (0..factor).map(|_| free.remove(below(free.len()))).collect();
                     layout
                         .replicas
-                        .insert(TopicPartition::new(&format!("t{topic}"), index), replicas);
+                        .insert(TopicPartition::new(format!("t{topic}"), index), replicas);
                 }
             }
             let before = layout.clone();

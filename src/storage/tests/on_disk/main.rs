@@ -2,7 +2,7 @@
 //! read during truncations, locked, and with few open files.
 //!
 //! One test needs Kafka's jars, which `scripts/kafka.sh fetch` downloads. It runs only with
-//! `--include-ignored`, as in the gate.
+//! `--ignored`, as in the step `java` of the gate.
 
 #[cfg(test)]
 mod directory;
