@@ -120,6 +120,9 @@ pub enum Refusal {
     /// This node does not lead the quorum.
     #[error("this node is not the active controller")]
     NotController,
+    /// After a power cut, the brokers that do not return must be fenced first.
+    #[error("the controller still waits for other brokers: register again later")]
+    RegistrationTooEarly,
     /// Too many requests wait for the controller.
     #[error("too many requests wait for the controller: try again later")]
     TooManyRequests,
@@ -167,6 +170,7 @@ impl Refusal {
             Refusal::CoordinatorLoading => ErrorCode::CoordinatorLoadInProgress,
             Refusal::CoordinatorSilent(_) => ErrorCode::CoordinatorNotAvailable,
             Refusal::NotController => ErrorCode::NotController,
+            Refusal::RegistrationTooEarly => ErrorCode::BrokerNotAvailable,
             Refusal::TooManyRequests => ErrorCode::ThrottlingQuotaExceeded,
             Refusal::OtherCluster => ErrorCode::InconsistentClusterId,
             Refusal::DuplicateVoter(_) => ErrorCode::DuplicateVoter,

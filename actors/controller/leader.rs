@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::api::{Request, Response};
-use protocol::error_code::ErrorCode;
 use protocol::ids::{BrokerEpoch, NodeId, TopicId};
 use protocol::messages::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort};
@@ -215,7 +214,7 @@ impl ControllerLeaderState {
         if let Request::BrokerRegistration(registration) = incoming.request()
             && self.is_too_early(registration)
         {
-            let error_code = ErrorCode::BrokerNotAvailable.code();
+            let error_code = Refusal::RegistrationTooEarly.code().code();
             let refusal = BrokerRegistrationResponse { error_code, ..Default::default() };
             respond(reply, Ok(refusal.into()));
             return Ok(());

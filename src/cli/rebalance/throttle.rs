@@ -42,7 +42,7 @@ pub struct Throttle<'a> {
 struct ThrottledTopics {
     /// Those that list single replicas, as a reassignment does.
     listed: Vec<String>,
-    /// One of those that throttle all replicas with `*`. The brokers' rates are then an operator's.
+    /// One of those that throttle all replicas with `*`. An operator has then set the rates.
     permanent: Option<String>,
 }
 
