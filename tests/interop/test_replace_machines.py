@@ -6,7 +6,6 @@ import contextlib
 import os
 import re
 import shlex
-import signal
 
 import harness
 import load
@@ -71,7 +70,7 @@ def test_all_machines_are_replaced_under_load(timeouts, source, unique, tmp_path
         settings.write_text(f"bootstrap.servers={source.bootstrap}\n")
         verified = cluster.mirrors().must("--verify", "--mirror", workload.name,
                                           "--mirror-config", settings)
-        assert len(re.findall(r"\bEQUAL\b", verified)) == PARTITIONS, verified
+        assert len(re.findall(r" EQUAL +0-\d+", verified)) == PARTITIONS, verified
         assert {node for nodes in assignment(cluster).values() for node in nodes} == {4, 5, 6}
 
 
@@ -104,8 +103,7 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
             try:
                 harness.eventually(lambda: " partitions, " in tool.log.read_text())
             finally:
-                tool.child.send_signal(signal.SIGINT)
-                tool.child.wait(30)
+                tool.kill()
             harness.eventually(lambda: len(throttles(cluster, "orders")) == 2 + 2 * 4)
 
         interrupt_slow_rebalance("first")

@@ -191,9 +191,9 @@ def test_verify_waits_for_a_restarting_cluster(unique):
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=3) as destination:
         running = begin(source, destination, unique("slow"))
         destination.kill()
-        destination.restart()
         with pytest.raises(subprocess.TimeoutExpired):
             running.wait(0.5)
+        destination.restart()
         assert_ends_equal(running)
 
 
