@@ -133,8 +133,11 @@ async fn write(
         request = request.with_leader(CommittedLeader::new(term));
     }
     request.await.map_err(fatal)?;
-    // openraft handles this request after the batch.
-    raft.with_raft_state(|_| ()).await.map_err(fatal)?;
+    // openraft handles this request after the batch. Its `with_raft_state` would log an error
+    // whenever a proposal is cancelled here, which is normal at a change of leader.
+    let (sender, handled) = oneshot::channel();
+    raft.external_request(move |_| sender.send(()).unwrap_or(())).await.map_err(fatal)?;
+    handled.await.map_err(|_| stopped("the Raft core has ended"))?;
     tokio::select! {
         biased;
         answer = &mut written => {
