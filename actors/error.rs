@@ -103,7 +103,7 @@ pub enum Refusal {
         state: &'static str,
     },
     /// The log of a mirror partition is being truncated; copying resumes from there afterwards.
-    #[error("the log is being cut to agree with the source")]
+    #[error("the log is being truncated to agree with the source")]
     LogUnderRepair,
     /// The log directory is not open: the node is starting or stopping.
     #[error("the log directory is not open")]

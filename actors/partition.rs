@@ -347,8 +347,8 @@ pub struct PartitionState {
     /// The settings that were last passed to the log.
     log_config: LogConfig,
     role: Role,
-    /// Cloned by each cut of a follower's log until that is done.
-    cuts: Arc<()>,
+    /// Cloned by each truncation of a follower's log until that is done.
+    running_truncations: Arc<()>,
     /// Whether another actor served the partition before, and may have refused writes.
     is_successor: bool,
     /// The leader's high watermark in its last response to this follower, with the leader epoch
@@ -388,7 +388,7 @@ impl Actor for Partition {
             lease,
             log_config,
             role: Role::Idle,
-            cuts: Arc::default(),
+            running_truncations: Arc::default(),
             is_successor,
             last_committed: None,
             recheck: None,

@@ -52,7 +52,7 @@ pub enum ReplicasMsg {
     ImageChanged(Arc<MetadataDelta>),
     /// The start of a partition or fetcher has finished, or its restart is due.
     Child(ChildMsg<ReplicasChild>),
-    /// An attempt to repair a damaged replica has ended, and may have cut its log.
+    /// An attempt to repair a damaged replica has ended, and may have truncated its log.
     RepairEnded(TopicIdPartition),
 }
 

@@ -241,7 +241,7 @@ apis! {
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewMirrorStart, Brokers, Cluster(ClusterAction):
-            mirrors::start::cuts::here(&context, &request).await;
+            mirrors::start::truncations::here(&context, &request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
             mirrors::retry::here(&context, &request);
         AwaitTopics, Brokers, Cluster(ClusterAction):

@@ -241,7 +241,7 @@ fn check_row(
     at: TopicIdPartition,
     row: &WriteMirrorStatePartition,
 ) -> Result<(), ErrorCode> {
-    if [row.transition, row.last_mirrored_offset, row.records_cut].contains(&i64::MAX) {
+    if [row.transition, row.last_mirrored_offset, row.records_truncated].contains(&i64::MAX) {
         return Err(ErrorCode::InvalidRequest);
     }
     if image.topics.by_id(at.topic_id).is_none() {

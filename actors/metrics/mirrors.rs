@@ -169,7 +169,7 @@ fn add_totals(families: &mut Families, labels: &[&str], totals: &MirrorTotals) {
         (&RECORDS, &totals.records),
         (&BYTES, &totals.bytes),
         (&TRUNCATIONS, &totals.truncations),
-        (&TRUNCATED_RECORDS, &totals.records_cut),
+        (&TRUNCATED_RECORDS, &totals.records_truncated),
         (&EPOCH_BUMPS, &totals.epoch_bumps),
     ];
     for (definition, counter) in counters {

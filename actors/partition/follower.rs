@@ -77,8 +77,8 @@ impl PartitionState {
         // A response that was full has no batches either, but then an epoch may begin above.
         let is_at_the_end = append.batches.is_empty()
             && append.newer_epochs.iter().all(|epoch| epoch.start <= append.fetched_from);
-        // A repair may cut the log while a fetch is in flight, which must not clear the loss.
-        let is_current = !self.is_being_cut() && append.fetched_from == view.log_end();
+        // A repair may truncate the log during a fetch, which must not clear the loss.
+        let is_current = !self.is_being_truncated() && append.fetched_from == view.log_end();
         let rises = append.log_start > view.log_start();
         let myself = self.myself.clone();
         let finish = move |view: &ReadView| {
@@ -141,7 +141,7 @@ impl PartitionState {
         };
         if registration.fault_of(self.host.node_id()) == Some(ReplicaFault::Incomplete)
             && self.last_committed.is_some_and(has_committed)
-            && !self.is_being_cut()
+            && !self.is_being_truncated()
         {
             view.clear_loss();
         }
@@ -207,7 +207,7 @@ impl PartitionState {
 
     pub(super) fn on_drop_damaged(&self, epoch: LeaderEpoch, from: Offset, reply: PositionReply) {
         match self.check_following(epoch).and_then(|()| self.host.log_dir()) {
-            Ok(log_dir) => log_dir.drop_damaged(&self.lease, from, self.after_cut(reply)),
+            Ok(log_dir) => log_dir.drop_damaged(&self.lease, from, self.after_truncation(reply)),
             Err(error) => respond(reply, Err(error)),
         }
     }
@@ -225,7 +225,12 @@ impl PartitionState {
             partition = %self.shared.id(), topic = %self.shared.topic, %log_end,
             %leader_log_start, why, "starting over"
         );
-        log_dir.reset(&self.lease, leader_log_start, Follows::Leader, self.after_cut(reply));
+        log_dir.reset(
+            &self.lease,
+            leader_log_start,
+            Follows::Leader,
+            self.after_truncation(reply),
+        );
     }
 
     /// Truncates the log to `to`, and replies with its new position.
@@ -235,14 +240,14 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
-        let done = self.after_cut(reply);
+        let done = self.after_truncation(reply);
         log_dir.truncate(
             &self.lease,
             to,
             Follows::Leader,
             Box::new(move |result| {
                 if let Ok(cut) = &result {
-                    let records = cut.records_cut;
+                    let records = cut.records_truncated;
                     tracing::info!(partition = %id, %topic, %to, records, why, "truncated");
                 }
                 done(result);
@@ -250,11 +255,11 @@ impl PartitionState {
         );
     }
 
-    /// Replies to a cut of this follower's log. Until then, the replica does not lead: the cut may
-    /// leave it without a record.
-    fn after_cut(&self, reply: PositionReply) -> Reply<Truncated> {
+    /// Replies to a truncation of this follower's log. Until then, the replica does not lead: the
+    /// truncation may leave it without a record.
+    fn after_truncation(&self, reply: PositionReply) -> Reply<Truncated> {
         let (view, myself) = (Arc::clone(&self.lease.view), self.myself.clone());
-        let in_progress = Arc::clone(&self.cuts);
+        let in_progress = Arc::clone(&self.running_truncations);
         Box::new(move |result| {
             let position = result.map(|_| FollowerPosition::of(&view));
             drop(in_progress);
@@ -263,9 +268,9 @@ impl PartitionState {
         })
     }
 
-    /// Whether this replica, as a follower, has begun to cut its log.
-    pub(super) fn is_being_cut(&self) -> bool {
-        Arc::strong_count(&self.cuts) > 1
+    /// Whether this replica, as a follower, has begun to truncate its log.
+    pub(super) fn is_being_truncated(&self) -> bool {
+        Arc::strong_count(&self.running_truncations) > 1
     }
 }
 

@@ -356,7 +356,7 @@ impl PartitionState {
             batches,
             leader_epoch,
             origin,
-            // If the log was cut meanwhile, these batches would leave a gap.
+            // If the log was truncated meanwhile, these batches would leave a gap.
             log_end: Some(fetched_from),
             now,
             compacted: vec![source.compacted()],

@@ -38,8 +38,8 @@ impl PartitionState {
             );
         }
         if registration.leader == Some(me) {
-            if self.leading_epoch().is_none() && self.is_being_cut() {
-                // The end of the cut has this called again.
+            if self.leading_epoch().is_none() && self.is_being_truncated() {
+                // The end of the truncation has this called again.
                 return;
             }
             // A mirror's copy gets lost records from the source again, so it may lead if the

@@ -229,7 +229,7 @@ async fn begin_mirroring(leader: &PartitionHandle, leader_epoch: LeaderEpoch) {
 }
 
 #[tokio::test]
-async fn a_cut_at_the_leader_of_a_mirror_makes_no_follower_count_for_more_than_it_has() {
+async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_has() {
     let mut nodes = TestNodes::start(1, "").await;
     let id = create_mirrored(&mut nodes).await;
     let leader = nodes.node(1).partitions.get(&id).unwrap();
@@ -267,9 +267,9 @@ async fn a_cut_at_the_leader_of_a_mirror_makes_no_follower_count_for_more_than_i
     // The source lost offsets 2 to 4 in an unclean election, and now has different records there.
     happens(FetchEvent::Diverged { epoch: LeaderEpoch(0), end_offset: Offset(2) }.into());
     permit_truncation(&mut nodes, id).await;
-    eventually("the log is cut", || view.log_end() == Offset(2)).await;
-    // What was fetched above the cut would leave a gap. And once the log is longer than the
-    // follower's again, that might not notice that it has other records.
+    eventually("the log is truncated", || view.log_end() == Offset(2)).await;
+    // What was fetched above the truncation would leave a gap. And once the log is longer than
+    // the follower's again, that might not notice that it has other records.
     for range in [5..8, 2..8] {
         assert!(copy(range).await.is_err());
     }
@@ -334,10 +334,10 @@ async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
     }
 }
 
-/// The operator fails over while consumer groups are prepared for a cut: clients may write soon,
-/// and what they wrote before stays.
+/// The operator fails over while consumer groups are prepared for a truncation: clients may write
+/// soon, and what they wrote before stays.
 #[tokio::test]
-async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
+async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
     for stops in [false, true] {
         let mut nodes = TestNodes::start(1, "").await;
         let topic_id = nodes.create("t", 1, &[1, 2]);
@@ -395,12 +395,12 @@ async fn a_stop_keeps_what_a_start_had_not_cut_yet() {
         if stops {
             assert_eq!(view.log_end(), Offset(5));
         } else {
-            eventually("the log is cut", || view.log_end() == Offset(2)).await;
+            eventually("the log is truncated", || view.log_end() == Offset(2)).await;
         }
     }
 }
 
-/// The cut empties the log. If the replica led meanwhile, everything would be lost.
+/// The truncation empties the log. If the replica led meanwhile, everything would be lost.
 #[tokio::test]
 async fn a_follower_does_not_lead_while_its_log_is_being_emptied() {
     let mut nodes = TestNodes::start(1, "log.cleanup.policy=compact").await;

@@ -8,7 +8,7 @@
 //!
 //! While this node was away, the leader's log may have been replaced by a mirror's source, whose
 //! epochs can have the same numbers. So a partition's first fetch asks for the last records that
-//! both logs have, too, and the log is cut if they differ.
+//! both logs have, too, and the log is truncated if they differ.
 //!
 //! A request may wait at the leader. If the assignments change meanwhile, a second, empty request
 //! makes the leader answer the first at once, so that the session can continue.
@@ -92,8 +92,8 @@ pub enum Applied {
     Nothing,
     /// This log goes on from what both logs have.
     Continued,
-    /// This log was cut, and has to be compared again.
-    Cut,
+    /// This log was truncated, and has to be compared again.
+    Truncated,
 }
 
 /// What a fetcher is started with.
@@ -424,7 +424,7 @@ impl ReplicaFetcherState {
                     follower.is_compared = match applied {
                         Applied::Nothing => follower.is_compared,
                         Applied::Continued => true,
-                        Applied::Cut => false,
+                        Applied::Truncated => false,
                     };
                 }
                 self.update_position(id);

@@ -159,7 +159,7 @@ async fn a_log_with_other_records_in_the_same_epoch_is_copied_again() {
 }
 
 #[tokio::test]
-async fn a_log_that_diverged_is_cut_before_it_is_fetched_again() {
+async fn a_log_that_diverged_is_truncated_before_it_is_fetched_again() {
     let mut follower = Follower::start().await;
     let id = at(follower.nodes.create("t", 1, &[2, 1]), 0);
     follower.respond(with(id, records(0, 1))).await;

@@ -408,10 +408,10 @@ fn read_result(partition: i32, row: Option<&Row>) -> ReadMirrorStatePartitionRes
         leader_epoch: row.leader_epoch,
         transition: row.transition,
         last_mirrored_offset: row.last_mirrored_offset,
-        records_cut: row.records_cut,
+        records_truncated: row.records_truncated,
         aborted_producers: row.aborted_producers.clone(),
         incarnation: row.incarnation,
-        cut_offset: row.cut_offset,
+        truncation_offset: row.truncation_offset,
         ..unknown
     }
 }

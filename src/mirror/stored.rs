@@ -41,13 +41,13 @@ pub struct StoredState {
     /// [`NEVER_COMPARED`].
     pub last_mirrored_offset: Offset,
     /// Total number of offsets truncated to agree with the source.
-    pub records_cut: i64,
+    pub records_truncated: i64,
     /// Producers whose open transactions the last stop aborted, ascending.
     pub aborted_producers: Vec<ProducerId>,
     /// The topic's incarnation. The machine only copies it; the sender of the row sets it.
     pub incarnation: MirrorIncarnation,
     /// Where the log was last truncated to agree with the source; `NONE` if it never was.
-    pub cut_offset: Offset,
+    pub truncation_offset: Offset,
 }
 
 impl StoredState {
@@ -63,10 +63,10 @@ impl StoredState {
             transition: 0,
             last_mirror_epoch: LeaderEpoch::NONE,
             last_mirrored_offset: Offset::NONE,
-            records_cut: 0,
+            records_truncated: 0,
             aborted_producers: Vec::new(),
             incarnation: MirrorIncarnation::NONE,
-            cut_offset: Offset::NONE,
+            truncation_offset: Offset::NONE,
         }
     }
 
@@ -76,10 +76,10 @@ impl StoredState {
     }
 
     /// Records a truncation of the log to `end`.
-    pub(crate) fn note_cut(&mut self, end: Offset, records: i64) {
+    pub(crate) fn note_truncation(&mut self, end: Offset, records: i64) {
         if records > 0 {
-            self.records_cut += records;
-            self.cut_offset = end;
+            self.records_truncated += records;
+            self.truncation_offset = end;
         }
     }
 
@@ -108,10 +108,10 @@ impl StoredState {
             leader_epoch: self.leader_epoch.0,
             transition: self.transition,
             last_mirrored_offset: self.last_mirrored_offset.0,
-            records_cut: self.records_cut,
+            records_truncated: self.records_truncated,
             aborted_producers: self.aborted_producers.iter().map(|id| id.0).collect(),
             incarnation: self.incarnation.0,
-            cut_offset: self.cut_offset.0,
+            truncation_offset: self.truncation_offset.0,
         }
     }
 
@@ -129,10 +129,10 @@ impl StoredState {
             transition: row.transition,
             last_mirror_epoch: LeaderEpoch(row.last_mirror_epoch),
             last_mirrored_offset: Offset(row.last_mirrored_offset),
-            records_cut: row.records_cut,
+            records_truncated: row.records_truncated,
             aborted_producers: row.aborted_producers.iter().copied().map(ProducerId).collect(),
             incarnation: MirrorIncarnation(row.incarnation),
-            cut_offset: Offset(row.cut_offset),
+            truncation_offset: Offset(row.truncation_offset),
         }
     }
 }

@@ -249,9 +249,9 @@ impl ActiveSegment {
     }
 
     /// Removes everything from the batch at `position` on, whose first offset is `offset`. Nothing
-    /// may be staged. The caller then counts the truncation and calls [`Self::cut_files`].
-    pub(crate) fn cut(&mut self, position: u64, offset: Offset) {
-        assert!(self.staged.is_empty(), "cut while bytes are staged");
+    /// may be staged. The caller then counts the truncation and calls [`Self::truncate_files`].
+    pub(crate) fn truncate(&mut self, position: u64, offset: Offset) {
+        assert!(self.staged.is_empty(), "truncated while bytes are staged");
         self.bytes = position;
         self.bytes_since_entry = 0;
         self.last_batch = None;
@@ -264,13 +264,13 @@ impl ActiveSegment {
         if position == 0 {
             self.first_timestamp = None;
         }
-        self.segment.old.cut(position);
+        self.segment.old.truncate(position);
         self.segment.set_bytes(position);
         self.segment.set_max_timestamp(self.largest.timestamp);
     }
 
-    /// Truncates the segment's files to what [`Self::cut`] left.
-    pub(crate) fn cut_files(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
+    /// Truncates the segment's files to what [`Self::truncate`] left.
+    pub(crate) fn truncate_files(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
         let file = self.segment.file(files)?;
         set_len(&file, self.bytes, self.segment.path())?;
         let kept = self.segment.change_indexes(|indexes| Persisted {

@@ -312,16 +312,16 @@ mod tests {
     enum Step {
         Append(i32),
         Lead(i32),
-        CutEnd(i64),
-        CutStart(i64),
+        TruncateEnd(i64),
+        TruncateStart(i64),
     }
 
     fn step() -> impl Strategy<Value = Step> {
         prop_oneof![
             4 => (0..3i32).prop_map(Step::Append),
             1 => (0..2i32).prop_map(Step::Lead),
-            1 => (0..40i64).prop_map(Step::CutEnd),
-            1 => (0..40i64).prop_map(Step::CutStart),
+            1 => (0..40i64).prop_map(Step::TruncateEnd),
+            1 => (0..40i64).prop_map(Step::TruncateStart),
         ]
     }
 
@@ -344,12 +344,12 @@ mod tests {
                         newest += bump;
                         epochs.assign(LeaderEpoch(newest), Offset(log_end));
                     }
-                    Step::CutEnd(end) => {
+                    Step::TruncateEnd(end) => {
                         log_end = end.clamp(log_start, log_end);
                         epochs.truncate_from_end(Offset(log_end));
                         model.retain(|(offset, _)| *offset < log_end);
                     }
-                    Step::CutStart(start) => {
+                    Step::TruncateStart(start) => {
                         log_start = start.clamp(log_start, log_end);
                         epochs.truncate_from_start(Offset(log_start));
                         model.retain(|(offset, _)| *offset >= log_start);

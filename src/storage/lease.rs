@@ -182,8 +182,8 @@ pub struct Truncated {
     /// The log's new end: at most the requested offset, and lower if that was inside a batch.
     pub log_end: Offset,
     /// Number of records removed, without control records. For a long tail, the number of offsets.
-    pub records_cut: u64,
-    /// Whether everything was removed instead, because compaction had read what the cut removes.
+    pub records_truncated: u64,
+    /// Whether everything was removed instead, because compaction had read the truncated part.
     pub starts_over: bool,
 }
 

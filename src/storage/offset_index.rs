@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn truncation_drops_entries_behind_the_cut() {
+    fn truncation_drops_later_entries() {
         let mut index = index();
         index.truncate_to_position(8_400);
         assert_eq!(index.len(), 1);

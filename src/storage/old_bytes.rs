@@ -27,7 +27,7 @@ impl OldBytes {
     }
 
     /// Forgets the batches from `position` on, which were truncated.
-    pub(crate) fn cut(&self, position: u64) {
+    pub(crate) fn truncate(&self, position: u64) {
         self.end.fetch_min(position, Ordering::Relaxed);
     }
 

@@ -25,13 +25,13 @@ use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::strays;
 
-use self::cuts::PendingCut;
 use self::sync_timers::{StartSyncTimer, SyncTimers};
+use self::truncations::PendingTruncation;
 use self::upkeep::Upkeep;
 
-mod cuts;
 mod swaps;
 pub(crate) mod sync_timers;
+mod truncations;
 mod upkeep;
 
 /// Suffix of a folder that is being deleted: `t-0.7-delete`.
@@ -51,7 +51,7 @@ pub(crate) struct Writer {
     /// The last number given to a lease or to a deleted log's folder.
     last_number: u64,
     checkpoints: Arc<Mutex<Checkpoints>>,
-    /// Whether to write the checkpoints at the end of the group: a log was cut or removed.
+    /// Whether to write the checkpoints at the end of the group: a log was truncated or removed.
     checkpoints_due: bool,
     /// Whether the last attempt failed.
     checkpoints_owed: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Writer {
     /// Commands to logs in which a compaction is replacing segments, by slot.
     swapping: BTreeMap<usize, Vec<Command>>,
     /// Truncations that wait for the checkpoints, by slot.
-    cuts: BTreeMap<usize, PendingCut>,
+    truncations: BTreeMap<usize, PendingTruncation>,
     /// A close that waits for recoveries, and whether it is a clean one.
     closing: Option<(bool, Reply<()>)>,
     pub(crate) background: Background,
@@ -146,7 +146,7 @@ impl Writer {
             must_record_registration: false,
             waiting: BTreeMap::new(),
             swapping: BTreeMap::new(),
-            cuts: BTreeMap::new(),
+            truncations: BTreeMap::new(),
             closing: None,
             background: parts.background,
             _lock: parts.lock,
@@ -241,10 +241,10 @@ impl Writer {
             }
             Command::Settle { lease, reply } => self.change(&lease, reply, |_| Ok(())),
             Command::Truncate { lease, to, follows, reply } => {
-                reply(self.cut(&lease, |log| log.truncate(to, follows)));
+                reply(self.remove_records(&lease, |log| log.truncate(to, follows)));
             }
             Command::Reset { lease, start, follows, reply } => {
-                reply(self.cut(&lease, |log| log.reset(start, follows)));
+                reply(self.remove_records(&lease, |log| log.reset(start, follows)));
             }
             Command::DropDamaged { lease, from, reply } => reply(self.drop_damaged(&lease, from)),
             Command::SetLogStart { lease, start, reply } => {
@@ -359,7 +359,7 @@ impl Writer {
     /// checkpoints if they are due.
     pub(crate) fn flush(&mut self) {
         self.write_staged();
-        self.run_cuts();
+        self.run_truncations();
         // What could not be written earlier is due again with the next reply that needs it.
         let is_owed = self.checkpoints_owed && !self.unconfirmed.is_empty();
         let written = match std::mem::take(&mut self.checkpoints_due) || is_owed {
@@ -508,7 +508,7 @@ impl Writer {
 
     /// The checkpoint of every log, by name.
     fn current(&self) -> Vec<NamedCheckpoint<'_>> {
-        let mut checkpoints = log_checkpoints(&self.slots, &self.logs, &self.cuts);
+        let mut checkpoints = log_checkpoints(&self.slots, &self.logs, &self.truncations);
         checkpoints.extend(self.missing.iter().map(|(name, end)| (name, missing(*end))));
         checkpoints.sort_unstable_by_key(|(name, _)| *name);
         checkpoints
@@ -548,12 +548,12 @@ impl Writer {
 fn log_checkpoints<'a>(
     slots: &'a BTreeMap<TopicPartition, usize>,
     logs: &[Option<PartitionLog>],
-    cuts: &BTreeMap<usize, PendingCut>,
+    truncations: &BTreeMap<usize, PendingTruncation>,
 ) -> Vec<NamedCheckpoint<'a>> {
     let checkpoints = slots.iter().map(|(name, slot)| {
         let log = logs[*slot].as_ref().expect("a named slot holds a log");
         let checkpoint = log.checkpoint();
-        (name, cuts.get(slot).map_or(checkpoint, |cut| checkpoint.lowered_to(cut.end)))
+        (name, truncations.get(slot).map_or(checkpoint, |one| checkpoint.lowered_to(one.end)))
     });
     checkpoints.collect()
 }

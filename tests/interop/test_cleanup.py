@@ -393,7 +393,7 @@ def fail_back(old, new, topic, start=0):
 @pytest.mark.mirroring
 @pytest.mark.promise_acknowledged_is_kept
 def test_failback_below_the_compaction_point_copies_everything_again(two, unique):
-    """The old primary has lost the older record of a key to a newer one that is cut now."""
+    """The old primary has lost the older record of a key to a newer one that is truncated now."""
     old, new = two
     topic = create(old, unique("orders"), partitions=1, **COMPACTED)
     client = Producer({"bootstrap.servers": old.bootstrap, "log_level": 0})

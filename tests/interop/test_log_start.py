@@ -99,7 +99,7 @@ def test_log_start_follows_deletions_at_the_source(source, destination, cli, uni
         wait_equal(source, destination, topic, start)
         assert (load.read_all(destination.bootstrap, topic, 1)
                 == load.read_all(source.bootstrap, topic, 1))
-    assert [row["recordsCut"] for row in cli.rows("a-to-b", topic)] == [0], "followed, not cut"
+    assert [row["recordsTruncated"] for row in cli.rows("a-to-b", topic)] == [0], "only followed"
 
 
 @pytest.mark.promise_mirrored_is_byte_equal

@@ -123,7 +123,7 @@ def test_unclean_election_at_an_old_source_truncates_the_copy(
             segments.assert_equal(original, copy, topic)
         return True
     harness.eventually(equal, 60, "copies of the source's new log")
-    assert cli.rows(mirror, topic)[0]["recordsCut"] == 10
+    assert cli.rows(mirror, topic)[0]["recordsTruncated"] == 10
     old.start_node(1)
     cli.stop(mirror, topic)
     cli.wait_state(mirror, topic, "STOPPED")

@@ -127,7 +127,7 @@ def test_logs_converge_after_unclean_elections(source, destination, cli, unique)
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 20
     wait_equal(source, destination, topic, 1)
     row, = cli.wait_state("a-to-b", topic, "MIRRORING", lag=0)
-    assert row["recordsCut"] == 10, row
+    assert row["recordsTruncated"] == 10, row
     with Election(source, topic, first=2, second=1):
         harness.eventually(lambda: len(load.read_all(destination.bootstrap, topic, 1)) == 45, 30,
                            "the records of the second leader")

@@ -1,5 +1,5 @@
-"""A failed-over topic is mirrored again while its source is alive: records written here are cut
-and counted, mirrored ones stay, and every replica ends up equal to the source's log.
+"""A failed-over topic is mirrored again while its source is alive: records written here are
+truncated and counted, mirrored ones stay, and every replica ends up equal to the source's log.
 """
 
 import re
@@ -68,8 +68,9 @@ def epochs(source, topic):
 
 def assert_mirrored_again(source, destination, cli, topic):
     rows = cli.wait_state("standby", topic, "MIRRORING", partitions=PARTITIONS, lag=0)
-    assert sum(row["recordsCut"] for row in rows) == LOCAL, "without the stop's own records"
-    assert all(row["recordsCut"] >= 1 and "records cut" in row["reason"] for row in rows), rows
+    assert sum(row["recordsTruncated"] for row in rows) == LOCAL, "without the stop's own records"
+    assert all(row["recordsTruncated"] >= 1 for row in rows), rows
+    assert all("records truncated" in row["reason"] for row in rows), rows
     wait_in_sync(destination, topic)
     wait_equal(source, destination, topic, PARTITIONS)
     produce(source, topic, 100, first=500)
@@ -80,12 +81,13 @@ def assert_mirrored_again(source, destination, cli, topic):
     assert len(epochs(source, topic)) > 1, "the source's epoch rose in between"
     log = destination.process.log.read_text(errors="replace").splitlines()
     assert not [line for line in log if " ERROR " in line]
-    cuts = [line for line in log if "cut records to match the source" in line]
+    cuts = [line for line in log if "truncated records to match the source" in line]
     assert len(cuts) == PARTITIONS, cuts
     # Each follower truncates its log only once, and keeps what came from the source.
-    truncated = [line for line in log if " truncated " in line and f"topic={topic} " in line]
+    of_followers = [line for line in log if " truncated " in line and " why=" in line]
+    truncated = [line for line in of_followers if f"topic={topic} " in line]
     assert 0 < len(truncated) <= 2 * PARTITIONS, truncated
-    cut = {row["partition"]: row["recordsCut"] for row in rows}
+    cut = {row["partition"]: row["recordsTruncated"] for row in rows}
     for line in truncated:
         partition, records = re.search(r"partition=\S+-(\d+) .*records=(\d+)", line).groups()
         assert int(records) == cut[int(partition)], line

@@ -74,7 +74,7 @@ def test_topic_stopped_while_empty_can_be_mirrored_again(source, destination, un
     rows = cli.wait_state(mirror, topic, "MIRRORING", lag=0)
     assert [row["destinationOffset"] for row in rows] == [300]
     wait_equal(source, destination, topic, 1)
-    assert rows[0]["recordsCut"] >= written
+    assert rows[0]["recordsTruncated"] >= written
 
 
 @pytest.mark.promise_mirrored_is_byte_equal

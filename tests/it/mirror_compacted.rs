@@ -134,7 +134,7 @@ async fn copy_missing_records_restored_at_the_source_starts_over() {
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
     let reason = row.reason.unwrap_or_default();
     assert!(reason.starts_with("copied again from the start"), "{reason}");
-    assert_eq!((row.records_cut, row.cut_offset), (5, 0));
+    assert_eq!((row.records_truncated, row.truncation_offset), (5, 0));
 
     // Once is enough.
     assert_eq!(copy.pause("t").await, 0);
@@ -145,7 +145,7 @@ async fn copy_missing_records_restored_at_the_source_starts_over() {
     log.add(&[61], 4, 0).await;
     log.give_back().await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60, 61])).await;
-    assert_eq!(copy.wait_for_mirror_state("t", 0, "MIRRORING").await.records_cut, 5);
+    assert_eq!(copy.wait_for_mirror_state("t", 0, "MIRRORING").await.records_truncated, 5);
     copy.cluster.stop().await;
     source.cluster.stop().await;
 }
@@ -186,7 +186,7 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         assert_eq!(copy.resume("t").await, 0);
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
         assert!(row.reason.as_ref().unwrap().contains("restore from a backup"), "{row:?}");
-        assert_eq!((row.attempt, row.records_cut), (-1, 0));
+        assert_eq!((row.attempt, row.records_truncated), (-1, 0));
         assert_eq!(copy.log(NODE, "t"), before);
         copy.stop_mirroring("t").await;
         let row = copy.wait_for_mirror_state("t", 0, "STOPPED").await;

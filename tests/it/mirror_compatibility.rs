@@ -153,7 +153,7 @@ async fn failover_to_a_reference_cluster_and_back_discards_nothing_without_conse
     write(&ours, "never copied").await;
     let preview = Start { validate_only: true, ..Start::default() };
     let preview = ours.start_as(MIRROR, "orders", preview).await;
-    assert_eq!((preview.error_code, preview.records_to_cut), (0, 3), "{preview:?}");
+    assert_eq!((preview.error_code, preview.records_to_truncate), (0, 3), "{preview:?}");
 
     tool(&servers, "--start --topics orders --discard-local-records", 0).await;
     theirs.wait_for_mirror_state("orders", 0, "MIRRORING").await;

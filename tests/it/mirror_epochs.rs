@@ -90,7 +90,7 @@ async fn failover_and_failback_have_the_expected_epochs_and_offsets() {
     wait_for_log(&a, &[(0, 0), (5, 10), (16, 20)], 31).await;
     wait_for_epoch(&a, 27).await;
     let row = a.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!((row.records_cut, row.cut_offset), (6, 20), "{row:?}");
+    assert_eq!((row.records_truncated, row.truncation_offset), (6, 20), "{row:?}");
     assert_eq!(a.log(NODE, "t"), b.log(NODE, "t"));
 
     a.stop_mirroring("t").await;
@@ -102,7 +102,7 @@ async fn failover_and_failback_have_the_expected_epochs_and_offsets() {
     wait_for_log(&b, &[(0, 0), (5, 10), (16, 20), (27, 31)], 34).await;
     wait_for_epoch(&b, 38).await;
     let row = b.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!(row.records_cut, 0, "{row:?}");
+    assert_eq!(row.records_truncated, 0, "{row:?}");
     assert_eq!(a.log(NODE, "t"), b.log(NODE, "t"));
     a.cluster.stop().await;
     b.cluster.stop().await;

@@ -56,7 +56,7 @@ async fn failover_and_failback_survive_leader_restarts() {
     new.produce(id, "after the election").await;
     wait_until_equal(&old, &new, "t").await;
     let row = old.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!((row.records_cut, row.attempt, row.reason), (0, 0, None));
+    assert_eq!((row.records_truncated, row.attempt, row.reason), (0, 0, None));
     old.cluster.stop().await;
     new.cluster.stop().await;
 }
@@ -90,7 +90,7 @@ async fn empty_partition_fails_back_after_a_restart() {
     old.create_mirror(&new.cluster.bootstrap()).await;
     old.start_mirroring("t").await;
     wait_until_equal(&old, &new, "t").await;
-    assert_eq!(old.wait_for_mirror_state("t", 0, "MIRRORING").await.records_cut, 1);
+    assert_eq!(old.wait_for_mirror_state("t", 0, "MIRRORING").await.records_truncated, 1);
     old.cluster.stop().await;
     new.cluster.stop().await;
 }

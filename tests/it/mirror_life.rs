@@ -107,7 +107,7 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     let preview = Start { validate_only: true, ..Start::default() };
     let keep = Start { keep_local_records: true, ..Start::default() };
     let first = here.start_as("dr", "t", preview).await;
-    assert_eq!((first.error_code, first.records_to_cut), (0, 0), "{first:?}");
+    assert_eq!((first.error_code, first.records_to_truncate), (0, 0), "{first:?}");
     assert!(here.any().host.image().topics.by_name("t").is_none(), "nothing was created");
 
     // The control records of a stop are no loss.
@@ -115,7 +115,7 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     here.wait_for_values("t", &["copied"]).await;
     here.stop_mirroring("t").await;
     here.wait_for_mirror_state("t", 0, "STOPPED").await;
-    assert_eq!(here.start_as("dr", "t", preview).await.records_to_cut, 0);
+    assert_eq!(here.start_as("dr", "t", preview).await.records_to_truncate, 0);
     assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);
     here.wait_for_mirror_state("t", 0, "MIRRORING").await;
 
@@ -125,8 +125,8 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     let first_local = here.produce(id, "local").await;
     here.produce(id, "more").await;
     let found = here.start_as("dr", "t", preview).await;
-    assert_eq!((found.error_code, found.records_to_cut), (0, 2), "{found:?}");
-    assert!(found.cuts[0].offset <= first_local && found.first_timestamp > 0, "{found:?}");
+    assert_eq!((found.error_code, found.records_to_truncate), (0, 2), "{found:?}");
+    assert!(found.truncations[0].offset <= first_local && found.first_timestamp > 0, "{found:?}");
     here.produce(id, "still writable").await;
 
     // A start that keeps them fails for good, also after a restart, and a stop makes the topic
@@ -136,12 +136,12 @@ async fn local_records_are_kept_until_their_loss_is_accepted() {
     assert!(failed.reason.as_ref().unwrap().starts_with("3 record(s) "), "{failed:?}");
     here.restart().await;
     assert_eq!(here.wait_for_mirror_state("t", 0, "FAILED").await.attempt, -1);
-    assert_eq!(here.start_as("dr", "t", preview).await.records_to_cut, 3);
+    assert_eq!(here.start_as("dr", "t", preview).await.records_to_truncate, 3);
     here.stop_mirroring("t").await;
     here.wait_for_mirror_state("t", 0, "STOPPED").await;
     here.produce(id, "writable again").await;
     let found = here.start_as("dr", "t", preview).await;
-    assert_eq!((found.error_code, found.records_to_cut), (0, 4), "{found:?}");
+    assert_eq!((found.error_code, found.records_to_truncate), (0, 4), "{found:?}");
 
     // The same topic fails again, and starts once the loss is accepted.
     assert_eq!(here.start_as("dr", "t", keep).await.error_code, 0);

@@ -176,7 +176,7 @@ async fn topic_fails_over_and_back_ten_times() {
     wait_until_equal(&from, &to, "steady").await;
     for partition in 0..PARTITIONS {
         let row = to.wait_for_mirror_state("steady", partition, "MIRRORING").await;
-        assert_eq!(row.records_cut, 0, "{row:?}");
+        assert_eq!(row.records_truncated, 0, "{row:?}");
     }
     from.cluster.stop().await;
     to.cluster.stop().await;

@@ -149,8 +149,8 @@ async fn copy_converges_after_switching_to_another_source(links: LinkMode) {
     here.create_mirror_named("new", &other.cluster.bootstrap()).await;
     let preview = Start { validate_only: true, ..Start::default() };
     let found = here.start_as("new", "t", preview).await;
-    assert_eq!((found.error_code, found.records_to_cut), (0, 10), "{found:?}");
-    assert_eq!(found.cuts[0].offset, SHARED, "{found:?}");
+    assert_eq!((found.error_code, found.records_to_truncate), (0, 10), "{found:?}");
+    assert_eq!(found.truncations[0].offset, SHARED, "{found:?}");
     let keep = Start { keep_local_records: true, ..Start::default() };
     assert_eq!(here.start_as("new", "t", keep).await.error_code, 0);
     let failed = here.wait_for_mirror_state("t", 0, "FAILED").await;
@@ -159,7 +159,7 @@ async fn copy_converges_after_switching_to_another_source(links: LinkMode) {
     assert_eq!(here.start_as("new", "t", Start::default()).await.error_code, 0);
     here.wait_until_equal(&other).await;
     let row = here.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!((row.records_cut, row.cut_offset), (10, SHARED), "{row:?}");
+    assert_eq!((row.records_truncated, row.truncation_offset), (10, SHARED), "{row:?}");
     here.cluster.stop().await;
     other.cluster.stop().await;
 }
@@ -223,13 +223,13 @@ async fn chained_copy_converges_after_its_source_was_replaced_during_a_pause(lin
 
     assert_eq!(last.resume("t").await, 0);
     // No leader epoch explains the difference, so the operator decides.
-    assert_eq!(last.wait_for_mirror_state("t", 0, "FAILED").await.records_cut, 0);
+    assert_eq!(last.wait_for_mirror_state("t", 0, "FAILED").await.records_truncated, 0);
     last.stop_mirroring("t").await;
     last.wait_for_mirror_state("t", 0, "STOPPED").await;
     last.start_mirroring("t").await;
     last.wait_until_equal(&middle).await;
     let row = last.wait_for_mirror_state("t", 0, "MIRRORING").await;
-    assert_eq!(row.cut_offset, SHARED, "{row:?}");
+    assert_eq!(row.truncation_offset, SHARED, "{row:?}");
     for mut cluster in [last, middle, first] {
         cluster.cluster.stop().await;
     }
@@ -268,7 +268,11 @@ async fn stop_point_applies_to_its_source_regardless_of_mirror_name(links: LinkM
         here.create_mirror_named(mirror, &source.cluster.bootstrap()).await;
         let preview = Start { validate_only: true, ..Start::default() };
         let found = here.start_as(mirror, "t", preview).await;
-        assert_eq!((found.error_code, found.records_to_cut), (0, local), "{mirror}: {found:?}");
+        assert_eq!(
+            (found.error_code, found.records_to_truncate),
+            (0, local),
+            "{mirror}: {found:?}"
+        );
     }
     for mut cluster in [here, other, first] {
         cluster.cluster.stop().await;

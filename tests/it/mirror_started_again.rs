@@ -120,9 +120,9 @@ impl Pair {
         self.destination.start_mirroring("t").await;
         let row = self.destination.wait_for_mirror_state("t", 0, "MIRRORING").await;
         // The producer reset was truncated too, but does not count as a record.
-        assert_eq!(row.records_cut, round * LOCAL, "{row:?}");
+        assert_eq!(row.records_truncated, round * LOCAL, "{row:?}");
         let reason = row.reason.as_deref().unwrap_or_default();
-        assert!(reason.contains(&format!("{LOCAL} records cut")), "{row:?}");
+        assert!(reason.contains(&format!("{LOCAL} records truncated")), "{row:?}");
         self.wait_until_equal(&up).await;
         self.assert_lookups(local_epoch, shared_end).await;
         let epoch = self.destination.seen(self.id).leader_epoch;

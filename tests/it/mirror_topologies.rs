@@ -62,7 +62,7 @@ async fn two_copies_fail_over_independently_and_one_then_mirrors_the_other() {
     far.create_mirror_named("from-near", &near.cluster.bootstrap()).await;
     far.start_mirroring_in("from-near", "t").await;
     far.wait_for_values("t", &["first", "near"]).await;
-    assert_eq!(far.wait_for_mirror_state("t", 0, "MIRRORING").await.records_cut, 2);
+    assert_eq!(far.wait_for_mirror_state("t", 0, "MIRRORING").await.records_truncated, 2);
     assert_eq!(far.log(NODE, "t"), near.log(NODE, "t"));
     far.stop_mirroring_in("from-near", "t").await;
     far.wait_for_mirror_state("t", 0, "STOPPED").await;

@@ -108,7 +108,7 @@ async fn early_transaction_waits_for_the_failover_and_an_empty_one_does_not_bloc
 async fn preview(cluster: &Fixture) -> (i64, bool) {
     let how = Start { keep_local_records: true, validate_only: true };
     let preview = cluster.start_as(MIRROR, "t", how).await;
-    (preview.records_to_cut, preview.is_minimum)
+    (preview.records_to_truncate, preview.is_minimum)
 }
 
 async fn cluster(name: &str) -> Fixture {

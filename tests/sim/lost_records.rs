@@ -1,4 +1,4 @@
-//! A log loses an acknowledged record while it runs: a damaged batch is cut off when the log is
+//! A log loses an acknowledged record while it runs: a damaged batch is truncated when the log is
 //! reopened after a failed write. A leader must hand over before a follower copies the loss, and a
 //! follower must not be elected before it has the record again.
 

@@ -521,7 +521,7 @@ fn row_of(
         attempt: stored.map_or(0, |row| row.attempt.max(-1)),
         reason: stored.and_then(|row| row.reason.clone()),
         last_mirrored_offset: stored_offset.unwrap_or(stop_offset),
-        records_cut: stored.map_or(0, |row| row.records_cut),
+        records_truncated: stored.map_or(0, |row| row.records_truncated),
         aborted_producers: stored
             .map(|row| row.aborted_producers.iter().map(|id| id.0).collect())
             .unwrap_or_default(),
@@ -530,7 +530,7 @@ fn row_of(
         stop_leader_epoch: last_stop
             .filter(|stop| stop.was_mirrored())
             .map_or(-1, |stop| stop.leader_epoch.0),
-        cut_offset: stored.map_or(-1, |row| row.cut_offset.0),
+        truncation_offset: stored.map_or(-1, |row| row.truncation_offset.0),
         copy_incomplete: lag.copy_incomplete,
         ..DescribedMirrorPartition::default()
     }

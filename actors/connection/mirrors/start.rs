@@ -4,8 +4,8 @@
 //! If all topics have an id and a partition count, the client has resolved the request, as
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
 
-pub mod cuts;
 mod settings;
+pub mod truncations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -123,7 +123,7 @@ async fn run(
     }
     prepared.settings.warn(&mut response.topics);
     if validate_only {
-        cuts::add(context, &mirror, &mut response.topics).await;
+        truncations::add(context, &mirror, &mut response.topics).await;
         response.topics.extend(prepared.refused);
         return Ok(response);
     }

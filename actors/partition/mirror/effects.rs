@@ -35,7 +35,7 @@ impl MirrorRunner {
             }
             MirrorEffect::CountLocalRecords { from } => self.count_local_records(from),
             MirrorEffect::Truncate { to } => return self.truncate(to),
-            MirrorEffect::Reset { start } => self.cut(LogChange::Reset(start)),
+            MirrorEffect::Reset { start } => self.change_log(LogChange::Reset(start)),
             MirrorEffect::CopyAgain => self.copy_again(),
             MirrorEffect::ReportGap { from, to } => self.report_gap(from, to),
             MirrorEffect::AwaitFollowers { end } => {
@@ -95,24 +95,24 @@ impl MirrorRunner {
     }
 
     /// Truncates the log, and counts the records that this removes.
-    pub(super) fn cut(&self, change: LogChange) {
+    pub(super) fn change_log(&self, change: LogChange) {
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
         let mirror = self.mirror.clone();
         let answer = self.answer();
         let shared = Arc::clone(&self.shared);
         let done = move |result: Result<storage::Truncated, storage::Error>| match result {
             Ok(cut) => {
-                let records = cut.records_cut;
+                let records = cut.records_truncated;
                 shared.mirror_totals.add_truncation(records);
                 if records > 0 {
                     tracing::warn!(
                         partition = %id, %topic, %mirror, to = %change.offset(), records,
-                        "cut records to match the source"
+                        "truncated records to match the source"
                     );
                 }
                 answer(MirrorEvent::from(LogEvent::Truncated {
                     log_end: cut.log_end,
-                    records_cut: i64::try_from(records).unwrap_or(i64::MAX),
+                    records_truncated: i64::try_from(records).unwrap_or(i64::MAX),
                     starts_over: cut.starts_over,
                 }));
             }

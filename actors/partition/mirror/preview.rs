@@ -18,7 +18,7 @@ use crate::host::Host;
 
 /// What a start would truncate from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Cut {
+pub struct PreviewedTruncation {
     /// The first offset that would be removed.
     pub from: Offset,
     /// The clients' records among them.
@@ -61,7 +61,7 @@ pub async fn preview(
     host: &Host,
     partition: PreviewedPartition,
     until: Instant,
-) -> Result<Option<Cut>, Obstacle> {
+) -> Result<Option<PreviewedTruncation>, Obstacle> {
     let PreviewedPartition { source, role, leader_epoch, view } = partition;
     let Some((mirror, desired, record)) = mirroring_of(host, &role) else {
         return Ok(None);
@@ -86,10 +86,10 @@ pub async fn preview(
                 let why = problem.take().unwrap_or_else(|| "the source does not answer".into());
                 return Err(why.into());
             }
-            Question::Cut(from) => {
+            Question::Truncate(from) => {
                 let records =
                     own_log::count_local_records(&host.mirror_permits, view, from, until).await?;
-                return Ok(Some(Cut { from, records }));
+                return Ok(Some(PreviewedTruncation { from, records }));
             }
             Question::Nothing => return Ok(None),
         };
@@ -105,7 +105,7 @@ enum Question {
     CompareLogs(LeaderEpoch),
     /// It would wait and query the source again.
     Retry,
-    Cut(Offset),
+    Truncate(Offset),
     Nothing,
 }
 
@@ -117,7 +117,7 @@ fn first_question(effects: &[MirrorEffect]) -> Result<Question, Obstacle> {
             MirrorEffect::AskSource => Question::Source,
             MirrorEffect::CompareLogs { epoch } => Question::CompareLogs(*epoch),
             MirrorEffect::SetTimer { .. } => Question::Retry,
-            MirrorEffect::CountLocalRecords { from } => Question::Cut(*from),
+            MirrorEffect::CountLocalRecords { from } => Question::Truncate(*from),
             // Only FAILED is written before the comparison is complete.
             MirrorEffect::WriteState(row) => {
                 let reason = row.reason.clone().unwrap_or_else(|| row.state.to_string());

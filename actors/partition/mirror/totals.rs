@@ -18,7 +18,7 @@ pub struct MirrorTotals {
     /// How often records were removed because the source does not have them.
     pub truncations: Counter,
     /// The records removed by that.
-    pub records_cut: Counter,
+    pub records_truncated: Counter,
     /// How often the leader epoch was raised above the source's.
     pub epoch_bumps: Counter,
     last_failover: Mutex<Option<Duration>>,
@@ -36,7 +36,7 @@ impl MirrorTotals {
     pub fn add_truncation(&self, records: u64) {
         if records > 0 {
             self.truncations.add(1);
-            self.records_cut.add(records);
+            self.records_truncated.add(records);
         }
     }
 

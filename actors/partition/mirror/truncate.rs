@@ -34,10 +34,10 @@ impl MirrorRunner {
         if self.machine.is_to_stop() {
             let log_end = view.log_end();
             return Some(
-                LogEvent::Truncated { log_end, records_cut: 0, starts_over: false }.into(),
+                LogEvent::Truncated { log_end, records_truncated: 0, starts_over: false }.into(),
             );
         }
-        self.cut(if to < view.log_start() {
+        self.change_log(if to < view.log_start() {
             LogChange::Reset(to)
         } else {
             LogChange::Truncate(to)
@@ -54,7 +54,7 @@ impl MirrorRunner {
                 "the source has replaced records that its compaction had read: copying the log \
                  again"
             );
-            self.cut(LogChange::Reset(Offset::ZERO));
+            self.change_log(LogChange::Reset(Offset::ZERO));
         }
     }
 

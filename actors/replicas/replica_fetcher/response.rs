@@ -64,7 +64,7 @@ async fn apply_partition(
         ErrorCode::None => {}
         ErrorCode::OffsetOutOfRange => {
             let reset = partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await;
-            return reset.map(|_| Applied::Cut);
+            return reset.map(|_| Applied::Truncated);
         }
         code => return Err(Error::answer(code)),
     }
@@ -84,7 +84,7 @@ async fn apply_partition(
             // The logs diverge below this one's start, so a retry would get the same response.
             partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await?;
         }
-        return Ok(Applied::Cut);
+        return Ok(Applied::Truncated);
     }
     if batches.is_empty() && !known.is_empty() {
         return Ok(Applied::Continued);

@@ -225,11 +225,11 @@ mod tests {
             attempt: 0,
             reason: None,
             last_mirrored_offset: -1,
-            records_cut: 0,
+            records_truncated: 0,
             aborted_producers: Vec::new(),
             lag_ms: -1,
             source_offset_age_ms: -1,
-            cut_offset: -1,
+            truncation_offset: -1,
             copy_incomplete: false,
             ..PartitionRow::default()
         }

@@ -134,10 +134,10 @@ fn state(value: MirrorPartitionStateValue) -> Object {
             "lastMirroredOffset",
             value.last_mirrored_offset,
         )
-        .field_if(value.records_cut != 0, "recordsCut", value.records_cut)
+        .field_if(value.records_truncated != 0, "recordsTruncated", value.records_truncated)
         .field_if(!value.aborted_producers.is_empty(), "abortedProducers", value.aborted_producers)
         .field_if(value.incarnation != 0, "incarnation", value.incarnation)
-        .field_if(value.cut_offset != -1, "cutOffset", value.cut_offset)
+        .field_if(value.truncation_offset != -1, "truncationOffset", value.truncation_offset)
 }
 
 fn epochs(value: LastMirrorEpochsValue) -> Object {

@@ -71,13 +71,13 @@ pub enum LocalRecordsPolicy {
 pub struct TopicPreview {
     pub outcome: TopicOutcome,
     /// Records that a start would discard; -1 if unknown.
-    pub records_to_cut: i64,
+    pub records_to_truncate: i64,
     /// Whether there may be more, because counting them all would have taken too long.
     pub is_minimum: bool,
     /// The timestamps of the first and the last of them; -1 if unknown.
     pub timestamps: (i64, i64),
     /// For each partition, the offset at which it would be truncated.
-    pub cuts: BTreeMap<i32, i64>,
+    pub truncations: BTreeMap<i32, i64>,
 }
 
 /// The response to DescribeMirrors.
@@ -226,10 +226,14 @@ impl MirrorAdmin {
         let request = StartMirrorTopicsRequest { validate_only: true, ..start_request(request) };
         let answer = self.send::<StartMirrorTopicsResponse>(request.into()).await?;
         let preview = |topic: start_mirror_topics_response::MirrorTopicResult| TopicPreview {
-            records_to_cut: topic.records_to_cut,
+            records_to_truncate: topic.records_to_truncate,
             is_minimum: topic.is_minimum,
             timestamps: (topic.first_timestamp, topic.last_timestamp),
-            cuts: topic.cuts.iter().map(|cut| (cut.partition_index, cut.offset)).collect(),
+            truncations: topic
+                .truncations
+                .iter()
+                .map(|one| (one.partition_index, one.offset))
+                .collect(),
             outcome: outcome!(topic),
         };
         Ok(answer.topics.into_iter().map(preview).collect())
@@ -245,10 +249,10 @@ impl MirrorAdmin {
         let request = StopMirrorTopicsRequest { validate_only: true, ..stop_request(request) };
         let answer = self.send::<StopMirrorTopicsResponse>(request.into()).await?;
         let preview = |topic: stop_mirror_topics_response::MirrorTopicResult| TopicPreview {
-            records_to_cut: 0,
+            records_to_truncate: 0,
             is_minimum: false,
             timestamps: (-1, -1),
-            cuts: BTreeMap::new(),
+            truncations: BTreeMap::new(),
             outcome: stop_outcome(topic),
         };
         Ok(answer.topics.into_iter().map(preview).collect())
@@ -474,11 +478,11 @@ fn partition_row(
         attempt: partition.attempt,
         reason: partition.reason,
         last_mirrored_offset: partition.last_mirrored_offset,
-        records_cut: partition.records_cut,
+        records_truncated: partition.records_truncated,
         aborted_producers: partition.aborted_producers,
         lag_ms: partition.lag_ms,
         source_offset_age_ms: partition.source_offset_age_ms,
-        cut_offset: partition.cut_offset,
+        truncation_offset: partition.truncation_offset,
         copy_incomplete: partition.copy_incomplete,
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,

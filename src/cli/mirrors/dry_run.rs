@@ -52,14 +52,14 @@ pub async fn start(
 }
 
 fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
-    let records = if exists { preview.records_to_cut } else { 0 };
+    let records = if exists { preview.records_to_truncate } else { 0 };
     json!({
         "topic": preview.outcome.topic,
         "exists": exists,
         "localRecords": Count::new(records, !preview.is_minimum).json(),
         "firstTimestampMs": preview.timestamps.0,
         "lastTimestampMs": if preview.is_minimum { -1 } else { preview.timestamps.1 },
-        "truncationOffsets": preview.cuts,
+        "truncationOffsets": preview.truncations,
         "error": preview.outcome.failure,
     })
 }
@@ -88,7 +88,7 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
         Some(line) if discard => Ok(format!("{line} They would be discarded.")),
         Some(line) => Err(line),
         None if !exists => Ok(format!("Topic {topic} would be created and mirrored.")),
-        None if preview.records_to_cut < 0 => Ok(format!(
+        None if preview.records_to_truncate < 0 => Ok(format!(
             "Topic {topic} would be mirrored. Whether it has records that the source lacks is not \
              known yet."
         )),
@@ -109,10 +109,10 @@ mod tests {
                 failure: failure.map(str::to_owned),
                 ..TopicOutcome::default()
             },
-            records_to_cut: records,
+            records_to_truncate: records,
             is_minimum: false,
             timestamps: (-1, -1),
-            cuts: [].into(),
+            truncations: [].into(),
         }
     }
 

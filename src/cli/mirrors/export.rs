@@ -32,7 +32,7 @@ use crate::cli::topic::{Isolation, PartitionReader, Topic};
 /// How long partitions may take to compare their log with the source's.
 const COMPARISON_DEADLINE: Duration = Duration::from_secs(60);
 /// How long the second start may take to reach every partition.
-const CUT_DEADLINE: Duration = Duration::from_secs(30);
+const TRUNCATION_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a topic may take to report its open transactions after a failure.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
 /// Polling interval for states.
@@ -41,7 +41,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Where each partition would be truncated, by topic.
-type Cuts = BTreeMap<String, BTreeMap<i32, i64>>;
+type Truncations = BTreeMap<String, BTreeMap<i32, i64>>;
 
 /// Saves the records to a new file, and starts the topics.
 pub async fn start(
@@ -62,16 +62,18 @@ pub async fn start(
         existing: admin.existing(&names).await?,
         rows: admin.describe(Some(mirror)).await?,
     };
-    let cuts: Cuts = previews.into_iter().map(|one| (one.outcome.topic, one.cuts)).collect();
+    let cuts: Truncations =
+        previews.into_iter().map(|one| (one.outcome.topic, one.truncations)).collect();
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     if succeeded(&outcomes).is_empty() {
         return Ok(start::outcome(mirror, request.topics, &outcomes));
     }
     let was_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
     // Only these can have records of their own.
-    let has_cut = |row: &PartitionRow| cuts.get(&row.topic).is_some_and(|cuts| !cuts.is_empty());
+    let will_truncate =
+        |row: &PartitionRow| cuts.get(&row.topic).is_some_and(|cuts| !cuts.is_empty());
     let written =
-        before.started(&outcomes, |row| was_stopped(row) || is_blocked(row) || has_cut(row));
+        before.started(&outcomes, |row| was_stopped(row) || is_blocked(row) || will_truncate(row));
     let saved = tokio::select! {
         saved = save(admin, mirror, &written, &cuts, file) => saved,
         () = interrupt.received() => Err(anyhow!("interrupted")),
@@ -91,7 +93,7 @@ pub async fn start(
             "{open} of them belong to open transactions, which may never have been committed."
         ));
     }
-    outcome.failures.extend(cut(admin, mirror, &blocked).await?);
+    outcome.failures.extend(truncate(admin, mirror, &blocked).await?);
     Ok(outcome)
 }
 
@@ -134,7 +136,7 @@ async fn save(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[String],
-    cuts: &Cuts,
+    cuts: &Truncations,
     mut file: ExportFile,
 ) -> Result<Saved> {
     let blocked = blocked(admin, mirror, topics).await?;
@@ -261,7 +263,11 @@ async fn go_back(
 
 /// Starts the topics of these partitions again, now with permission to truncate, and waits until
 /// they do. Returns a line for each partition that does not.
-async fn cut(admin: &MirrorAdmin, mirror: &str, blocked: &[PartitionRow]) -> Result<Vec<String>> {
+async fn truncate(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    blocked: &[PartitionRow],
+) -> Result<Vec<String>> {
     if blocked.is_empty() {
         return Ok(Vec::new());
     }
@@ -271,7 +277,7 @@ async fn cut(admin: &MirrorAdmin, mirror: &str, blocked: &[PartitionRow]) -> Res
     let request = TopicRequest { mirror, topics: &topics, exclude: &[] };
     let outcomes = admin.start(&request, LocalRecordsPolicy::Discard).await?;
     let failures: Vec<String> = outcomes.iter().filter_map(TopicOutcome::failure_line).collect();
-    let until = Instant::now() + CUT_DEADLINE;
+    let until = Instant::now() + TRUNCATION_DEADLINE;
     loop {
         let mut rows = admin.describe(Some(mirror)).await?;
         let was_blocked = |row: &PartitionRow| {

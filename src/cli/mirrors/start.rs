@@ -111,7 +111,7 @@ pub async fn discard(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     outcome.notes.extend(again.map(|name| {
         format!(
             "Topic {name} was stopped and is read-only again: records written here since then \
-             are discarded unless the source has them (recordsCut in --describe --json)."
+             are discarded unless the source has them (recordsTruncated in --describe --json)."
         )
     }));
     Ok(outcome)
@@ -180,7 +180,7 @@ pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<St
 
 /// The records that a start would discard, if there are any.
 pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
-    let (topic, records) = (&preview.outcome.topic, preview.records_to_cut);
+    let (topic, records) = (&preview.outcome.topic, preview.records_to_truncate);
     let (first, last) = preview.timestamps;
     let at_least = if preview.is_minimum { "at least " } else { "" };
     let when = match (first, last) {
@@ -208,14 +208,14 @@ fn ways_out() -> Vec<String> {
 mod tests {
     use super::*;
 
-    fn preview(records_to_cut: i64, timestamps: (i64, i64)) -> TopicPreview {
+    fn preview(records_to_truncate: i64, timestamps: (i64, i64)) -> TopicPreview {
         let outcome = TopicOutcome { topic: "orders".to_owned(), ..TopicOutcome::default() };
         TopicPreview {
             outcome,
-            records_to_cut,
+            records_to_truncate,
             is_minimum: false,
             timestamps,
-            cuts: [(0, 7)].into(),
+            truncations: [(0, 7)].into(),
         }
     }
 
@@ -233,7 +233,7 @@ mod tests {
         let unknown = in_the_way(&preview(3, (-1, -1))).unwrap();
         assert_eq!(unknown, "Topic orders has 3 record(s) that the source does not have.");
         assert_eq!(in_the_way(&preview(0, (-1, -1))), None, "a stop's own records do not count");
-        assert_eq!(in_the_way(&preview(-1, (-1, -1))), None, "a start that cuts fails by itself");
+        assert_eq!(in_the_way(&preview(-1, (-1, -1))), None, "the start itself fails");
     }
 
     #[test]

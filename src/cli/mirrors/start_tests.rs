@@ -15,7 +15,7 @@ use protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionCut};
+use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionTruncation};
 use protocol::messages::stop_mirror_topics_response;
 use protocol::messages::{
     DescribeMirrorsResponse, FetchResponse, ListOffsetsResponse, StartMirrorTopicsResponse,
@@ -28,7 +28,7 @@ use super::plan::TopicArguments;
 use super::{Outcome, catch_up, export, start};
 
 /// Where the copy ends and the local records begin, and the end of the log.
-const CUT: i64 = 5;
+const TRUNCATED_AT: i64 = 5;
 const END: i64 = 8;
 /// Stands for a topic that the mirror does not describe.
 const NEVER_MIRRORED: &str = "";
@@ -59,11 +59,11 @@ impl FailedOver {
             if !request.validate_only {
                 *state = if request.keep_local_records { "FAILED" } else { "MIRRORING" };
             }
-            let cut = PartitionCut { partition_index: 0, offset: CUT };
+            let cut = PartitionTruncation { partition_index: 0, offset: TRUNCATED_AT };
             let result = MirrorTopicResult {
                 name,
-                records_to_cut: if request.validate_only { END - CUT } else { -1 },
-                cuts: if request.validate_only { vec![cut] } else { Vec::new() },
+                records_to_truncate: if request.validate_only { END - TRUNCATED_AT } else { -1 },
+                truncations: if request.validate_only { vec![cut] } else { Vec::new() },
                 ..MirrorTopicResult::default()
             };
             return StartMirrorTopicsResponse { topics: vec![result], ..Default::default() }
@@ -108,7 +108,7 @@ fn described(state: &str) -> DescribeMirrorsResponse {
         state: state.to_owned(),
         destination_offset: END,
         attempt: -1,
-        reason: Some("it would have to cut".to_owned()),
+        reason: Some("it would have to truncate".to_owned()),
         ..DescribedMirrorPartition::default()
     };
     let topic = DescribedMirrorTopic {
@@ -197,7 +197,8 @@ async fn wait_ends_with_the_failure_reason() {
     let started = Outcome { started: vec!["orders".to_owned()], ..Outcome::default() };
     let outcome = catch_up::wait(&admin, "m", started).await.unwrap();
     assert!(outcome.output.ends_with("orders 1          0         1      ?\n"));
-    let reason = "Mirror m, orders 0: FAILED: it would have to cut (not retried automatically)";
+    let reason =
+        "Mirror m, orders 0: FAILED: it would have to truncate (not retried automatically)";
     assert_eq!(outcome.failures, [reason]);
 }
 

@@ -237,8 +237,8 @@ fn new_coordinator_loads_the_same_rows() {
         reason: Some("why".into()),
         attempt: 3,
         previous_state: MIRRORING,
-        records_cut: 8,
-        cut_offset: 12,
+        records_truncated: 8,
+        truncation_offset: 12,
         aborted_producers: vec![4001, 4002],
         ..row(4, 1, STOPPING)
     };

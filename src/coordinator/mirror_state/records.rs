@@ -96,10 +96,10 @@ pub(super) fn of_row(key: &RowKey, row: &Row, replaces_epoch: bool) -> Vec<Coord
         leader_epoch: row.leader_epoch,
         transition: row.transition,
         last_mirrored_offset: row.last_mirrored_offset,
-        records_cut: row.records_cut,
+        records_truncated: row.records_truncated,
         aborted_producers: row.aborted_producers.clone(),
         incarnation: row.incarnation,
-        cut_offset: row.cut_offset,
+        truncation_offset: row.truncation_offset,
     };
     let state_value = Some(record_form::value(VALUE_VERSION, &state));
     let mut records = Vec::with_capacity(2);
@@ -212,10 +212,10 @@ fn replay_state(
         transition: value.transition,
         last_mirror_epoch: row.last_mirror_epoch,
         last_mirrored_offset,
-        records_cut: value.records_cut,
+        records_truncated: value.records_truncated,
         aborted_producers: value.aborted_producers,
         incarnation: value.incarnation,
-        cut_offset: value.cut_offset,
+        truncation_offset: value.truncation_offset,
     };
 }
 

@@ -40,13 +40,13 @@ pub struct Row {
     /// The last mirrored offset; −1 for none.
     pub last_mirrored_offset: i64,
     /// Total number of offsets truncated from the log.
-    pub records_cut: i64,
+    pub records_truncated: i64,
     /// Producers whose transactions the last stop aborted.
     pub aborted_producers: Vec<i64>,
     /// The topic's incarnation; 0 in rows older than incarnation numbers.
     pub incarnation: i64,
     /// Where the log was last truncated; −1 if it never was.
-    pub cut_offset: i64,
+    pub truncation_offset: i64,
 }
 
 impl Row {
@@ -61,10 +61,10 @@ impl Row {
             transition: 0,
             last_mirror_epoch: -1,
             last_mirrored_offset: -1,
-            records_cut: 0,
+            records_truncated: 0,
             aborted_producers: Vec::new(),
             incarnation: 0,
-            cut_offset: -1,
+            truncation_offset: -1,
         }
     }
 }
@@ -181,8 +181,8 @@ pub(super) fn merge(stored: Option<Row>, topic: &str, written: &WriteMirrorState
         row.previous_state = written.previous_state;
         row.attempt = written.attempt;
         row.reason.clone_from(&written.reason);
-        row.records_cut = written.records_cut;
-        row.cut_offset = written.cut_offset;
+        row.records_truncated = written.records_truncated;
+        row.truncation_offset = written.truncation_offset;
         row.aborted_producers.clone_from(&written.aborted_producers);
     }
     let is_stop_point = (written.state, written.previous_state) == (STOPPING, STOPPING);

@@ -188,8 +188,8 @@ fn write_row(row: &StoredState, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if row.attempt != 0 {
         write!(f, " attempt={}", row.attempt)?;
     }
-    if row.records_cut != 0 {
-        write!(f, " cut={} at={}", row.records_cut, row.cut_offset)?;
+    if row.records_truncated != 0 {
+        write!(f, " cut={} at={}", row.records_truncated, row.truncation_offset)?;
     }
     if !row.aborted_producers.is_empty() {
         let ids: Vec<String> = row.aborted_producers.iter().map(|id| id.0.to_string()).collect();

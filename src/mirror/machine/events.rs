@@ -139,7 +139,7 @@ pub enum LogEvent {
         /// The new log end.
         log_end: Offset,
         /// The number of offsets removed.
-        records_cut: i64,
+        records_truncated: i64,
         /// Whether the log was emptied instead of truncated, because compaction here had read
         /// records above the truncation point.
         starts_over: bool,

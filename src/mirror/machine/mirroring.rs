@@ -219,16 +219,18 @@ pub(super) fn on_log(
         }
         (
             MirroringStep::Truncating { to },
-            LogEvent::Truncated { log_end, records_cut, starts_over },
+            LogEvent::Truncated { log_end, records_truncated, starts_over },
         ) => {
-            let cut = format!("{records_cut} records cut at offset {to}: the source diverged");
+            let cut = format!(
+                "{records_truncated} records truncated at offset {to}: the source diverged"
+            );
             let reason = if starts_over { format!("{cut}; {STARTS_OVER}") } else { cut };
-            on_cut(context, attempt, log_end, records_cut, reason)
+            on_truncated(context, attempt, log_end, records_truncated, reason)
         }
-        (MirroringStep::CopyingAgain, LogEvent::Truncated { log_end, records_cut, .. }) => {
+        (MirroringStep::CopyingAgain, LogEvent::Truncated { log_end, records_truncated, .. }) => {
             let reason = "copied again from the start: the source has replaced records because \
                           of which its compaction had removed older ones";
-            on_cut(context, attempt, log_end, records_cut, reason.to_owned())
+            on_truncated(context, attempt, log_end, records_truncated, reason.to_owned())
         }
         (MirroringStep::AwaitingFollowers { .. }, LogEvent::FollowersAligned) => {
             let row = context.row.clone();
@@ -273,22 +275,22 @@ fn on_divergence(
         return truncate(context, attempt, end_offset, log.start);
     }
     let reason = format!(
-        "the source answered a diverging epoch {} ending at {}, which cuts nothing here",
+        "the source answered a diverging epoch {} ending at {}, which truncates nothing here",
         answer.epoch, answer.end_offset
     );
     failed::on_error(context, attempt, &reason)
 }
 
 /// Describes a truncation in the next row, which is written once no follower holds more.
-fn on_cut(
+fn on_truncated(
     mut context: Box<Context>,
     attempt: i16,
     log_end: Offset,
-    records_cut: i64,
+    records_truncated: i64,
     reason: String,
 ) -> Outcome {
     context.row.reason = Some(reason);
-    context.row.note_cut(log_end, records_cut);
+    context.row.note_truncation(log_end, records_truncated);
     go(context, MirroringStep::AwaitingFollowers { end: log_end }, attempt)
 }
 

@@ -55,7 +55,7 @@ pub enum PreparingStep {
         /// Our log end.
         end: Offset,
         /// The number of offsets truncated.
-        cut: i64,
+        records: i64,
         /// Whether the truncation has emptied the log.
         starts_over: bool,
         /// The source's leader epoch.
@@ -100,7 +100,9 @@ fn stay(context: Box<Context>, step: PreparingStep) -> Outcome {
 pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> Outcome {
     match step {
         PreparingStep::Truncating { .. } => stay(context, step),
-        PreparingStep::AwaitingFollowers { end, cut, .. } => stop_after_cut(context, end, cut),
+        PreparingStep::AwaitingFollowers { end, records, .. } => {
+            stop_after_truncation(context, end, records)
+        }
         PreparingStep::ReadingLog
         | PreparingStep::AskingSource { .. }
         | PreparingStep::Comparing { .. }
@@ -108,8 +110,8 @@ pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> O
     }
 }
 
-fn stop_after_cut(mut context: Box<Context>, end: Offset, cut: i64) -> Outcome {
-    context.row.note_cut(end, cut);
+fn stop_after_truncation(mut context: Box<Context>, end: Offset, records: i64) -> Outcome {
+    context.row.note_truncation(end, records);
     stop(context)
 }
 
@@ -130,18 +132,21 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
         }
         (
             PreparingStep::Truncating { source_epoch, .. },
-            LogEvent::Truncated { log_end, records_cut, starts_over },
+            LogEvent::Truncated { log_end, records_truncated, starts_over },
         ) => {
             if context.lead.desired == DesiredState::Stopped {
-                return stop_after_cut(context, log_end, records_cut);
+                return stop_after_truncation(context, log_end, records_truncated);
             }
-            let (end, cut) = (log_end, records_cut);
-            go(context, PreparingStep::AwaitingFollowers { end, cut, starts_over, source_epoch })
+            let (end, records) = (log_end, records_truncated);
+            go(
+                context,
+                PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
+            )
         }
         (
-            PreparingStep::AwaitingFollowers { end, cut, starts_over, source_epoch },
+            PreparingStep::AwaitingFollowers { end, records, starts_over, source_epoch },
             LogEvent::FollowersAligned,
-        ) => finish(context, end, (cut, starts_over), source_epoch),
+        ) => finish(context, end, (records, starts_over), source_epoch),
         (
             step,
             LogEvent::Facts(_)
@@ -161,8 +166,9 @@ fn refusal(records: i64, is_minimum: bool, has_open_transaction: bool) -> String
         false => "",
     };
     format!(
-        "{at_least}{records} record(s) that the source does not have would be cut: --stop makes \
-         the topic writable again, --start with --discard-local-records cuts them{warning}"
+        "{at_least}{records} record(s) that the source does not have would be truncated: --stop \
+         makes the topic writable again, --start with --discard-local-records truncates \
+         them{warning}"
     )
 }
 
@@ -179,7 +185,7 @@ pub(super) fn on_source(
         (
             PreparingStep::Comparing { log, source_epoch, limit, .. },
             SourceEvent::Compared(found),
-        ) => cut(context, &log, source_epoch, truncation::point(limit, found)),
+        ) => truncate_to(context, &log, source_epoch, truncation::point(limit, found)),
         (
             step @ (PreparingStep::AskingSource { .. } | PreparingStep::Comparing { .. }),
             SourceEvent::Failed(error),
@@ -215,7 +221,7 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
     let source_epoch = facts.leader_epoch;
     match truncation::limit(&log, &context.lead.record, &facts) {
         Some((limit, LeaderEpoch::NONE)) => {
-            cut(context, &log, source_epoch, truncation::point(limit, limit))
+            truncate_to(context, &log, source_epoch, truncation::point(limit, limit))
         }
         Some((limit, epoch)) => {
             go(context, PreparingStep::Comparing { log, source_epoch, limit, epoch })
@@ -231,7 +237,12 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
     }
 }
 
-fn cut(context: Box<Context>, log: &LogFacts, source_epoch: LeaderEpoch, to: Offset) -> Outcome {
+fn truncate_to(
+    context: Box<Context>,
+    log: &LogFacts,
+    source_epoch: LeaderEpoch,
+    to: Offset,
+) -> Outcome {
     let record = &context.lead.record;
     // Its commit may be acknowledged, and no marker gets here any more. The source has aborted it.
     let has_open_transaction = record.was_writable() && !log.open_transactions.is_empty();
@@ -239,7 +250,12 @@ fn cut(context: Box<Context>, log: &LogFacts, source_epoch: LeaderEpoch, to: Off
     let step = if record.keeps_local_records && may_lose_records {
         PreparingStep::CountingLocalRecords { to, source_epoch, has_open_transaction }
     } else if to >= log.end {
-        PreparingStep::AwaitingFollowers { end: log.end, cut: 0, starts_over: false, source_epoch }
+        PreparingStep::AwaitingFollowers {
+            end: log.end,
+            records: 0,
+            starts_over: false,
+            source_epoch,
+        }
     } else {
         PreparingStep::Truncating { to, source_epoch }
     };
@@ -249,7 +265,7 @@ fn cut(context: Box<Context>, log: &LogFacts, source_epoch: LeaderEpoch, to: Off
 fn finish(
     context: Box<Context>,
     end: Offset,
-    (cut, starts_over): (i64, bool),
+    (records, starts_over): (i64, bool),
     source_epoch: LeaderEpoch,
 ) -> Outcome {
     let fence = epochs::needs_bump(context.lead.leader_epoch, source_epoch);
@@ -258,10 +274,11 @@ fn finish(
     } else {
         (MirroringState::Mirroring, Then::Mirror)
     };
-    let counted = (cut > 0).then(|| format!("{cut} records cut to agree with the source"));
+    let counted =
+        (records > 0).then(|| format!("{records} records truncated to agree with the source"));
     let reasons = counted.into_iter().chain(starts_over.then(|| STARTS_OVER.to_owned()));
     let reason = Some(reasons.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty());
     let mut row = StoredState { reason, ..context.row.moved_to(state) };
-    row.note_cut(end, cut);
+    row.note_truncation(end, records);
     write(context, row, then)
 }

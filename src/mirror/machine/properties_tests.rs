@@ -120,9 +120,11 @@ fn logs() -> impl Strategy<Value = LogEvent> {
     prop_oneof![
         log().prop_map(LogEvent::Facts),
         end().prop_map(LogEvent::EpochEnd),
-        (offset(), 0..9_i64, any::<bool>()).prop_map(|(log_end, records_cut, starts_over)| {
-            LogEvent::Truncated { log_end, records_cut, starts_over }
-        }),
+        (offset(), 0..9_i64, any::<bool>()).prop_map(
+            |(log_end, records_truncated, starts_over)| {
+                LogEvent::Truncated { log_end, records_truncated, starts_over }
+            }
+        ),
         (0_i64..3, any::<bool>())
             .prop_map(|(records, is_minimum)| LogEvent::LocalRecords { records, is_minimum }),
         Just(LogEvent::FollowersAligned),
@@ -245,7 +247,8 @@ fn fit(
         has_copied_topic: false,
         is_same_topic: true,
     };
-    let truncated = LogEvent::Truncated { log_end: log.end, records_cut: 1, starts_over: false };
+    let truncated =
+        LogEvent::Truncated { log_end: log.end, records_truncated: 1, starts_over: false };
     match machine {
         PartitionMirror::Following => lead(epoch, log).into(),
         PartitionMirror::Loading { .. } => StoreEvent::Read(durable.clone()).into(),

@@ -220,7 +220,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
         "epoch-end" => LogEvent::EpochEnd(words.end()).into(),
         "truncated" => LogEvent::Truncated {
             log_end: words.offset("end"),
-            records_cut: words.number("cut", 0),
+            records_truncated: words.number("cut", 0),
             starts_over: words.has("starts-over"),
         }
         .into(),

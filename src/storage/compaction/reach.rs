@@ -17,7 +17,8 @@ pub struct CompactionReach {
     pub end: Offset,
     /// None of them has a newer leader epoch.
     pub epoch: LeaderEpoch,
-    /// Whether it ran at the source of a mirror, whose records are copied again after a cut here.
+    /// Whether it ran at the source of a mirror, whose records are copied again after a
+    /// truncation here.
     pub at_source: bool,
 }
 
@@ -41,12 +42,12 @@ impl CompactionReach {
         newer.start < self.end && newer.epoch > self.epoch
     }
 
-    /// Whether a cut at `offset` may remove the only record of a key.
+    /// Whether a truncation at `offset` may remove the only record of a key.
     ///
-    /// What a mirror's source has read does not forbid it. The source still has what is cut, or
-    /// has replaced it, and the next fetch from there finds out which. Only if its epoch is
+    /// What a mirror's source has read does not forbid it. The source still has what is truncated,
+    /// or has replaced it, and the next fetch from there finds out which. Only if its epoch is
     /// unknown can that not be compared; what the source has from `committed` on is copied again.
-    pub(crate) fn forbids_cut(&self, offset: Offset, committed: Offset) -> bool {
+    pub(crate) fn forbids_truncation(&self, offset: Offset, committed: Offset) -> bool {
         match self.at_source {
             true => !self.is_comparable() && self.end.min(committed) > offset,
             false => self.end > offset,
@@ -117,7 +118,7 @@ mod tests {
             (&[(10, 1, here), (8, 2, here)], 5, &[(10, 1, here)]),
             // The log has them all.
             (&[(10, 1, here), (20, 2, here)], 20, &[(20, 2, here)]),
-            // Only a cut below what was read here always starts the log over.
+            // Only a truncation below what was read here always starts the log over.
             (&[(10, 1, here), (20, 1, source)], 20, &[(10, 1, here), (20, 1, source)]),
             (&[(10, 1, source), (20, 1, here)], 20, &[(20, 1, here)]),
         ];

@@ -202,7 +202,7 @@ struct Run {
     committed: i64,
     now: i64,
     /// Whether the last truncation would be undone by a power loss.
-    is_cut_open: bool,
+    is_truncation_open: bool,
 }
 
 impl Run {
@@ -211,7 +211,15 @@ impl Run {
         let lease = bench.lease_with(compacted());
         let sequences = BTreeMap::new();
         let written = Vec::new();
-        Run { bench, lease, written, sequences, committed: 0, now: 1_000, is_cut_open: false }
+        Run {
+            bench,
+            lease,
+            written,
+            sequences,
+            committed: 0,
+            now: 1_000,
+            is_truncation_open: false,
+        }
     }
 
     fn write(&mut self, producer: i64, transactional: bool, changes: &[Change]) -> i64 {
@@ -222,7 +230,7 @@ impl Run {
             batch = batch.transactional();
         }
         *sequence += i32::try_from(changes.len()).unwrap();
-        self.is_cut_open = false;
+        self.is_truncation_open = false;
         self.bench.produce(&self.lease, batch.build()).unwrap().first_offset.0
     }
 
@@ -260,7 +268,7 @@ impl Run {
                     assert_eq!(cut.log_end, Offset(to), "only committed records are compacted");
                     self.written.retain(|one| one.at() < to);
                     self.restore_sequences();
-                    self.is_cut_open = true;
+                    self.is_truncation_open = true;
                 }
             }
             Step::Commit => {
@@ -274,7 +282,7 @@ impl Run {
             }
             Step::Kill => self.again(Bench::kill),
             Step::Stop => self.again(Bench::stop_and_start),
-            Step::CutPower if self.is_cut_open => self.again(Bench::kill),
+            Step::CutPower if self.is_truncation_open => self.again(Bench::kill),
             Step::CutPower => self.again(Bench::cut_power),
         }
     }

@@ -285,8 +285,8 @@ fn check_times(lease: &Lease, batches: &[Batch]) {
 /// The checkpoints may still say that the log ends higher.
 #[test]
 fn a_crash_inside_a_truncation_is_not_a_loss() {
-    type Cut = fn(&Bench, &Lease) -> Result<Truncated, Error>;
-    let cuts: [Cut; 4] = [
+    type Truncation = fn(&Bench, &Lease) -> Result<Truncated, Error>;
+    let cuts: [Truncation; 4] = [
         |bench, lease| bench.truncate(lease, 31),
         |bench, lease| {
             let (dir, follows) = (&bench.dir, Follows::Source);
@@ -314,10 +314,14 @@ fn a_crash_inside_a_truncation_is_not_a_loss() {
                 let cut = cut(&bench, &lease);
                 let halted = bench.disk.resume();
                 restart(&mut bench);
-                assert_eq!(bench.lease().view.loss(), None, "cut {at}, after {nth} changes");
+                assert_eq!(
+                    bench.lease().view.loss(),
+                    None,
+                    "truncation {at}, after {nth} changes"
+                );
                 if !halted {
                     cut.unwrap();
-                    assert!(nth > 8, "cut {at} has more than {nth} steps");
+                    assert!(nth > 8, "truncation {at} has more than {nth} steps");
                     break;
                 }
             }

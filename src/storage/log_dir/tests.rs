@@ -387,10 +387,10 @@ fn truncation_removes_whole_batches_and_counts_their_records() {
         bench.produce(&lease, produced(3)).unwrap();
     }
     let cut = bench.truncate(&lease, 31).unwrap();
-    assert_eq!(cut, Truncated { log_end: Offset(30), records_cut: 30, starts_over: false });
+    assert_eq!(cut, Truncated { log_end: Offset(30), records_truncated: 30, starts_over: false });
     assert_eq!(lease.view.log_end(), Offset(30));
     assert_eq!(read_all(&lease).len(), 10);
-    assert_eq!(bench.truncate(&lease, 30).unwrap().records_cut, 0);
+    assert_eq!(bench.truncate(&lease, 30).unwrap().records_truncated, 0);
     let again = bench.produce(&lease, produced(1)).unwrap();
     assert_eq!(again.first_offset, Offset(30));
     assert_eq!(bench.truncate(&lease, 0).unwrap().log_end, Offset(0));
@@ -405,8 +405,8 @@ fn control_records_are_not_counted_as_truncated() {
     let reset = control::mirror_pid_reset("a source", TimestampMs(1));
     bench.append(&lease, Append { origin: Origin::Coordinator, ..client(reset) }).unwrap();
     let cut = bench.truncate(&lease, 3).unwrap();
-    assert_eq!(cut, Truncated { log_end: Offset(3), records_cut: 0, starts_over: false });
-    assert_eq!(bench.truncate(&lease, 0).unwrap().records_cut, 3);
+    assert_eq!(cut, Truncated { log_end: Offset(3), records_truncated: 0, starts_over: false });
+    assert_eq!(bench.truncate(&lease, 0).unwrap().records_truncated, 3);
 }
 
 #[test]
@@ -451,7 +451,7 @@ fn truncation_at_the_log_end_drops_an_empty_epoch() {
     let view = &lease.view;
     ask(&bench.dir, |reply| bench.dir.start_leader_epoch(&lease, LeaderEpoch(2), reply)).unwrap();
     assert_eq!(view.epoch_start(LeaderEpoch(2)), Some(Offset(5)));
-    assert_eq!(bench.truncate(&lease, 5).unwrap().records_cut, 0);
+    assert_eq!(bench.truncate(&lease, 5).unwrap().records_truncated, 0);
     assert_eq!(view.epoch_start(LeaderEpoch(2)), None);
     assert_eq!(view.last_epoch(), LeaderEpoch(1));
     bench.append(&lease, replica(batch_at(5, 5, 3))).unwrap();
@@ -501,7 +501,10 @@ fn a_reset_empties_the_log_at_its_new_start() {
         bench.append(&lease, client(produced(3))).unwrap();
     }
     let cut = bench.reset(&lease, 1_000).unwrap();
-    assert_eq!(cut, Truncated { log_end: Offset(1_000), records_cut: 30, starts_over: false });
+    assert_eq!(
+        cut,
+        Truncated { log_end: Offset(1_000), records_truncated: 30, starts_over: false }
+    );
     let view = &lease.view;
     assert_eq!((view.log_start(), view.high_watermark()), (Offset(1_000), Offset(1_000)));
     assert_eq!(view.last_epoch(), LeaderEpoch::NONE);
@@ -750,8 +753,8 @@ fn large_truncation_estimates_its_record_count_from_offsets() {
         bench.append(&lease, replica(batch)).unwrap();
     }
     // First three batches of 3 MiB, which end at offset 31; then only one.
-    assert_eq!(bench.truncate(&lease, 10).unwrap().records_cut, 21);
-    assert_eq!(bench.truncate(&lease, 0).unwrap().records_cut, 1);
+    assert_eq!(bench.truncate(&lease, 10).unwrap().records_truncated, 21);
+    assert_eq!(bench.truncate(&lease, 0).unwrap().records_truncated, 1);
 }
 
 #[test]

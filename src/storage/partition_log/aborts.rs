@@ -36,7 +36,7 @@ impl PartitionLog {
     }
 
     /// Removes transactions whose marker was truncated.
-    pub(super) fn cut_aborts(&mut self, log_end: Offset) -> Result<(), Error> {
+    pub(super) fn truncate_aborts(&mut self, log_end: Offset) -> Result<(), Error> {
         let segment = &self.active.segment;
         let (before, kept) = segment.change_aborted(|aborted| {
             (aborted.entries().len() * ENTRY_BYTES, aborted.truncate(log_end))

@@ -1,9 +1,10 @@
 //! The writer's side of a log's compaction: when it is due, and how far it has come. Never reads
 //! or rewrites a segment.
 //!
-//! Compaction may have removed an older record of a key because of a newer one. If that is cut, or
-//! another leader has replaced it before it was copied, the log must be copied again. So the log
-//! remembers how far compaction has read, here and in the logs it was copied from.
+//! Compaction may have removed an older record of a key because of a newer one. If that is
+//! truncated, or another leader has replaced it before it was copied, the log must be copied
+//! again. So the log remembers how far compaction has read, here and in the logs it was copied
+//! from.
 //!
 //! Each entry of `compaction-checkpoint` is `offset epoch kind`: see [`COMPACTED`], [`READ`],
 //! [`MIRRORED`] and [`EMPTIED`].

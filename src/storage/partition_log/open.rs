@@ -60,7 +60,7 @@ impl LogCheckpoint {
         known.max(self.lost_end)
     }
 
-    /// The checkpoint of a log that is about to be cut, perhaps at `end`.
+    /// The checkpoint of a log that is about to be truncated, perhaps at `end`.
     pub(crate) fn lowered_to(self, end: Offset) -> LogCheckpoint {
         let lower = |known: Option<Offset>| known.map(|known| known.min(end));
         let recovery_point = lower(self.recovery_point);

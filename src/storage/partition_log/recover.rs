@@ -256,7 +256,7 @@ impl Walk<'_> {
     }
 
     /// Checks one segment's batches, which must end at or below `end`, and rebuilds its indexes.
-    /// Cuts the segment at the first bad batch. Returns whether there was none.
+    /// Truncates the segment at the first bad batch. Returns whether there was none.
     fn check_segment(
         &mut self,
         base: Offset,
@@ -302,7 +302,9 @@ impl Walk<'_> {
         };
         if let Some(error) = &fault {
             let (path, kept) = (segment.path(), active.bytes());
-            tracing::warn!(path = %path.display(), kept, bytes, %error, "log cut at a bad batch");
+            tracing::warn!(
+                path = %path.display(), kept, bytes, %error, "log truncated at a bad batch"
+            );
             if !self.may_lack_end && !self.is_torn(&segment, kept, bytes)? {
                 self.damage.get_or_insert_with(|| format!("{}: {error}", path.display()));
                 self.keep_copy(&segment)?;
@@ -315,7 +317,7 @@ impl Walk<'_> {
         Ok((active, fault.is_none()))
     }
 
-    /// Copies a damaged segment before it is cut: perhaps no other replica has its records.
+    /// Copies a damaged segment before it is truncated: perhaps no other replica has its records.
     fn keep_copy(&self, segment: &Segment) -> Result<(), Error> {
         let free = self.files.disk.free_bytes(self.dir);
         let free = free.map_err(|error| Error::io("free space check", self.dir, &error))?;
@@ -489,10 +491,10 @@ impl Walk<'_> {
         self.files.disk.size(&path).map_err(|error| Error::io("stat", &path, &error))
     }
 
-    /// Removes the segments after a cut, the last one first, so that a crash leaves no gap.
+    /// Removes the segments after a truncation, the last one first, so a crash leaves no gap.
     fn remove_segments(&self, bases: &[Offset]) -> Result<(), Error> {
         for base in bases.iter().rev() {
-            tracing::warn!(dir = %self.dir.display(), %base, "removing a segment after the cut");
+            tracing::warn!(dir = %self.dir.display(), %base, "removing a truncated segment");
             if self.damage.is_some() {
                 set_aside::rename(self.files, &SegmentFile::Log.path(self.dir, *base))?;
             }

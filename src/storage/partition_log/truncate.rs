@@ -1,5 +1,5 @@
 //! Removes batches: from the end (divergence), all of them (reset), or from the start (a higher
-//! log start). Readers see the new bounds before any file changes. Never decides where to cut.
+//! log start). Readers see the new bounds before any file changes. Never picks the offset.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,8 +21,8 @@ use crate::set_aside;
 /// The records of a longer tail are not counted: that would block all logs of the directory.
 const COUNTED_BYTES_MAX: u64 = 8 << 20;
 
-/// Where to cut a log: the index of the segment, the position in its file, and the log's new end.
-struct Cut {
+/// Where to truncate a log: the segment's index, the position in its file, and the log's new end.
+struct TruncationPoint {
     segment: usize,
     position: u64,
     log_end: Offset,
@@ -36,42 +36,47 @@ impl PartitionLog {
         let (start, end) = (self.view.log_start(), self.next_offset);
         if to >= end {
             self.forget_empty_epochs()?;
-            return Ok(Truncated { log_end: end, records_cut: 0, starts_over: false });
+            return Ok(Truncated { log_end: end, records_truncated: 0, starts_over: false });
         }
         if to < start {
             return Err(Error::OffsetOutOfRange { offset: to, start, end });
         }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        let cut = self.find_cut(to).inspect_err(|error| self.view.note_damage(error))?;
-        let records_cut = self.records_after(&cut);
+        let point =
+            self.find_truncation_point(to).inspect_err(|error| self.view.note_damage(error))?;
+        let records_truncated = self.records_after(&point);
         self.changed = true;
-        let mut log_end = cut.log_end;
+        let mut log_end = point.log_end;
         let committed = match follows {
             Follows::Leader => self.view.high_watermark(),
             Follows::Source => end,
         };
         let reaches = self.compaction.reaches();
-        let starts_over = reaches.iter().any(|reach| reach.forbids_cut(log_end, committed));
+        let starts_over = reaches.iter().any(|reach| reach.forbids_truncation(log_end, committed));
         let applied = if starts_over {
             tracing::info!(
                 log = %self.id, %to, %end,
-                "compaction may have removed older records of the keys that this cut removes: \
-                 the log starts over and is copied again"
+                "compaction may have removed older records of the keys that this truncation \
+                 removes: the log starts over and is copied again"
             );
-            self.note_lost(cut.log_end, Offset::ZERO, follows);
+            self.note_lost(point.log_end, Offset::ZERO, follows);
             log_end = Offset::ZERO;
             self.apply_reset(log_end)
         } else {
-            self.apply_cut(&cut)
+            self.apply_truncation(&point)
         };
         self.or_close(applied)?;
         self.check_in_debug();
-        Ok(Truncated { log_end, records_cut, starts_over })
+        Ok(Truncated { log_end, records_truncated, starts_over })
     }
 
     /// The lowest offset at which the log may end after a truncation to `to`.
-    pub(crate) fn end_after_cut(&mut self, to: Offset, follows: Follows) -> Result<Offset, Error> {
+    pub(crate) fn end_after_truncation(
+        &mut self,
+        to: Offset,
+        follows: Follows,
+    ) -> Result<Offset, Error> {
         self.flush()?;
         self.check_open()?;
         if !(self.view.log_start()..self.next_offset).contains(&to) {
@@ -83,7 +88,7 @@ impl PartitionLog {
         }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        Ok(self.find_cut(to)?.log_end)
+        Ok(self.find_truncation_point(to)?.log_end)
     }
 
     /// Drops an epoch that begins at the end of the log: this replica led in it but wrote nothing,
@@ -97,7 +102,7 @@ impl PartitionLog {
         self.or_close(written)
     }
 
-    fn find_cut(&self, to: Offset) -> Result<Cut, Error> {
+    fn find_truncation_point(&self, to: Offset) -> Result<TruncationPoint, Error> {
         let segments = self.view.segments();
         let start = self.view.log_start();
         let after = segments.partition_point(|segment| segment.base <= to);
@@ -108,40 +113,40 @@ impl PartitionLog {
         })?;
         let bytes = segment.bytes();
         let mut scan = Scan::headers(segment, &self.files, hint, bytes, ReadMode::MayBlock);
-        let cut = match scan.seek(to)? {
-            None => Cut { segment: at, position: bytes, log_end: to },
+        let point = match scan.seek(to)? {
+            None => TruncationPoint { segment: at, position: bytes, log_end: to },
             Some(found) => {
                 let log_end = to.min(found.header.base_offset).max(start);
-                Cut { segment: at, position: found.position, log_end }
+                TruncationPoint { segment: at, position: found.position, log_end }
             }
         };
-        Ok(cut)
+        Ok(point)
     }
 
-    /// The number of records that a cut removes, or of offsets if the tail is long or damaged.
-    fn records_after(&self, cut: &Cut) -> u64 {
-        let is_short = self.bytes_after(cut) <= COUNTED_BYTES_MAX;
-        let counted = is_short.then(|| self.count_records(cut).ok()).flatten();
-        counted.unwrap_or(u64::try_from(self.next_offset.since(cut.log_end)).unwrap_or(0))
+    /// The number of records that a truncation removes, or of offsets for a long or damaged tail.
+    fn records_after(&self, point: &TruncationPoint) -> u64 {
+        let is_short = self.bytes_after(point) <= COUNTED_BYTES_MAX;
+        let counted = is_short.then(|| self.count_records(point).ok()).flatten();
+        counted.unwrap_or(u64::try_from(self.next_offset.since(point.log_end)).unwrap_or(0))
     }
 
-    fn bytes_after(&self, cut: &Cut) -> u64 {
+    fn bytes_after(&self, point: &TruncationPoint) -> u64 {
         let segments = self.view.segments();
-        let bytes: u64 = segments[cut.segment..].iter().map(|segment| segment.bytes()).sum();
-        bytes - cut.position
+        let bytes: u64 = segments[point.segment..].iter().map(|segment| segment.bytes()).sum();
+        bytes - point.position
     }
 
-    /// Counts the records after a cut that clients wrote, without control records.
-    fn count_records(&self, cut: &Cut) -> Result<u64, Error> {
+    /// Counts the records after a truncation point that clients wrote, without control records.
+    fn count_records(&self, point: &TruncationPoint) -> Result<u64, Error> {
         let mut records = 0;
-        let mut from = cut.position;
-        for segment in &self.view.segments()[cut.segment..] {
+        let mut from = point.position;
+        for segment in &self.view.segments()[point.segment..] {
             let end = segment.bytes();
             let mut scan = Scan::headers(segment, &self.files, from, end, ReadMode::MayBlock);
             while let Some(found) = scan.next()? {
                 if !found.header.is_control() {
                     // The log may start inside the batch.
-                    let offsets = found.header.next_offset().0 - cut.log_end.0;
+                    let offsets = found.header.next_offset().0 - point.log_end.0;
                     records +=
                         u64::try_from(offsets.min(found.header.record_count.into())).unwrap_or(0);
                 }
@@ -151,29 +156,29 @@ impl PartitionLog {
         Ok(records)
     }
 
-    fn apply_cut(&mut self, cut: &Cut) -> Result<(), Error> {
+    fn apply_truncation(&mut self, point: &TruncationPoint) -> Result<(), Error> {
         let segments = self.view.segments();
-        let kept = &segments[cut.segment];
-        let removed = &segments[cut.segment + 1..];
+        let kept = &segments[point.segment];
+        let removed = &segments[point.segment + 1..];
         if !removed.is_empty() {
             self.reactivate(kept)?;
         }
-        self.view.lower_end(cut.log_end);
-        self.active.cut(cut.position, cut.log_end);
-        self.view.replace_segments(segments[..=cut.segment].to_vec());
+        self.view.lower_end(point.log_end);
+        self.active.truncate(point.position, point.log_end);
+        self.view.replace_segments(segments[..=point.segment].to_vec());
         self.view.count_truncation();
-        // From here on no reader returns data from after the cut.
-        self.next_offset = cut.log_end;
-        self.recovery_point = self.recovery_point.min(cut.log_end);
+        // From here on no reader returns data from after the truncation point.
+        self.next_offset = point.log_end;
+        self.recovery_point = self.recovery_point.min(point.log_end);
         self.to_sync.retain(|sealed| sealed.base() < kept.base);
         self.syncing.retain(|sealed| sealed.base() < kept.base);
         self.remove_segments(removed)?;
-        self.active.cut_files(&self.files, &self.dir)?;
+        self.active.truncate_files(&self.files, &self.dir)?;
         self.refresh_first_timestamp()?;
-        self.view.change_epochs(|epochs| epochs.truncate_from_end(cut.log_end));
+        self.view.change_epochs(|epochs| epochs.truncate_from_end(point.log_end));
         self.write_epochs()?;
-        self.cut_aborts(cut.log_end)?;
-        if cut.log_end == self.view.log_start() {
+        self.truncate_aborts(point.log_end)?;
+        if point.log_end == self.view.log_start() {
             // No record is left that could lack an older one.
             self.forget_compaction()?;
         }
@@ -218,14 +223,14 @@ impl PartitionLog {
         }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
-        let all = Cut { segment: 0, position: 0, log_end: self.view.log_start() };
-        let records_cut = self.records_after(&all);
+        let all = TruncationPoint { segment: 0, position: 0, log_end: self.view.log_start() };
+        let records_truncated = self.records_after(&all);
         self.changed = true;
         self.note_lost(self.next_offset, start, follows);
         let applied = self.apply_reset(start);
         self.or_close(applied)?;
         self.check_in_debug();
-        Ok(Truncated { log_end: start, records_cut, starts_over: false })
+        Ok(Truncated { log_end: start, records_truncated, starts_over: false })
     }
 
     /// Notes that the log is about to lose what [`Self::drop_damaged`] removes. Returns where
@@ -246,18 +251,22 @@ impl PartitionLog {
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
         let (start, segments) = (self.view.log_start(), self.view.segments());
-        let records_cut = u64::try_from(self.next_offset.since(log_end)).unwrap_or(0);
+        let records_truncated = u64::try_from(self.next_offset.since(log_end)).unwrap_or(0);
         let starts_over = log_end == start;
         self.changed = true;
         let applied = if starts_over {
             self.apply_reset(start)
         } else {
             let kept = segments.partition_point(|segment| segment.base < log_end) - 1;
-            self.apply_cut(&Cut { segment: kept, position: segments[kept].bytes(), log_end })
+            self.apply_truncation(&TruncationPoint {
+                segment: kept,
+                position: segments[kept].bytes(),
+                log_end,
+            })
         };
         self.or_close(applied)?;
         self.check_in_debug();
-        Ok(Truncated { log_end, records_cut, starts_over })
+        Ok(Truncated { log_end, records_truncated, starts_over })
     }
 
     /// Notes that a follower's log, which is about to be emptied, had everything that its leader

@@ -77,7 +77,7 @@ impl Site {
             let why = topic.error_message.clone().unwrap_or_default();
             let is_final = topic.error_code == ErrorCode::InvalidRequest.code();
             assert!(!is_final, "a start is refused: {why}");
-            if topic.error_code == 0 { Ok(topic.records_to_cut) } else { Err(why) }
+            if topic.error_code == 0 { Ok(topic.records_to_truncate) } else { Err(why) }
         })
         .await
     }

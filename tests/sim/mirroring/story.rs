@@ -67,7 +67,7 @@ struct Partition {
     /// When writes were acknowledged since a site's last stop, and the log end after each.
     acknowledged: [Vec<(Instant, i64)>; 2],
     /// The total that describe last showed.
-    records_cut: [i64; 2],
+    records_truncated: [i64; 2],
 }
 
 /// A run.
@@ -333,7 +333,7 @@ impl Story {
             let (index, end) = (partition.index, row.last_mirrored_offset + 1);
             self.trace.note(&format!("site {standby}: t-{index} stopped at {end}"));
             partition.model.stop(end, &self.sites[standby].records(index).await);
-            partition.records_cut[standby] = row.records_cut;
+            partition.records_truncated[standby] = row.records_truncated;
             partition.consumers[standby].is_late = true;
             partition.acknowledged[standby].clear();
         }
@@ -387,7 +387,9 @@ impl Story {
         let is_interrupted = is_interrupted || leaders != self.leaders(standby).await;
         for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
             partition.model.start(standby);
-            let cut = usize::try_from(row.records_cut - partition.records_cut[standby]).unwrap();
+            let cut =
+                usize::try_from(row.records_truncated - partition.records_truncated[standby])
+                    .unwrap();
             let kept = local.iter().filter(|value| !partition.model.is_removable(**value));
             // A compacted log that is emptied to be copied again counts all that it held.
             let is_emptied = row.reason.is_some_and(|it| it.starts_with("copied again"));

@@ -125,7 +125,7 @@ impl<'a> Report<'a> {
             ));
         }
         for (topic, _, losses) in self.topics() {
-            let truncated: i64 = losses.iter().map(|loss| loss.row.records_cut).sum();
+            let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
             if truncated > 0 {
                 lines.push(format!(
                     "Topic {topic}: mirroring has truncated {truncated} record(s) here to agree \
@@ -227,7 +227,7 @@ impl<'a> Report<'a> {
                 "lastMirrorEpoch": if is_stopped { row.last_mirror_epoch } else { -1 },
                 "abortedProducers": is_stopped.then_some(&row.aborted_producers),
                 "recordsLost": records.json(),
-                "recordsTruncated": row.records_cut,
+                "recordsTruncated": row.records_truncated,
                 "sourceHeardMs": row.source_heard_ms,
                 "offsetsCopiedMs": row.offsets_copied_ms,
             })
@@ -369,7 +369,7 @@ mod tests {
 
     #[test]
     fn truncated_and_deleted_records_are_named() {
-        let row = PartitionRow { records_cut: 50, log_start_offset: 80, ..stopped(0) };
+        let row = PartitionRow { records_truncated: 50, log_start_offset: 80, ..stopped(0) };
         let (_, text) = report(row, &source(&[100]));
         assert!(text.contains("truncated 50 record(s)"), "{text}");
         assert!(text.contains("older records that were deleted here"), "{text}");

@@ -14,10 +14,10 @@ fn truncation_below_the_compaction_point_empties_the_log() {
         let end = run.lease.view.log_end();
         let active = run.lease.view.segments().last().unwrap().base;
         let cut = run.bench.truncate(&run.lease, active.0 + 3).unwrap();
-        assert!(cut.log_end > active, "nothing that was compacted is cut");
+        assert!(cut.log_end > active, "nothing that was compacted is truncated");
         let cut = run.bench.truncate(&run.lease, active.0 - 3).unwrap();
         assert_eq!((cut.log_end, run.lease.view.log_end()), (Offset(0), Offset(0)));
-        assert!(cut.records_cut < end.0.unsigned_abs() / 2, "only what the cut removes counts");
+        assert!(cut.records_truncated < end.0.unsigned_abs() / 2, "only what is truncated counts");
     }
 }
 

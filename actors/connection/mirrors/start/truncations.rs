@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::preview_mirror_start_response::{PartitionPreview, TopicPreview};
-use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionCut};
+use protocol::messages::start_mirror_topics_response::{MirrorTopicResult, PartitionTruncation};
 use protocol::messages::{PreviewMirrorStartRequest, PreviewMirrorStartResponse};
 use raft::{MetadataImage, MirrorName, TopicImage};
 use tokio::time::Instant;
@@ -19,7 +19,9 @@ use crate::connection::mirrors::describe;
 use crate::leader_client;
 use crate::mirrors::services::NodeMirrorServices;
 use crate::partition::mirror::own_log;
-use crate::partition::mirror::preview::{Cut, Obstacle, PreviewedPartition, preview};
+use crate::partition::mirror::preview::{
+    Obstacle, PreviewedPartition, PreviewedTruncation, preview,
+};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Deadline for a leader, which queries the source and counts the records to be truncated.
@@ -35,7 +37,7 @@ pub(super) async fn add(
     let image = broker.host.image();
     let mut leaders: BTreeMap<NodeId, BTreeSet<String>> = BTreeMap::new();
     for result in results.iter_mut().filter(|result| result.error_code == 0) {
-        result.records_to_cut = 0;
+        result.records_to_truncate = 0;
         let Some(topic) = image.topics.by_name(&result.name) else { continue };
         for (index, partition) in &topic.partitions {
             match partition.leader {
@@ -87,14 +89,16 @@ fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
         return;
     }
     if part.error_code != 0 {
-        (result.error_code, result.records_to_cut) = (part.error_code, -1);
+        (result.error_code, result.records_to_truncate) = (part.error_code, -1);
         result.error_message.clone_from(&part.error_message);
         return;
     }
-    result.records_to_cut += part.records_to_cut.max(0);
+    result.records_to_truncate += part.records_to_truncate.max(0);
     result.is_minimum |= part.is_minimum;
-    result.cuts.push(PartitionCut { partition_index: part.partition, offset: part.offset });
-    result.cuts.sort_by_key(|cut| cut.partition_index);
+    result
+        .truncations
+        .push(PartitionTruncation { partition_index: part.partition, offset: part.offset });
+    result.truncations.sort_by_key(|one| one.partition_index);
     let known = |one: i64, other: i64| [one, other].into_iter().filter(|time| *time != -1);
     let first = known(result.first_timestamp, part.first_timestamp).min();
     let last = known(result.last_timestamp, part.last_timestamp).max();
@@ -104,8 +108,8 @@ fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
 /// Reports that a topic cannot be compared now. The code distinguishes it from one that never can.
 fn refuse(result: &mut MirrorTopicResult, why: &str) {
     result.error_code = ErrorCode::LeaderNotAvailable.code();
-    result.error_message = Some(format!("It is not known what a start would cut: {why}."));
-    result.records_to_cut = -1;
+    result.error_message = Some(format!("It is not known what a start would truncate: {why}."));
+    result.records_to_truncate = -1;
 }
 
 /// Handles a PreviewMirrorStart request: what a start would truncate from the partitions led here.
@@ -136,12 +140,12 @@ async fn of_topic(
     for (index, preview) in join_all(previews).await {
         match preview {
             Ok(None) => {}
-            Ok(Some(Cut { from, records })) => {
+            Ok(Some(PreviewedTruncation { from, records })) => {
                 let times = records.times.map_or((-1, -1), |(first, last)| (first.0, last.0));
                 partitions.push(PartitionPreview {
                     partition: index.0,
                     offset: from.0,
-                    records_to_cut: records.count,
+                    records_to_truncate: records.count,
                     is_minimum: records.is_minimum,
                     first_timestamp: times.0,
                     last_timestamp: times.1,
@@ -172,7 +176,7 @@ async fn of_partition(
     topic: &TopicImage,
     index: PartitionIndex,
     until: Instant,
-) -> (PartitionIndex, Result<Option<Cut>, Obstacle>) {
+) -> (PartitionIndex, Result<Option<PreviewedTruncation>, Obstacle>) {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let partition = &topic.partitions[&index];
     // A start does not change a log that is already a copy, and compares an active topic only if

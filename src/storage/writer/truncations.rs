@@ -1,5 +1,5 @@
 //! Commands that remove records, and the checkpoints that have to allow for it. Never decides
-//! where a log is cut.
+//! where a log is truncated.
 //!
 //! A log that ends below its checkpoints has lost records, and may not lead. So the checkpoints
 //! are lowered before a truncation changes any file: wherever a kill interrupts it, the log is as
@@ -15,7 +15,7 @@ use crate::lease::{Follows, Lease, Reply, Truncated};
 use crate::partition_log::PartitionLog;
 
 /// A truncation that waits for the checkpoints.
-pub(super) struct PendingCut {
+pub(super) struct PendingTruncation {
     command: Command,
     /// The log will not end below.
     pub(super) end: Offset,
@@ -26,12 +26,12 @@ impl Writer {
     /// the end of the group, or until another command needs its outcome.
     pub(super) fn after_checkpoints(&mut self, command: Command) -> Option<Command> {
         let slot = command.lease().map(|lease| lease.slot);
-        if slot.is_none_or(|slot| self.cuts.contains_key(&slot)) {
-            self.run_cuts();
+        if slot.is_none_or(|slot| self.truncations.contains_key(&slot)) {
+            self.run_truncations();
         }
         match (slot, self.end_below_checkpoints(&command)) {
             (Some(slot), Some(end)) => {
-                self.cuts.insert(slot, PendingCut { command, end });
+                self.truncations.insert(slot, PendingTruncation { command, end });
                 None
             }
             (None, _) | (_, None) => Some(command),
@@ -43,7 +43,7 @@ impl Writer {
         let (log, end) = match command {
             Command::Truncate { lease, to, follows, .. } => {
                 let log = leased_log(&mut self.logs, lease).ok()?;
-                let end = log.end_after_cut(*to, *follows).ok()?;
+                let end = log.end_after_truncation(*to, *follows).ok()?;
                 (log, end)
             }
             Command::Reset { lease, start, follows: Follows::Source, .. } => {
@@ -71,12 +71,14 @@ impl Writer {
     }
 
     /// Lowers the checkpoints, then runs the truncations that wait for it.
-    pub(super) fn run_cuts(&mut self) {
-        if self.cuts.is_empty() {
+    pub(super) fn run_truncations(&mut self) {
+        if self.truncations.is_empty() {
             return;
         }
         let lowered = self.write_checkpoints();
-        for PendingCut { command, .. } in std::mem::take(&mut self.cuts).into_values() {
+        for PendingTruncation { command, .. } in
+            std::mem::take(&mut self.truncations).into_values()
+        {
             match &lowered {
                 Ok(()) => self.run_now(command),
                 Err(error) => command.refuse(error.clone()),
@@ -86,17 +88,17 @@ impl Writer {
 
     /// Removes records from a log. The checkpoints are updated at the end of the group, because
     /// the log start must be current at the next start.
-    pub(super) fn cut<T>(
+    pub(super) fn remove_records<T>(
         &mut self,
         lease: &Lease,
-        cut: impl FnOnce(&mut PartitionLog) -> Result<T, Error>,
+        remove: impl FnOnce(&mut PartitionLog) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let outcome = leased_log(&mut self.logs, lease).and_then(|log| {
             let _ = log.flush();
             let durable = log.recovery_point();
             let (start, committed) = (log.view.log_start(), log.view.high_watermark());
             let loss = log.view.loss();
-            let answer = cut(log)?;
+            let answer = remove(log)?;
             let moved = log.recovery_point() < durable
                 || log.view.high_watermark() < committed
                 || log.view.log_start() != start
@@ -119,13 +121,13 @@ impl Writer {
     ) -> Result<Truncated, Error> {
         let from = leased_log(&mut self.logs, lease)?.note_repair(from)?;
         self.write_checkpoints()?;
-        self.cut(lease, |log| log.drop_damaged(from))
+        self.remove_records(lease, |log| log.drop_damaged(from))
     }
 
     /// Raises a log's start. Replies once that is durable: clients were told that the records are
     /// deleted.
     pub(super) fn on_log_start(&mut self, lease: &Lease, start: Offset, reply: Reply<Offset>) {
-        let result = self.cut(lease, |log| log.set_log_start(start));
+        let result = self.remove_records(lease, |log| log.set_log_start(start));
         self.unconfirmed.push(Box::new(move |durable| reply(durable.and(result))));
     }
 }
