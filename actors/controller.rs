@@ -1,6 +1,5 @@
-//! The node's member of the metadata quorum. Owns the Raft handle, and supervises the actor that
-//! decides while this node leads and the one that publishes committed metadata. Decides nothing
-//! itself.
+//! The node's member of the metadata quorum. It holds the Raft handle and supervises two actors:
+//! one makes the decisions while this node leads, the other publishes committed metadata.
 
 pub mod bootstrap;
 pub mod catch_up;

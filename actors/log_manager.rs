@@ -1,5 +1,5 @@
-//! Owns the node's log directory: opens it, which recovers the logs, and ticks it. The writer
-//! thread and the logs belong to the crate `storage`. If that thread fails, the node ends.
+//! Opens the node's log directory, which recovers the logs, and sends it periodic ticks. The logs
+//! and their writer thread are in the `storage` crate; if that thread fails, the node stops.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};

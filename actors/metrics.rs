@@ -1,5 +1,5 @@
-//! The node's metrics in Prometheus's text format, collected when they are requested. Owns their
-//! names, which `actors/METRICS.md` explains; counts nothing itself.
+//! Collects the node's metrics on request and renders them in Prometheus's text format.
+//! `actors/METRICS.md` explains their names.
 
 mod families;
 mod groups;

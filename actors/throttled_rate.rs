@@ -1,5 +1,5 @@
-//! A limit in bytes per second that a node's throttled partitions share: those that it mirrors,
-//! leads or follows. Owns the arithmetic and the wait; never knows which partitions are throttled.
+//! A rate limiter, in bytes per second, shared by the throttled partitions that a node mirrors,
+//! leads or follows. Callers decide which partitions are throttled.
 //!
 //! Bytes are counted once they have arrived: a leader sends a first batch whole, however little is
 //! requested. Each byte takes its time at the rate, and the next request waits until that is over.

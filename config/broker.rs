@@ -1,7 +1,6 @@
-//! A node's settings as plain data.
-//!
-//! Owns the step from layers of raw text to [`BrokerConfig`] and the rules between settings. It
-//! never reads a file or the environment, and nothing reads a setting from anywhere else.
+//! Builds [`BrokerConfig`], a node's settings as plain data, from layers of raw text and checks
+//! the rules between settings. It reads no files or environment variables, and is the node's only
+//! source of settings.
 
 pub(crate) mod authorizer;
 pub(crate) mod chaos;

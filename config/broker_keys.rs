@@ -1,7 +1,5 @@
-//! The broker settings that are acted on, by area.
-//!
-//! Owns their names, types, defaults, ranges and texts. It never reads a value; settings that
-//! Kafka has and this version does not act on are in `broker_not_built`.
+//! The names, types, defaults, ranges and descriptions of the implemented broker settings, by
+//! area. Kafka settings that this version does not act on are in `broker_not_built`.
 
 use crate::broker::{authorizer, consumer_groups, quotas, replication, sasl, transactions};
 use crate::broker_not_built::BROKER_NOT_BUILT;

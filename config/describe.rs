@@ -1,7 +1,5 @@
-//! How DescribeConfigs shows a setting.
-//!
-//! Owns the entry and the wire numbers of its sources. It never chooses which settings to show,
-//! and never shows a secret.
+//! The DescribeConfigs entry for a setting, and the wire codes of its sources. Secret values are
+//! never shown.
 
 use std::borrow::Cow;
 

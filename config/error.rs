@@ -1,7 +1,5 @@
-//! Faults in settings: each a sentence that says what to do, all reported together.
-//!
-//! Owns the fault enum and the collection. It never maps a fault to a wire code: callers answer
-//! INVALID_CONFIG (40) unless they know better.
+//! Errors in settings, reported together, each as a sentence that says what to do. Callers choose
+//! the wire code, by default INVALID_CONFIG (40).
 
 use std::fmt;
 

@@ -1,6 +1,5 @@
-//! An address as written in settings: `host:port`, `[v6]:port`.
-//!
-//! Owns parsing and printing. It never resolves a name.
+//! Parses and prints addresses as written in settings: `host:port`, `[v6]:port`. Names are not
+//! resolved.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,7 +1,5 @@
-//! The value of `sasl.jaas.config`: a login module and its options.
-//!
-//! Owns the syntax. It never knows which options a module has, and its errors never quote the
-//! text, which holds secrets.
+//! Parses `sasl.jaas.config` into a login module and its options, without interpreting them.
+//! Errors never quote the text, because it holds secrets.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;

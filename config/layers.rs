@@ -1,8 +1,6 @@
-//! The layers a broker setting can come from, and the values they give together.
-//!
-//! Owns precedence (one broker's dynamic value, the cluster's dynamic default, the start
-//! settings, the profile, the table) and the check of every given value. It never knows what a
-//! setting does.
+//! Validates and merges the layers of broker settings. In order of precedence: one broker's
+//! dynamic value, the cluster's dynamic default, the startup settings, the profile, the table's
+//! default.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

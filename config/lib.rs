@@ -1,10 +1,10 @@
-//! Settings: Kafka's names, types, defaults and ranges; raw text → validated → plain data, once.
+//! Broker, topic, group and mirror settings with Kafka's names, types, defaults and ranges, and
+//! their DescribeConfigs entries. Raw text is validated once and becomes plain data; the crate
+//! reads no files, clocks or globals.
 //!
-//! Owns the tables of broker, topic, group and mirror settings, their validation, and their
-//! DescribeConfigs entries. It never reads a file, a clock or a global: text comes in, plain data
-//! goes out. Unknown keys and settings that are not built are refused, except in a node's startup
-//! settings and in client files, where the harmless ones are ignored with a warning. All faults in
-//! a set of settings are reported together.
+//! Unknown keys and settings that are not built are refused, except in a node's startup settings
+//! and in client files, where the harmless ones are ignored with a warning. All faults in a set of
+//! settings are reported together.
 
 pub mod schema;
 

@@ -1,6 +1,5 @@
-//! Listeners: `NAME://host:port`, their advertised addresses, and which belong to the controller.
-//!
-//! Owns parsing and validation. It never opens a socket.
+//! Parses and validates listener settings: `NAME://host:port`, the advertised addresses, and which
+//! listeners belong to the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

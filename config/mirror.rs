@@ -1,7 +1,5 @@
-//! A mirror's settings: validation, plain data, and how they are shown.
-//!
-//! Owns the rules for config resource 64. It never opens a connection. How settings for TLS and
-//! SASL go together is in `source_security.rs`.
+//! Validates a mirror's settings (config resource 64), converts them to plain data and describes
+//! them. The rules for combining TLS and SASL settings are in `source_security.rs`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,5 @@
-//! The settings of a mirror (config resource 64).
-//!
-//! Owns their names, types, defaults and texts. It never reads a value. Secrets are of type
-//! PASSWORD, so that they are never shown.
+//! The names, types, defaults and descriptions of a mirror's settings (config resource 64).
+//! Secrets are of type PASSWORD, so that they are never shown.
 
 use crate::schema::Kind::{Int, List, Password, String};
 use crate::schema::{Key, Valid};

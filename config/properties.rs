@@ -1,7 +1,5 @@
-//! Java properties text: the form of Kafka's settings files.
-//!
-//! Owns the reading of `key=value` lines with comments, continuation lines and escapes. It never
-//! knows what a key means.
+//! Parses Java properties text, the format of Kafka's settings files: `key=value` lines with
+//! comments, continuation lines and escapes.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,5 @@
-//! What a setting is: its type, default, valid values, scope, and whether it is
-//! built.
-//!
-//! Owns the vocabulary of the three tables and the parsing of one value. It never decides what a
-//! table holds.
+//! The types that the settings tables are built from (a setting's type, default, valid values,
+//! scope, and whether it is built), and the parser for a single value.
 
 use crate::broker::quotas::host_counts;
 use crate::error::Fault;

@@ -1,5 +1,4 @@
-//! A secret as plain data. Owns that `Debug` never shows it; the reader of [`Secret::reveal`] must
-//! not log it either.
+//! A secret value that `Debug` never shows. Callers of [`Secret::reveal`] must not log it either.
 
 use std::fmt;
 

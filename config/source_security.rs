@@ -1,9 +1,8 @@
-//! TLS and the client side of SASL as plain data: for a mirror's connections to its source, and
-//! also for tools, listeners and links between nodes.
+//! TLS and client-side SASL settings as plain data, for connections to a mirror's source and for
+//! tools, listeners and links between nodes. No files are read here.
 //!
-//! Owns which TLS and SASL settings go together. A setting that would have no effect is refused:
-//! most likely another one is missing, and the connection would be less secure than intended. It
-//! never reads a file.
+//! A setting that would have no effect is refused: most likely another one is missing, and the
+//! connection would be less secure than intended.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! Which replicas of a topic a throttle applies to. Owns the syntax of such a setting; the rate is
-//! a setting of the brokers.
+//! Parses the setting that lists a topic's throttled replicas. The rate is a broker setting.
 
 use std::collections::BTreeSet;
 

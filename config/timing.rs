@@ -1,6 +1,4 @@
 //! Two sets of default intervals and timeouts: Kafka's, and one for clusters on one machine.
-//!
-//! Owns the numbers. It never reads a clock.
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
-//! A topic's settings as plain data: its own values over the broker's defaults.
-//!
-//! Owns their validation and their effective values. It never stores them; `mirror.name` is not
-//! one of them, because only the mirroring commands may change it.
+//! Validates a topic's settings and computes their effective values over the broker's defaults.
+//! `mirror.name` is not one of them, because only the mirroring commands may change it.
 
 use std::collections::BTreeMap;
 

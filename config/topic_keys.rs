@@ -1,8 +1,6 @@
-//! The topic settings: all of Kafka 4.4's and the mirror's own.
-//!
-//! Owns their names, types, defaults, ranges and texts. It never reads a value. A setting that
-//! mirroring copies but nothing acts on yet is *stored*: shown without effect, and refused to
-//! clients.
+//! The names, types, defaults, ranges and descriptions of topic settings: all of Kafka 4.4's, plus
+//! those for mirroring. A setting that mirroring copies but nothing acts on yet is *stored*: shown
+//! without effect, and refused to clients.
 
 use crate::broker_keys::{CLEANUP_POLICIES, COMPRESSION_TYPES, TIMESTAMP_TYPES};
 use crate::schema::Kind::{Boolean, Double, Int, List, Long, String};

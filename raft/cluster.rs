@@ -1,7 +1,5 @@
-//! Brokers: registration, fencing, controlled shutdown.
-//!
-//! Owns which brokers may lead. Never measures time: the controller decides when a session has
-//! expired.
+//! Broker registration, fencing and controlled shutdown, which determine the brokers that may
+//! lead. It reads no clock: the controller decides when a session has expired.
 //!
 //! The partition changes may not fit into one log entry. So any prefix of the records leaves a
 //! working cluster, and the rest is decided again: a broker leaves its partitions before it is

@@ -1,7 +1,5 @@
 //! Configuration changes for topics, groups, mirrors, single brokers and the brokers' default.
-//!
-//! Owns the operations and which resources accept them. The config crate owns names, types and
-//! values; every value is checked before it is recorded.
+//! Every value is checked against the config crate's tables before it is recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,5 @@
-//! Which parts of the image a batch of records changed; the new values are in the image.
-//!
-//! Owns the list of changes. Never holds an old value, except the names of removed topics.
+//! Lists the parts of the image that a batch of records changed. The new values are in the image;
+//! no old values are kept, except the names of removed topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

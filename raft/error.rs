@@ -1,6 +1,5 @@
-//! Why a decision refuses a request, and why a record cannot be replayed.
-//!
-//! Owns the mapping from refusals to wire error codes. Never logs and never retries.
+//! Errors for refused requests, with their wire error codes, and for records that cannot be
+//! replayed.
 
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
 use protocol::ids::{

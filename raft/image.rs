@@ -1,7 +1,6 @@
-//! The agreed metadata as one immutable value: cheap to clone, changed only by `replay`.
-//!
-//! Owns the shape of the image and the order of replay. Decides nothing: the `decide_*` functions
-//! in other files do. Every map is ordered, so two replays of one log give equal images.
+//! The agreed metadata as one immutable value: cheap to clone, and changed only by `replay` (the
+//! `decide_*` functions are in other files). Every map is ordered, so two replays of one log give
+//! equal images.
 
 mod answers;
 mod cluster;

@@ -1,4 +1,4 @@
-//! The name of a mirror. Owns its rules; knows nothing else about mirrors.
+//! The name of a mirror, and the rules for a valid one.
 
 use std::fmt;
 use std::ops::Deref;

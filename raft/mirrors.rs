@@ -1,8 +1,6 @@
-//! Mirrors: creation, deletion, and the cluster id of their source. The commands for topics have
-//! files of their own.
-//!
-//! Owns the controller's part of the checks: desired states, never actual ones. Never connects to
-//! a source.
+//! Creates and deletes mirrors and records their source's cluster id; the commands for topics have
+//! their own files. The controller checks only desired states, not actual ones, and never connects
+//! to a source.
 
 mod history;
 pub(crate) mod patterns;

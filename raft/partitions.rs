@@ -1,7 +1,5 @@
-//! Partitions: elections, the in-sync replicas, leader epochs.
-//!
-//! Owns which replicas lead and are in sync, and every reason for a new leader epoch. The rules of
-//! an election are in `partitions/leadership.rs`.
+//! Changes to partitions' leaders and in-sync replicas, including every reason for a new leader
+//! epoch. The rules of an election are in `partitions/leadership.rs`.
 
 mod elections;
 mod leadership;

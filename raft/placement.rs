@@ -1,7 +1,5 @@
-//! Replica placement for new partitions: striped over racks and brokers, as in Kafka.
-//!
-//! Owns the order of replicas, and so the preferred leaders. Depends only on the brokers and the
-//! seed.
+//! Replica placement for new partitions: striped over racks and brokers, as in Kafka. The order of
+//! replicas, which sets the preferred leaders, depends only on the brokers and the seed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Blocks of producer ids. Owns the guarantee that no two brokers ever get the same id.
+//! Allocates blocks of producer ids, so that no two brokers ever get the same id.
 
 use std::ops::Range;
 

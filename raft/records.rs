@@ -1,7 +1,5 @@
-//! Everything the controller log can hold: one enum, with one documented struct per variant.
-//!
-//! Owns the meaning of each record. Never decides anything and never touches the image: `decide_*`
-//! creates records, `MetadataImage::replay` applies them.
+//! The records of the controller log: one enum, with one documented struct per variant. `decide_*`
+//! creates them and `MetadataImage::replay` applies them.
 //!
 //! **Changing a record.** A record is stored as its number (`records/numbers.rs`), followed by its
 //! fields in the order of its struct. So a released struct never changes. Add a record with a new

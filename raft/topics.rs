@@ -1,7 +1,6 @@
-//! Topics: creation by clients, by brokers on first use, and of internal ones.
-//!
-//! Owns the rules for a new topic's name, size, assignment and configuration. Deletion and growth
-//! have their own files. Ids and seeds are arguments.
+//! Creates topics (on request, on first use, and internal ones) and validates their name, size,
+//! assignment and configuration. Ids and seeds are passed in; deletion and growth have their own
+//! files.
 
 mod assignment;
 mod deletion;

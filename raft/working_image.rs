@@ -1,7 +1,5 @@
-//! The image the leader decides on: the applied one plus its own records in flight.
-//!
-//! Owns the count of proposals in flight. Never proposes: the caller reports proposals and
-//! commits.
+//! The image on which the leader bases its decisions: the applied image plus its own records in
+//! flight. The caller makes the proposals, and reports them and their commits here.
 
 use crate::delta::MetadataDelta;
 use crate::error::ReplayError;

@@ -1,5 +1,5 @@
-//! The command line: picks the subcommand, also by the name the binary was called under. Owns the
-//! list of subcommands; each does its work in a file of its own.
+//! Parses the command line and picks the subcommand, which may also follow from the name the
+//! binary was called under. Each subcommand has its own file.
 
 mod acls;
 mod api_versions;

@@ -1,5 +1,4 @@
-//! What request handlers may use of their node. Owns the memory budgets that requests share;
-//! everything else belongs to other parts of the node.
+//! The parts of a node that request handlers may use, and the memory budgets that requests share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! DescribeConfigs for topics, groups, mirrors, this broker, its loggers and the brokers'
-//! defaults. The config crate owns the tables and has already removed secret values.
+//! defaults. The entries come from the config crate, which has already removed secret values.
 
 use std::collections::BTreeSet;
 

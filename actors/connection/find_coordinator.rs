@@ -1,5 +1,5 @@
 //! FindCoordinator, versions 0 to 7: key types 0 (group), 1 (transaction) and 3 (mirror, from
-//! version 7). Owns the response; `coordinators::locate` maps keys to coordinators.
+//! version 7). `coordinators::locate` maps keys to coordinators.
 //!
 //! The first lookup creates the internal topic. Unsupported key types (2, share groups) get
 //! INVALID_REQUEST with a message, which no client retries. They would retry

@@ -1,5 +1,5 @@
-//! ListConfigResources: the names of everything that can have configuration. Owns which types have
-//! any; DescribeConfigs shows the settings.
+//! ListConfigResources: lists the names of all configurable resources. DescribeConfigs shows their
+//! settings.
 
 use protocol::error_code::ErrorCode;
 use protocol::messages::list_config_resources_response::ConfigResource;

@@ -1,5 +1,5 @@
 //! LocateOffsets (key 1006, version 0), which only brokers send: translates offsets of a mirror's
-//! source to positions in the logs led here. Owns the rule; commits nothing.
+//! source to positions in the logs led here. It commits nothing.
 
 use futures_util::future::join_all;
 use protocol::error_code::ErrorCode;

@@ -1,7 +1,6 @@
-//! Reads and writes the states of mirror partitions, wherever they are coordinated, for partition
-//! leaders and the mirror commands. Owns the search for coordinators and the retries; the
-//! coordinators own the rows. Rows of all callers share requests, but each is retried on its own,
-//! so that a missing coordinator delays no row of another.
+//! Reads and writes the states of mirror partitions at their coordinators, for partition leaders
+//! and the mirror commands. Rows from all callers are batched into shared requests but retried
+//! individually, so that a missing coordinator does not delay the rows of another.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

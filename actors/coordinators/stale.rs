@@ -1,5 +1,5 @@
-//! What coordinators keep of topics that are gone, and the commands that remove it. Owns which
-//! data is stale; the shards run the commands, and repeat those that fail.
+//! Finds the stale data that coordinators keep, such as that of deleted topics, and builds the
+//! commands that remove it. The shards run the commands and retry those that fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 

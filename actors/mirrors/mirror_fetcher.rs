@@ -1,6 +1,7 @@
 //! Copies from one broker of a mirror's source to the partitions led here: one fetch session, one
-//! request in flight, and one response being appended meanwhile. It owns no log and decides no
-//! state: it reports events to the partition, or to its mirror if a leader has to be found.
+//! request in flight, and one response being appended meanwhile. It holds no log and leaves state
+//! changes to others: it reports events to the partition, or to its mirror if a leader has to be
+//! found.
 //!
 //! The next request goes out as soon as a response arrives, from the positions after it, while its
 //! batches are appended. A response that arrives before those appends finish waits for them, so

@@ -1,6 +1,6 @@
 //! Limits how much source data is in memory: a budget for each node and one for each mirror, both
-//! split evenly among the running fetchers. Owns the arithmetic and never blocks: a fetcher takes
-//! its share when it sends its next request.
+//! split evenly among the running fetchers. It never blocks: a fetcher takes its share when it
+//! sends its next request.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! The source's offsets for a mirror's partitions, which DescribeMirrors shows: as fetches saw
-//! them, or as a query returned them. Also why a partition's leader there cannot be reached. Owns
-//! the last values and never contacts the source; `mirror::describe` computes the lag.
+//! Caches the source's offsets for DescribeMirrors, as last seen by a fetch or a query, and the
+//! reason why a source leader is unreachable. It never contacts the source; `mirror::describe`
+//! computes the lag.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

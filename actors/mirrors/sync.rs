@@ -1,6 +1,6 @@
 //! The periodic sync of a mirror: new topics and partitions, ACLs, topic settings, committed
-//! offsets and leader epochs. Owns the steps and their results. Runs only on the broker that
-//! coordinates the mirror, so that the source is queried once and not by every broker.
+//! offsets and leader epochs. It runs only on the broker that coordinates the mirror, so that the
+//! source is queried once and not by every broker.
 //!
 //! The steps run one after another, and one that fails stops no other. Only topics that are active
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.

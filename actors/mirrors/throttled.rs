@@ -1,5 +1,5 @@
-//! Which partitions a node copies at its throttled rate: those that their topic or their mirror
-//! names. Owns that rule; the rate itself is in `actors/throttled_rate.rs`.
+//! Decides which partitions a node copies at its throttled rate: those named by their topic or
+//! their mirror. The rate itself is in `actors/throttled_rate.rs`.
 
 use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;

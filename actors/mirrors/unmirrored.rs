@@ -1,6 +1,5 @@
-//! What a mirror should copy but does not: partitions added at the source, and new topics that
-//! match the mirror's patterns. Owns the comparison of a listing with the image; sends no
-//! requests.
+//! Finds what a mirror should copy but does not: partitions added at the source, and new topics
+//! that match its patterns. It compares a listing with the image and sends no requests.
 
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;

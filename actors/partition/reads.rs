@@ -1,4 +1,4 @@
-//! Reads logs from async code. Owns the choice of the thread; knows nothing about what is read.
+//! Reads logs from async code, choosing the thread that each read runs on.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Compares the records of a partition's log with those of a log that names the same leader
-//! epochs, here or in another cluster. Owns which records are compared; fetches and cuts nothing.
+//! Compares selected records of a partition's log with those of a log that has the same leader
+//! epochs, here or in another cluster. It neither fetches from the other log nor truncates.
 //!
 //! Since an epoch's records all come from one leader, a single one that both logs have decides
 //! about the epoch.

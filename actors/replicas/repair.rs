@@ -1,5 +1,5 @@
-//! Has a damaged replica copy its log again from the leader. Owns when the damaged part may be
-//! dropped; the ordinary fetcher then copies it.
+//! Repairs a damaged replica from its leader. It decides when the damaged part may be dropped; the
+//! ordinary fetcher then copies it again.
 //!
 //! 1. Whoever reads the log finds the damage, and the log marks the segment.
 //! 2. The partition reports it. If a replica without a fault is in sync, the controller makes

@@ -1,5 +1,6 @@
-//! Copies from one leader broker to this node's followers: one fetch session, with one request in
-//! flight. The next is sent when every append of the last has finished. It owns no log.
+//! Copies from one leader broker to this node's followers, using one fetch session with one
+//! request in flight. It holds no log itself, and sends the next request once every append from
+//! the previous one has finished.
 //!
 //! A partition's position is read from its view on assignment and after each of its appends, and
 //! every position after a failed request. So a restarted partition or a lost response needs no

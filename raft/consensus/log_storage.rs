@@ -1,5 +1,5 @@
-//! openraft's log and vote in a metadata store. Owns the entries' format on disk and the tail of
-//! the log kept in memory; never decides what is committed.
+//! Persists openraft's log and vote in a metadata store. It defines the on-disk format of entries
+//! and keeps the tail of the log in memory.
 //!
 //! An append returns at once: its entries are readable from the tail, and openraft is notified
 //! when they are flushed. Votes, truncations and purges return once flushed. Reads come from the

@@ -1,5 +1,5 @@
-//! Publishes the image to readers, and every delta to the one subscriber. Owns the order of the
-//! two; never drops a delta.
+//! Publishes the image to readers and the deltas to a single subscriber, in a fixed order. No
+//! delta is ever dropped.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! The id of a member of the Raft group. Owns its derivation from a metadata directory. It is
-//! never `node.id`: a node may return with an empty directory, a Raft id must not.
+//! The id of a member of the Raft group, derived from its metadata directory. It is not `node.id`:
+//! a node may return with an empty directory, but a Raft id must not.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! The wire format of Raft calls between members. Owns the two enums in the envelope; never sends
-//! anything itself.
+//! The wire format of Raft calls between members.
 
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,

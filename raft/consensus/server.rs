@@ -1,6 +1,6 @@
-//! The server side: passes Raft calls to openraft and returns the responses. Owns the snapshot
-//! being received. Refuses calls for another member, and votes for candidates without the entries
-//! this member lost.
+//! Passes incoming Raft calls to openraft and buffers the snapshot being received. It refuses
+//! calls meant for another member, and refuses to vote for candidates that lack the entries this
+//! member lost.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

@@ -1,5 +1,5 @@
-//! How Raft calls reach other members. Owns the interface only: addresses, sockets and the framing
-//! under API key 1000 belong to the caller.
+//! The interface for sending Raft calls to other members. The caller provides addresses, sockets
+//! and the framing under API key 1000.
 
 use bytes::Bytes;
 use protocol::ids::NodeId;

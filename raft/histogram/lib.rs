@@ -1,5 +1,5 @@
-//! Histograms with one bucket for each power of two: 64 counters, no tables. Owns what openraft
-//! uses of the crate that this one replaces; never used by our own code.
+//! Histograms with one bucket for each power of two: 64 counters, no tables. It provides only what
+//! openraft uses of the crate that it replaces; our own code does not use it.
 
 use std::fmt;
 use std::marker::PhantomData;

@@ -1,7 +1,6 @@
-//! Responses to forwarded requests that changed something.
-//!
-//! A broker that lost a response retries its request, perhaps on another controller, and must get
-//! the original response. Owns how many responses are kept; decides nothing.
+//! A bounded cache of responses to forwarded requests that changed something. A broker that lost a
+//! response retries its request, perhaps on another controller, and must get the original
+//! response.
 
 use std::sync::Arc;
 

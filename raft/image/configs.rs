@@ -1,4 +1,4 @@
-//! Explicit configuration, by resource. Owns no defaults and no types: the config crate does.
+//! Explicitly set configuration, by resource. Defaults and types are in the config crate.
 
 use std::collections::BTreeMap;
 use std::fmt;

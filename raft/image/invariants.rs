@@ -1,4 +1,4 @@
-//! Invariants of every image that decided records build. Owns the checks; repairs nothing.
+//! Checks the invariants that hold for every image built from decided records.
 
 use super::{MetadataImage, TopicImage};
 

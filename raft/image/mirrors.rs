@@ -1,7 +1,6 @@
-//! What the controller log holds about mirrors beyond their configuration.
-//!
-//! Owns source cluster ids, and the topics that discovery treats by name. A mirror exists as long
-//! as its configuration has a key, so this map says nothing about existence.
+//! Mirror metadata other than configuration: source cluster ids, and the topics that discovery
+//! treats by name. A mirror exists as long as its configuration has a key, so this map says
+//! nothing about existence.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The image as the records that build it. Owns their order: each follows those it depends on.
+//! Converts the image into the records that rebuild it, each after those it depends on.
 
 use super::{MetadataImage, StopState, TopicImage};
 use crate::error::ReplayError;

@@ -1,7 +1,5 @@
-//! Topics and partitions, with what the controller knows about their mirroring.
-//!
-//! Owns the rules for a partition's epochs and for its role in a mirror. Never knows a partition's
-//! actual mirror state before STOPPED: the mirror coordinator does.
+//! Topics and partitions in the image, with the rules for a partition's epochs and its role in a
+//! mirror. Until STOPPED, only the mirror coordinator knows a partition's actual mirror state.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
-//! Lists of patterns: how they match, and how a Start or Stop changes them.
-//!
-//! Owns the rules for lists of regular expressions. Never contacts a source.
+//! A mirror's lists of regular expressions: how they match, and how a Start or Stop changes them.
 
 use std::collections::BTreeSet;
 

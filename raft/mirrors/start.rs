@@ -1,8 +1,6 @@
-//! Start: adds topics of the source to a mirror, or starts stopped ones again.
-//!
-//! Owns which topics may start, and their records. The receiving broker has already queried the
-//! source and checked the actual states; the partition's state machine refuses what slips through
-//! a race.
+//! Start: adds topics of the source to a mirror, or starts stopped ones again. The receiving
+//! broker has already queried the source and checked the actual states; the partition's state
+//! machine refuses what slips through a race.
 
 use std::collections::BTreeMap;
 

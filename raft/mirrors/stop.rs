@@ -1,7 +1,5 @@
-//! Stop, pause and resume: what an operator wants of topics in a mirror.
-//!
-//! Owns the desired state only. Stop works in every state and queries no other node first: an
-//! operator must always be able to fail over.
+//! Stop, pause and resume, which change only the desired state of a mirror's topics. Stop works in
+//! every state and queries no other node first: an operator must always be able to fail over.
 
 use std::collections::BTreeMap;
 

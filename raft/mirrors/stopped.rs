@@ -1,7 +1,5 @@
-//! The end of a failover: leaders report partitions as STOPPED, which opens them for writes.
-//!
-//! Owns the rule that only a partition's current leader can end its mirroring, and only after a
-//! Stop.
+//! The end of a failover: leaders report partitions as STOPPED, which opens them for writes. Only
+//! a partition's current leader can do so, and only after a Stop.
 
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 use protocol::messages::{

@@ -1,7 +1,6 @@
-//! Elections that no change of a broker triggers: back to preferred replicas, unclean ones once
-//! they are allowed, and those an operator requests (ElectLeaders, KIP-460).
-//!
-//! Owns which partitions need one. A partition that has the right leader keeps its leader epoch.
+//! Elections that are not triggered by a broker change: preferred elections, unclean ones once
+//! they are allowed, and those an operator requests (ElectLeaders, KIP-460). A partition that
+//! already has the right leader keeps its leader epoch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

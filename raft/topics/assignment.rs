@@ -1,6 +1,5 @@
-//! The replicas of new partitions: placed automatically, or assigned by the client and checked.
-//!
-//! Owns Kafka's rules for both. Never records anything.
+//! Assigns replicas to new partitions by Kafka's rules: places them automatically, or validates
+//! the client's assignment. It produces no records.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Deletion of topics, by name or by id. Owns what is removed with a topic; deletes no files.
+//! Deletes topics, by name or by id, along with their related metadata. No files are deleted here.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! More partitions for existing topics. Owns who may add them to a mirror topic.
+//! Adds partitions to existing topics, and restricts who may add them to a mirror topic.
 
 use std::collections::BTreeSet;
 

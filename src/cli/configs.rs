@@ -1,6 +1,6 @@
 //! `heliograph kafka-configs`: shows and changes settings, quotas and SCRAM credentials of a
-//! running cluster, with the options and texts of Kafka's own tool. Owns the arguments
-//! and the exit code. Talks to brokers only over the wire.
+//! running cluster, with the options and texts of Kafka's own tool. It talks to brokers only over
+//! the wire.
 
 mod admin;
 mod credentials;

@@ -1,6 +1,5 @@
 //! `heliograph demo`: mirrors a topic, loses its source, fails over to the copy, and checks every
-//! promise made on the way. Owns the order of the steps and the exit code; each step is a
-//! submodule that acts as an ordinary client.
+//! guarantee along the way. Each step is a submodule that acts as an ordinary client.
 
 mod checks;
 mod failover;

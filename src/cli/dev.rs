@@ -1,6 +1,5 @@
-//! `heliograph dev`: runs a cluster in this process until Ctrl-C. Owns the command's arguments,
-//! the order of startup and shutdown, and the exit code. [`Cluster`] runs the nodes, [`banner`]
-//! prints.
+//! `heliograph dev`: runs a cluster in this process until Ctrl-C. [`Cluster`] runs the nodes and
+//! [`banner`] prints the output.
 
 mod banner;
 mod mirror;

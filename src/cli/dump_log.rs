@@ -1,6 +1,5 @@
 //! `heliograph kafka-dump-log`: prints the files of partitions in the layout of Kafka's own tool.
-//! Owns the arguments, the order of files and the exit code. Reads files only, also those of a
-//! running cluster, and never changes one.
+//! It never changes a file, and also works on those of a running cluster.
 
 mod consumer_groups;
 mod decoder;

@@ -1,6 +1,5 @@
 //! `heliograph kafka-features`: shows the levels of a cluster's features and changes them, with
-//! the options and texts of Kafka's own tool. Owns the arguments, the text and the exit code. The
-//! controller decides which levels are possible.
+//! the options and texts of Kafka's own tool. The controller decides which levels are possible.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

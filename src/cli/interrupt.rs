@@ -1,5 +1,5 @@
-//! Handles Ctrl-C, SIGTERM and a closed terminal: the first signal requests a clean shutdown, the
-//! second one exits immediately. Owns these signals for commands that run until they are stopped.
+//! Handles Ctrl-C, SIGTERM and a closed terminal for commands that run until stopped. The first
+//! signal requests a clean shutdown; the second exits immediately.
 
 use std::io;
 use std::process::Command;

@@ -1,5 +1,5 @@
-//! Logging to standard error, quiet unless RUST_LOG says otherwise. Owns the default filter;
-//! nothing else in the command line sets one. Operators can change it while nodes run.
+//! Sets up logging to standard error, quiet unless RUST_LOG says otherwise. This is the only place
+//! where the command line sets a filter; operators can change it while nodes run.
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};

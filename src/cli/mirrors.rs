@@ -1,6 +1,5 @@
 //! `heliograph kafka-mirrors`: creates mirrors and manages their topics, with the options, texts
-//! and columns of KIP-1279. Owns the arguments, their checks and the exit code. Talks to brokers
-//! only over the wire, through [`admin`], and knows nothing about their internals.
+//! and columns of KIP-1279. It talks to brokers only over the wire, through [`admin`].
 
 pub mod admin;
 mod catch_up;

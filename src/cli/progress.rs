@@ -1,5 +1,4 @@
-//! Shows the progress of a long step: a bar on a terminal, a line now and then elsewhere. Owns
-//! when to print; measures nothing.
+//! Shows the progress of a long step: a bar on a terminal, an occasional line elsewhere.
 
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! `--ready-file`: notifies another program that the nodes are ready, and of their addresses. Owns
-//! the JSON format, and makes sure that the file appears complete or not at all.
+//! `--ready-file`: writes a JSON file to notify another program that the nodes are ready, and of
+//! their addresses. The file appears complete or not at all.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Permissions, TryLockError};

@@ -1,6 +1,5 @@
-//! One topic of one cluster, created, found, written, read and deleted as any client would. Owns
-//! which broker leads which partition, and retries reads while a leader moves; leaves the meaning
-//! of other errors to its callers.
+//! Creates, finds, writes, reads and deletes one topic as an ordinary client. It tracks partition
+//! leaders and retries reads while a leader moves; other errors go to the caller.
 
 mod leaders;
 mod reader;

@@ -1,5 +1,5 @@
 //! The group coordinator of one partition of `__consumer_offsets`: classic groups, consumer groups
-//! and committed offsets. Owns the shard's state; each request has its own file.
+//! and committed offsets. The shard's state is here; each request has its own file.
 
 mod cluster_metadata;
 mod commands;

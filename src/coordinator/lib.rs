@@ -1,7 +1,6 @@
 //! Event-sourced state machines kept in internal topics, as pure code: consumer groups in
 //! `__consumer_offsets`, transactions in `__transaction_state`, mirror states in `__mirror_state`.
-//! Owns what a command means and which records it produces; never reads a clock, appends, waits or
-//! communicates.
+//! They turn commands into records, and never read a clock, append, wait or communicate.
 //!
 //! # The contract with the actor that runs a machine
 //!

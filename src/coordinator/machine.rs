@@ -1,5 +1,5 @@
-//! The interface of a state machine kept in a partition of an internal topic. Owns the trait and
-//! its effects; the contract with the actor is in the crate's documentation.
+//! The trait and effects of a state machine kept in a partition of an internal topic. The contract
+//! with the actor is in the crate's documentation.
 
 use std::fmt;
 

@@ -1,6 +1,6 @@
-//! The mirror coordinator of one partition of `__mirror_state`: the stored state and last mirror
-//! epoch of mirror partitions. Owns fencing and the rows; never decides on a state, which is up to
-//! the partition's leader.
+//! The mirror coordinator of one partition of `__mirror_state`: stores the state and last mirror
+//! epoch of mirror partitions, and fences stale writers. Each partition's leader decides its
+//! state.
 //!
 //! A row is refused with FENCED_LEADER_EPOCH if its leader epoch is below the stored one, or its
 //! transition number is not above it; resending the same row succeeds. A mirror topic that was

@@ -1,5 +1,4 @@
-//! Which partition of an internal topic a key belongs to. Owns Kafka's hash; never knows the
-//! topic.
+//! Maps a key to a partition of an internal topic, using Kafka's hash.
 
 use protocol::ids::PartitionIndex;
 

@@ -1,5 +1,5 @@
 //! The envelope of records in internal topics: a key starts with an `int16` record type, a value
-//! with an `int16` version. Owns that format; knows nothing about the types.
+//! with an `int16` version.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use protocol::messages::Message;

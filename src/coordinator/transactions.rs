@@ -1,5 +1,5 @@
-//! The transaction coordinator of one partition of `__transaction_state`. Owns the order of events
-//! for each transactional id; `transaction.rs` has the rules.
+//! The transaction coordinator of one partition of `__transaction_state`. It orders the events of
+//! each transactional id; the rules are in `transaction.rs`.
 //!
 //! An id has at most one awaited append at a time, and its state changes only when that append is
 //! committed, so a failed one uses up no epoch. Requests that arrive meanwhile, or while markers

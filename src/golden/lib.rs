@@ -1,5 +1,5 @@
-//! Compares test output with golden files, or rewrites them with `UPDATE_GOLDEN=1`. Owns the
-//! comparison and the script format, never the content. Only tests depend on this crate.
+//! Compares test output with golden files, or rewrites them with `UPDATE_GOLDEN=1`. It also
+//! defines the script format; only tests depend on this crate.
 
 #![expect(clippy::missing_panics_doc, reason = "a failed comparison fails its test by panicking")]
 

@@ -1,5 +1,5 @@
-//! The offsets and lag that describe shows for one partition. Owns the arithmetic; never contacts
-//! the source: the fetcher reports what it saw.
+//! Computes the offsets and lag that describe shows for one partition, from what the fetcher
+//! reported. It never contacts the source.
 
 use protocol::ids::{Offset, TimestampMs};
 

@@ -1,5 +1,5 @@
-//! Decides when our leader epoch is too close to the source's, and which epoch to request. Owns
-//! the numbers; never talks to the controller.
+//! Decides when our leader epoch is too close to the source's, and which epoch to request. The
+//! caller sends the request to the controller.
 //!
 //! The invariant: our leader epoch is at least as high as every source epoch in the log.
 

@@ -1,5 +1,4 @@
 //! Maps mirrors and mirror partitions to their coordinators, the partitions of `__mirror_state`.
-//! Owns the hash; the partition count is an argument.
 
 use protocol::ids::{PartitionIndex, TopicId};
 

@@ -1,6 +1,6 @@
 //! The rules of cluster mirroring (KIP-1279), as pure code: what a mirror partition does next,
 //! where its log and the source's agree, when a leader epoch must rise, what patterns and names
-//! mean. Owns these decisions; never reads a clock, a file or a socket, and never runs anything.
+//! mean. It never reads a clock, a file or a socket, and never runs anything.
 //!
 //! Start with [`machine`]: its transitions lead from PREPARING to STOPPED.
 //!

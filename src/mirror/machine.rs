@@ -1,5 +1,6 @@
 //! The state machine of one mirror partition, run by the partition's leader: events in, effects
-//! out. Owns every decision about the partition's mirror state; never carries one out.
+//! out. It makes every decision about the partition's mirror state; the caller carries out the
+//! effects.
 //!
 //! # Transitions
 //!

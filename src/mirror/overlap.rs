@@ -1,5 +1,4 @@
-//! Compares the records that two logs have at the same offsets. Owns what makes records the same;
-//! never reads a log.
+//! Compares the records that two logs have at the same offsets. It does no I/O.
 //!
 //! A leader epoch is unique only within a cluster. After failovers, two clusters can have written
 //! different records in epochs of the same number, and only the records distinguish them.

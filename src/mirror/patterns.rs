@@ -1,4 +1,4 @@
-//! Matches topics against a mirror's patterns. Owns compilation and matching; never lists topics.
+//! Compiles a mirror's patterns and matches topic names against them.
 
 use regex::{Regex, RegexBuilder};
 

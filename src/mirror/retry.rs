@@ -1,4 +1,4 @@
-//! How long to wait before a retry. Owns the delays; never counts attempts itself.
+//! Computes the delay before a retry. The caller counts the attempts.
 
 use rand_xoshiro::SplitMix64;
 use rand_xoshiro::rand_core::{RngCore, SeedableRng};

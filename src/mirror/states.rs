@@ -1,5 +1,5 @@
-//! The states of a mirror partition and the legal transitions. Owns the bytes and names that users
-//! and the wire see; never decides on a transition (see `machine`).
+//! The states of a mirror partition, their names and wire values, and the legal transitions.
+//! `machine` decides which transition to take.
 
 use std::fmt;
 

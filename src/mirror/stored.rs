@@ -1,5 +1,4 @@
-//! The row that `__mirror_state` holds for one mirror partition. Owns its fields and wire format;
-//! never stores it.
+//! The row that `__mirror_state` holds for one mirror partition, and its wire format.
 
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId};
 use protocol::messages::read_mirror_states_response::ReadMirrorStatePartitionResult;

@@ -1,9 +1,8 @@
-//! The memory budget for requests that a node is reading or processing.
+//! The memory budget for requests that a node is reading or processing. A frame above the floor
+//! reserves its bytes before they are allocated, and releases them when it is dropped.
 //!
-//! Owns admission: a frame above the floor reserves its bytes here before memory grows, and
-//! releases them when it is dropped. It never allocates. Readers that each hold part of their
-//! bytes could wait for each other forever, so one reader at a time may overdraw the budget to
-//! complete its frame.
+//! Readers that each hold part of their bytes could wait for each other forever, so one reader at
+//! a time may overdraw the budget to complete its frame.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -1,6 +1,5 @@
-//! Writes lists of chunks: record bytes go from the log or a peer to the socket without a copy.
-//!
-//! Owns vectored writes. It never decides what is written.
+//! Vectored writes of chunk lists, so that record bytes go from the log or a peer to the socket
+//! without a copy.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

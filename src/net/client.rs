@@ -1,7 +1,5 @@
-//! The client for a cluster: knows its brokers and keeps connections to them.
-//!
-//! Owns the bootstrap list, the brokers that the cluster reported, and one connection per broker
-//! and lane. It never decides whether to retry a failed call: the caller does.
+//! A cluster client that discovers brokers from a bootstrap list and keeps one connection per
+//! broker and lane. The caller decides whether to retry a failed call.
 
 use std::collections::BTreeMap;
 use std::fmt;

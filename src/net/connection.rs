@@ -1,8 +1,6 @@
-//! The client side of a connection: pipelined requests, whose responses arrive in order, or in any
-//! order on a link between nodes.
-//!
-//! Owns the handshake, correlation ids, the writer and reader tasks, and the deadlines. It never
-//! reconnects and never sends a request twice.
+//! The client side of a connection: the handshake, then pipelined requests with deadlines, whose
+//! responses arrive in order (in any order on a link between nodes). It never reconnects and never
+//! sends a request twice.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -1,7 +1,4 @@
-//! Network errors.
-//!
-//! Owns the error type of frames, listeners and clients. It never maps to a Kafka code: the caller
-//! decides what a failed call means.
+//! The error type for frames, listeners and clients. Callers map it to Kafka's error codes.
 
 use std::io;
 use std::time::Duration;

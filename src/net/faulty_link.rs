@@ -1,7 +1,6 @@
-//! A link with injected faults: cuts, delays, losses and duplicates.
-//!
-//! Owns the faults between a node and one peer; one handle can control many links. It never
-//! changes a message. The same seed and order of calls give the same faults.
+//! A link that injects disconnects, delays, losses and duplicates between a node and a peer, but
+//! never changes a message. One handle can control many links, and the same seed and order of
+//! calls give the same faults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,8 +1,6 @@
-//! Reads frames from a stream that may be slow, fast or malicious.
-//!
-//! Owns the read buffer and its growth: memory follows what has arrived, not what was announced; a
-//! waiting connection keeps no buffer; bytes above a floor are reserved from the node's budget. It
-//! never looks inside a frame.
+//! Reads frames from a stream that may be slow, fast or malicious. Memory grows with the bytes
+//! received, not the announced length; an idle connection keeps no buffer; and bytes above a floor
+//! are reserved from the node's budget.
 //!
 //! A frame is copied at most once after the read: the buffer grows eightfold, so growth moves less
 //! than a seventh of the frame. A peer that has sent large frames before gets its whole buffer

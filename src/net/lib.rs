@@ -1,9 +1,9 @@
-//! Sockets: accept loops, framing on streams, HTTP connections, both sides of TLS and SASL, the
-//! client to other clusters, peer links.
+//! Networking between sockets and frames: accept loops, framing, HTTP connections, both sides of
+//! TLS and SASL, the client to other clusters, and peer links. Handling requests is left to the
+//! node.
 //!
-//! Owns everything between a socket and a frame, and the client side of connections. It never
-//! handles a request: the node decides what a frame means. Everything works over any
-//! `AsyncRead + AsyncWrite`, so that a simulation can provide its own streams.
+//! Everything works over any `AsyncRead + AsyncWrite`, so that a simulation can provide its own
+//! streams.
 
 pub mod budget;
 pub mod framing;

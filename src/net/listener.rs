@@ -1,7 +1,5 @@
-//! Listening sockets and their accept loops.
-//!
-//! Owns binding, admission of connections, and the end of the loop. It never reads from a
-//! connection.
+//! Binds listening sockets and runs their accept loops, which admit connections but never read
+//! from them.
 
 use std::convert::Infallible;
 use std::io;

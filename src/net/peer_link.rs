@@ -1,7 +1,5 @@
-//! How nodes of one cluster communicate: a request, a deadline, a response.
-//!
-//! Owns the trait and its errors. It does not prescribe a transport: nodes in one process need
-//! none.
+//! The trait for calls between the nodes of one cluster: a request, a deadline, a response. It
+//! prescribes no transport, because nodes in one process need none.
 
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
-//! A connection that is opened when needed and reopened after it was lost, with growing pauses.
-//!
-//! Owns the backoff; makes only one attempt at a time, for all callers together. An attempt
-//! continues when its callers have given up: to a peer far away it may take longer than they wait.
-//! It never sends a request twice.
+//! A connection that opens on demand and reconnects with backoff, but never sends a request twice.
+//! All callers share one attempt at a time, which continues after they give up, because a distant
+//! peer may take longer than they wait.
 
 use std::fmt;
 use std::io;

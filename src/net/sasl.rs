@@ -1,7 +1,5 @@
-//! SASL: logs a user in on connections to other clusters and nodes. `server` is the other side.
-//!
-//! Owns the exchange, and its repetition before the peer ends the session (KIP-368). It never puts
-//! a secret into an error or a log.
+//! SASL authentication to other clusters and nodes, repeated before the peer ends the session
+//! (KIP-368); `server` is the other side. Secrets never appear in errors or logs.
 
 mod endpoint;
 mod oauth;

@@ -1,4 +1,4 @@
-//! Formats durations for messages. Owns the rounding; measures nothing.
+//! Rounds and formats durations for messages.
 
 use std::time::Duration;
 

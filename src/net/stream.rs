@@ -1,6 +1,5 @@
-//! Streams: what a connection runs over, and how a client opens one.
-//!
-//! Owns the interface between clients and sockets. A simulation provides its own [`Connector`].
+//! The streams that connections run over, and the interface through which a client opens one. A
+//! simulation provides its own [`Connector`].
 
 use std::io;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
-//! TLS to other clusters; `context` has that of a node's own listeners.
-//!
-//! Owns the handshake, and says why one failed. Certificates and keys are read again for each
-//! connection, so that renewed ones take effect without a restart. It never falls back to plain
-//! text.
+//! TLS to other clusters, with no fallback to plain text; `context` covers a node's own listeners.
+//! Certificates and keys are reread for each connection, so that renewed ones take effect without
+//! a restart.
 
 pub(crate) mod authority;
 mod client_verifier;

@@ -1,5 +1,4 @@
-//! The APIs: their keys, the versions served, and enums of all requests and responses. Owns
-//! Kafka's table of keys; serves nothing.
+//! Kafka's API keys, the versions served, and enums of all requests and responses.
 //!
 //! Keys 94–96 and 98–105 belong to cluster mirroring (KIP-1279). Keys from 1000 are private to the
 //! cluster's nodes. Their versions are negotiated like all others, but ApiVersions lists them only

@@ -1,6 +1,6 @@
-//! A record batch of magic 2: the unit of Produce, Fetch, the log and mirroring. Owns the 61-byte
-//! header, splitting bytes into batches, and the few changes that a broker makes; touches the
-//! records only to decompress or recompress them.
+//! A record batch of magic 2: the unit of Produce, Fetch, the log and mirroring. This file handles
+//! the 61-byte header, splitting bytes into batches and the few changes that a broker makes; it
+//! touches the records only to decompress or recompress them.
 //!
 //! All numbers are big-endian.
 //!

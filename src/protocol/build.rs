@@ -1,5 +1,5 @@
 //! Generates Rust from the schema tables: messages, the enums over all APIs, and the fillers for
-//! tests. Owns where the generated files go; the tables alone define their content.
+//! tests. The tables alone define the content of the generated files.
 
 #[path = "generator/emit.rs"]
 mod emit;

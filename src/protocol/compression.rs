@@ -1,6 +1,6 @@
-//! Compresses and decompresses record batches with gzip, snappy, lz4 and zstd. Owns the exact
-//! formats that other clients see; never trusts a length it reads, and never returns more than a
-//! given number of bytes.
+//! Compresses and decompresses record batches with gzip, snappy, lz4 and zstd, in the exact
+//! formats that other clients expect. It never trusts a length it reads, and never returns more
+//! than a given number of bytes.
 //!
 //! | id | name | form written | forms read |
 //! |---|---|---|---|

@@ -1,5 +1,4 @@
-//! Control records: transaction markers and the producer-id reset of mirroring. Owns their keys
-//! and values; never decides when one is written.
+//! The keys and values of control records: transaction markers and mirroring's producer-id reset.
 //!
 //! A control batch holds one record. Its key is `int16 version = 0, int16 type`, its value
 //! depends on the type:

@@ -1,5 +1,4 @@
-//! Errors of decoding and encoding messages. Owns the crate's error type; mapping it to Kafka's
-//! codes is left to the server.
+//! Errors from decoding and encoding messages. The server maps them to Kafka's error codes.
 
 use crate::api::ApiKey;
 

@@ -1,5 +1,5 @@
-//! The error codes on the wire: Kafka 4.4's, and cluster mirroring's own. Owns the numbers,
-//! whether a client may retry, and a short text; never decides which failure gets which code.
+//! The wire error codes of Kafka 4.4 and of cluster mirroring, each with its number, a short text
+//! and whether a client may retry.
 //!
 //! Kafka 4.4 and cluster mirroring use 134 to 136 for different errors, hence the two enums:
 //! [`MirrorErrorCode`] appears only in responses of API keys 94 to 105.

@@ -1,6 +1,6 @@
 //! Encodes Fetch responses by hand, because they are the hot path: the same bytes as the generated
-//! encoding, but as a list of chunks that share the record data instead of copying it. Owns only
-//! this layout; `schemas/fetch.schema` describes the versions.
+//! encoding, but as a list of chunks that share the record data instead of copying it.
+//! `schemas/fetch.schema` describes the versions.
 
 use crate::api::{ApiKey, ResponseHeader};
 use crate::error::Error;

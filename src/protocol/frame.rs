@@ -1,5 +1,5 @@
-//! Reads and writes length-prefixed frames. Owns the limit on a frame's length; never reserves
-//! memory for a frame that was only announced.
+//! Reads and writes length-prefixed frames, up to a size limit. It never reserves memory based on
+//! the announced length alone.
 
 use crate::api::{ApiKey, Request, RequestHeader, Response, ResponseHeader};
 use crate::error::Error;

@@ -1,6 +1,6 @@
-//! Request headers (versions 1 and 2) and response headers (versions 0 and 1). Owns their
-//! encoding. KIP-482 added the newer versions. An ApiVersions response always has the oldest,
-//! because its client does not know the server's versions yet (KIP-511).
+//! Encodes and decodes request headers (versions 1 and 2) and response headers (0 and 1); KIP-482
+//! added the newer versions. An ApiVersions response always has the oldest, because its client
+//! does not know the server's versions yet (KIP-511).
 
 use crate::api::ApiKey;
 use crate::error::Error;

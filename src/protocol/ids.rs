@@ -1,5 +1,4 @@
-//! The ids, offsets, epochs and counters that all crates share. Owns their text formats; never
-//! decides what a value means to a broker.
+//! The ids, offsets, epochs and counters that all crates share, and their text formats.
 //!
 //! Each is a newtype over the wire type, so that an offset can never be passed for an epoch.
 

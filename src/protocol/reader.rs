@@ -1,6 +1,6 @@
-//! Decodes primitive types. Owns the bounds: every length is checked against the remaining input,
-//! and all memory for a message is charged to a budget before it is reserved. Never panics, and
-//! never copies records or `bytes` fields: they are slices of the input.
+//! Decodes primitive types, checking every length against the remaining input and charging all
+//! memory for a message to a budget before reserving it. It never panics, and returns records and
+//! `bytes` fields as slices of the input instead of copies.
 
 use crate::error::Error;
 use bytes::Bytes;

@@ -1,5 +1,5 @@
-//! Encodes and decodes the records of a batch of magic 2. Owns the format of the bytes after the
-//! batch header, once decompressed; never allocates for a length that the bytes cannot hold.
+//! Encodes and decodes the records of a batch of magic 2: the bytes after the batch header, once
+//! decompressed. It never allocates for a length that the bytes cannot hold.
 //!
 //! ```text
 //! varint   length of what follows

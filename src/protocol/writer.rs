@@ -1,5 +1,5 @@
 //! Encodes primitive types: strings, bytes and lists in both encodings, variable-length integers,
-//! tagged fields. Owns the length limits; fixed-length integers are written with `BufMut`.
+//! tagged fields. It enforces the length limits; fixed-length integers are written with `BufMut`.
 
 use crate::error::Error;
 use crate::reader::STRING_BYTES_MAX;

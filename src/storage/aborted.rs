@@ -1,5 +1,5 @@
-//! The aborted transactions of a segment, which `read_committed` consumers must skip. Owns the
-//! entries and the format of `.txnindex`; never reads or writes the file.
+//! The aborted transactions of a segment, which `read_committed` consumers must skip, and their
+//! `.txnindex` format. It does no I/O.
 //!
 //! Appending an ABORT marker adds an entry to the index of the marker's segment. An entry has 34
 //! bytes, big-endian:

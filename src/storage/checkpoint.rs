@@ -1,5 +1,5 @@
-//! The small text files that Kafka keeps in a log directory. Owns their formats; never decides
-//! when to write them.
+//! The formats of the small text files that Kafka keeps in a log directory. Callers decide when to
+//! write them.
 //!
 //! Checkpoints of offsets (`recovery-point-offset-checkpoint`, `replication-offset-checkpoint`,
 //! `log-start-offset-checkpoint`) and of epochs (`leader-epoch-checkpoint`, see [`crate::epochs`])

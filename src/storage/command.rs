@@ -1,5 +1,5 @@
-//! The command queue between the clients of a log directory and its writer. Owns the commands and
-//! their order; never touches a log.
+//! The commands that clients of a log directory send to its writer, and the queue that orders
+//! them.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! The settings that affect logs. Plain data only: the `config` crate owns Kafka's setting names,
-//! their parsing and their defaults.
+//! The settings that affect logs, as plain data. Kafka's setting names, their parsing and their
+//! defaults are in the `config` crate.
 
 /// Whose clock sets the timestamps of produced records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -1,5 +1,5 @@
 //! The file operations a log needs, on a real disk or on an in-memory one that can lose unsynced
-//! data. Owns the choice between the two; never keeps a file open by itself and never retries.
+//! data. It never keeps a file open by itself and never retries.
 //!
 //! After a crash, callers may rely on these and nothing else:
 //!

@@ -1,5 +1,5 @@
-//! The start offsets of a log's leader epochs, and Kafka's lookups in them. Owns the entries and
-//! the text of `leader-epoch-checkpoint`; never writes the file and never knows who leads.
+//! The start offsets of a log's leader epochs, Kafka's lookups in them, and the format of
+//! `leader-epoch-checkpoint`. The caller writes the file.
 //!
 //! An entry `epoch start` means that the leader of `epoch` appended the batches from `start` up to
 //! the next entry's start, or to the log's end.

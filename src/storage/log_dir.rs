@@ -1,5 +1,5 @@
-//! A log directory: the handle through which clients reach its writer. Owns the queue and the
-//! writer's lifecycle (opening, its thread, stopping, crashing); never changes a log itself.
+//! The handle through which clients reach a log directory's writer. It manages the queue and the
+//! writer's lifecycle (opening, its thread, stopping, crashing), but never changes a log itself.
 //!
 //! | name in the directory | content |
 //! |---|---|

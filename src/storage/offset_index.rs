@@ -1,5 +1,5 @@
 //! The sparse offset index of a segment: maps the last offset of a batch to the batch's position
-//! in the file. Owns the entries and their file format; never touches a file itself.
+//! in the file. It defines the file format but does no I/O.
 //!
 //! File format (`<base>.index`, big-endian, no header), with entries of 8 bytes:
 //!

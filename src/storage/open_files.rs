@@ -1,5 +1,5 @@
-//! The open segment files of a process. Each is opened when needed, and closed when idle or when
-//! too many are open. Owns which files are open; never reads or writes them.
+//! A cache of the process's open segment files. Each is opened when needed, and closed when idle
+//! or when too many are open.
 //!
 //! Closing does not sync. Linux reports a failed write to the next sync even if the file was
 //! closed in between, but only while its inode stays cached. So a file that was written stays open

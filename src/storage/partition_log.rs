@@ -1,6 +1,6 @@
 //! The writer's side of a partition's log: the only code that changes its files and the readers'
-//! view. Owns the order of changes: an append reaches the files first, then readers, then its
-//! caller. Lease checks are left to the directory's writer.
+//! view. An append reaches the files first, then readers, then its caller; lease checks are left
+//! to the directory's writer.
 //!
 //! A directory `<topic>-<partition>` holds, as Kafka's does:
 //!

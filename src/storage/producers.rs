@@ -1,6 +1,6 @@
 //! The state of the producers that write to a log: their last sequences, to detect retries, and
-//! their open transactions, to know how far `read_committed` consumers may read. Owns the rules;
-//! never reads or writes the log.
+//! their open transactions, to know how far `read_committed` consumers may read. It never reads or
+//! writes the log.
 //!
 //! An append takes two steps: [`ProducerStates::begin`] and [`ProducerUpdate::add`] check each
 //! batch without changing anything; [`ProducerStates::commit`] applies the changes once the

@@ -1,6 +1,6 @@
 //! The readers' view of a partition's log: bounds, epochs, producers and batches, without messages
-//! and without locks held over I/O. Only the writer changes the log. This file owns the shared
-//! atomics (bounds, incarnation, role) and never reads segments.
+//! and without locks held over I/O. Only the writer changes the log; this file holds the shared
+//! atomics (bounds, incarnation, role) and reads no segments.
 //!
 //! The locks here guard small in-memory state and are never held over I/O.
 //!

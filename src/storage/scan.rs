@@ -1,5 +1,4 @@
-//! Scans the batches in a segment's file, reading headers first. Owns the read-ahead window; never
-//! interprets the batches.
+//! Scans the batches in a segment's file through a read-ahead window, reading headers first.
 
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, RecordBatch};

@@ -1,5 +1,5 @@
-//! A segment of a log, shared by the writer and readers: its files, how much of them may be read,
-//! and its indexes. Owns the segment's file names; never decides what is appended.
+//! A segment of a log, shared by the writer and readers: its files and their names, how much of
+//! them may be read, and its indexes.
 //!
 //! A segment is the file `<base offset, 20 digits>.log`, which holds v2 record batches back to
 //! back, exactly as on the wire. Its `.index`, `.timeindex` and `.txnindex` files have the same

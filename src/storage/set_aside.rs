@@ -1,5 +1,5 @@
-//! Segment files that were set aside because of damage. Owns their names, their count and how long
-//! they are kept; never decides which are damaged.
+//! Names, counts and expires the segment files that were set aside because of damage. The caller
+//! decides which are damaged.
 //!
 //! They stay in their log's folder, and are deleted with it. A file is named `<name>.damaged` as
 //! long as the log lacks records or has known damage, and is never removed meanwhile: it may be

@@ -1,6 +1,5 @@
-//! Stray logs: folders of logs that the cluster does not know, renamed to
-//! `<topic>-<partition>.<time>-stray` as in Apache Kafka. Owns the name and how long they are
-//! kept; never decides which logs are stray.
+//! Renames logs that the cluster does not know to `<topic>-<partition>.<time>-stray`, as Apache
+//! Kafka does, and expires them later. The caller decides which logs are stray.
 
 use std::path::{Path, PathBuf};
 

@@ -1,6 +1,5 @@
 //! The sparse time index of a segment: maps the segment's largest timestamp so far to the last
-//! offset of the batch that holds it. Owns the entries and their file format; never touches a file
-//! itself.
+//! offset of the batch that holds it. It defines the file format but does no I/O.
 //!
 //! File format (`<base>.timeindex`, big-endian, no header), with entries of 12 bytes:
 //!

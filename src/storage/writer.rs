@@ -1,6 +1,6 @@
 //! The single writer for all logs in a directory: runs commands in order, combines appends to a
-//! log into one write, and maintains the directory's checkpoints. Owns the logs; never waits for
-//! anything but the disk. `writer/upkeep.rs` has the periodic work.
+//! log into one write, and maintains the directory's checkpoints. It blocks only on the disk; the
+//! periodic work is in `writer/upkeep.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;

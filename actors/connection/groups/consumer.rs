@@ -1,6 +1,6 @@
-//! ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 and 1 (KIP-848). Owns the caller's
-//! rights on topics, and so also which topics a regular expression matches; the coordinator's
-//! state machine does the rest.
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe, versions 0 and 1 (KIP-848). Checks the
+//! caller's access to topics, which also limits what a regular expression matches; the
+//! coordinator's state machine does the rest.
 
 use coordinator::groups::{ConsumerHeartbeat, RegexMatches};
 use coordinator::{GroupCommand, GroupResponse};

@@ -1,5 +1,6 @@
-//! Starting or resuming an active topic changes nothing, but makes its FAILED partitions retry at
-//! once. Owns how their leaders are notified; the partitions' state machines decide.
+//! Notifies the leaders of FAILED partitions to retry at once when an already active topic is
+//! started or resumed. Nothing else changes, and each partition's state machine decides whether to
+//! retry.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

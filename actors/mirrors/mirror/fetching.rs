@@ -1,5 +1,5 @@
-//! Assigns partitions to fetchers. Owns the assignments and the fetchers; learns the partitions'
-//! leaders on the source from surveys and from what fetchers report.
+//! Manages a mirror's fetchers and assigns partitions to them. Surveys and the fetchers' reports
+//! show which source broker leads each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Checks where the epoch of our last batch ends in the source leader's log, which sources before
-//! Fetch version 12 do not do by themselves. Owns the request and translates the result into a
-//! Fetch response, so that the fetcher sees no difference between old and new sources.
+//! Fetch version 12 do not do themselves. The result is translated into a Fetch response, so that
+//! the fetcher treats old and new sources alike.
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicIdPartition;

@@ -1,5 +1,5 @@
-//! Where the next fetch of each partition begins. Owns the position after an assignment or a
-//! failure; while all goes well, it follows from the responses.
+//! Determines where a partition's next fetch begins after an assignment or a failure. Otherwise
+//! the position follows from the responses.
 
 use std::time::Duration;
 

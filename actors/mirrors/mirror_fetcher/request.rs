@@ -1,5 +1,5 @@
-//! Sends one Fetch request to a source broker. Owns the workarounds for older sources; does not
-//! interpret the response.
+//! Sends one Fetch request to a source broker, with workarounds for older sources. The caller
+//! interprets the response.
 
 use std::time::Duration;
 

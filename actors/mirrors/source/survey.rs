@@ -1,5 +1,5 @@
-//! What a mirror knows about its source at one moment: cluster id, topics, leaders, last mirror
-//! epochs. Owns what the source's responses mean for one partition; sends no requests.
+//! A snapshot of a mirror's source (cluster id, topics, leaders, last mirror epochs) and what it
+//! means for each partition. It sends no requests.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Reads the offsets that groups committed at the source. Owns which groups and topics count;
+//! Selects the groups and topics to sync and reads their committed offsets from the source.
 //! `offsets.rs` commits them here.
 //!
 //! Each broker lists the groups it coordinates, so their offsets are fetched from it too.

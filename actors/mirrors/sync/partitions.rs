@@ -1,4 +1,4 @@
-//! Has the controller add partitions that only the source has. Owns how many are requested at a
+//! Adds partitions that only the source has, through the controller and a limited number at a
 //! time.
 
 use std::collections::BTreeSet;

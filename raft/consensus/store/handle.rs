@@ -1,6 +1,6 @@
-//! Access to a store: through a queue to its own thread, or in place where everything must be
-//! deterministic. Owns the order of writes, the grouping of flushes, and the moment the directory
-//! may be opened again; never interprets the bytes.
+//! A handle to a store, which runs on its own thread behind a queue, or inline where everything
+//! must be deterministic. It orders writes, batches flushes and determines when the directory may
+//! be reopened.
 //!
 //! Writes run in the order they were submitted. Queued writes share one flush, and one update of
 //! the recorded progress. After a failed write or flush nothing more is written: every later call

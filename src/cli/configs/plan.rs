@@ -1,5 +1,5 @@
-//! Turns the arguments of the configs tool into one action, with the checks of Kafka's tool. Owns
-//! every refusal that needs no server; never talks to one.
+//! Turns the arguments of the configs tool into one action, with the checks of Kafka's tool. Every
+//! check that needs no server is made here.
 
 use std::collections::BTreeMap;
 

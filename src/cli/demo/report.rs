@@ -1,5 +1,4 @@
-//! The demo's report: what was measured, and whether each promise was kept. Owns the formats of
-//! numbers; measures nothing.
+//! Formats the demo's report: the measurements, and whether each guarantee held.
 
 use std::io::IsTerminal;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Reads a cluster's segment files from disk, and compares batches. Owns where a replica's files
-//! are and what "equal" means: every byte, and with them offset, epoch and CRC.
+//! Reads a cluster's segment files from disk and compares batches byte for byte, including offset,
+//! epoch and CRC.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,6 @@
-//! The demo's clusters: the standby in this process, and a source, either in this process or
-//! running elsewhere behind a link that can be cut. Owns their startup, the loss of the source,
-//! and the shutdown: every started node ends before its directory is removed, even if the startup
-//! fails. Knows nothing about topics and mirrors.
+//! Starts and stops the demo's clusters: the standby in this process, and a source that runs
+//! either here or elsewhere behind a link that can be cut. Every started node stops before its
+//! directory is removed, even if startup fails.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};

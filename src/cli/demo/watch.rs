@@ -1,5 +1,5 @@
-//! Polls the mirror with DescribeMirrors while the lag falls to zero, under steady load, and until
-//! it has stopped. Owns what its progress shows.
+//! Polls the mirror with DescribeMirrors and shows its progress: while the lag falls to zero,
+//! under steady load, and until it has stopped.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

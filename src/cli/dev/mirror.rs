@@ -1,5 +1,5 @@
-//! `dev --mirror-from`: creates and starts a mirror of a running cluster, by the requests that a
-//! user's tool would send. Owns the mirror's name; knows nothing about how mirroring works.
+//! `dev --mirror-from`: creates and starts a mirror of a running cluster, using the same requests
+//! as a user's tool.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Prints the keys and values of records: as text, or as the records of an internal topic. Owns
-//! the layout of their JSON, which is Kafka's; the coordinators decode them.
+//! Prints the keys and values of records, as text or, for internal topics, in Kafka's JSON layout.
+//! The coordinators do the decoding.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

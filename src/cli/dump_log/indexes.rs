@@ -1,6 +1,5 @@
-//! Prints what lies beside a log segment: its indexes, and snapshots of its producers. Owns the
-//! layout of their lines, which is Kafka's, and the comparison of indexes with the log; the
-//! storage crate decodes the files.
+//! Prints a segment's indexes and producer snapshots in Kafka's layout, and checks the indexes
+//! against the log. The storage crate decodes the files.
 
 use std::fs;
 use std::io;

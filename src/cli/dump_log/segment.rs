@@ -1,5 +1,5 @@
-//! Prints the batches and records of a log segment. Owns the layout of their lines, which is
-//! Kafka's. Reads one batch at a time, so that memory does not depend on the file's size.
+//! Prints the batches and records of a log segment in Kafka's layout. It reads one batch at a
+//! time, so that memory use does not depend on the file's size.
 
 use std::fmt::Display;
 use std::fs::File;

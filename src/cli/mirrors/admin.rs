@@ -1,5 +1,5 @@
-//! Sends the tool's mirroring requests. Owns the retries while the cluster elects leaders or loads
-//! state, and the text for each error code; prints nothing.
+//! Sends the tool's mirroring requests, retrying while the cluster elects leaders or loads state.
+//! It turns error codes into messages but prints nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

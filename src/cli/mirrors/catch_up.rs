@@ -1,5 +1,5 @@
-//! `--start --wait`: waits until the started topics have caught up with the source, and prints a
-//! summary. Owns what counts as caught up and as failed; the copy continues without this tool.
+//! `--start --wait`: waits until the started topics have caught up with the source or failed, and
+//! prints a summary. Mirroring continues if the tool exits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

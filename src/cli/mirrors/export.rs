@@ -1,5 +1,5 @@
-//! `--start --discard-local-records --export FILE`: saves the records that a start discards. Owns
-//! the order of the steps, which loses no record even if clients still write:
+//! `--start --discard-local-records --export FILE`: saves the records that a start discards. The
+//! steps run in an order that loses no record, even if clients are still writing:
 //!
 //! 1. Start the topics so that nothing may be truncated. They take no writes from then on, and a
 //!    partition that would have to truncate becomes FAILED with all its records.

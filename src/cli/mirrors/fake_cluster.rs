@@ -1,5 +1,5 @@
-//! A cluster of one broker for tests, which responds as the test specifies and records every
-//! request. Owns only the handshake and the list of brokers.
+//! A fake single-broker cluster for tests that records every request. It answers the handshake and
+//! the broker list itself, and everything else as the test specifies.
 
 use std::sync::{Arc, Mutex};
 

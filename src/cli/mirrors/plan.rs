@@ -1,5 +1,5 @@
 //! Turns the arguments of the mirrors tool into one action, with the checks of KIP-1279 in their
-//! order. Owns every refusal that needs no server; never talks to one.
+//! order. Every check that needs no server is made here.
 
 use std::path::PathBuf;
 use std::time::Duration;

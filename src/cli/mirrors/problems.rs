@@ -1,5 +1,5 @@
-//! The lines below the table of `--describe`: one per problem, with the partitions it affects.
-//! Owns the sentences; the servers detect the problems.
+//! Formats the problems that servers report as lines below the `--describe` table: one per
+//! problem, with the partitions it affects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,4 @@
-//! The tables and the JSON of the mirrors tool. Owns headers, cells and the order of rows; sends
-//! no requests.
+//! Renders the tables and the JSON output of the mirrors tool.
 
 use anyhow::Result;
 use mirror::MirroringState;

@@ -1,6 +1,5 @@
-//! Finds the topics of a mirror that names and patterns select, for requests that carry names
-//! only. Owns the lines about patterns without a match; a named topic is left to the server to
-//! judge.
+//! Resolves names and patterns to a mirror's topics, for requests that carry names only. It
+//! reports patterns that match nothing, and leaves it to the server to validate named topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 

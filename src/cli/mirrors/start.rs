@@ -1,5 +1,5 @@
-//! `--start`: mirrors topics, and never discards local records without consent. Owns the order of
-//! the requests and their texts; the servers compare the logs and truncate them.
+//! `--start`: mirrors topics, and never discards local records without consent. The servers
+//! compare the logs and truncate them.
 //!
 //! The servers first report what a start would truncate. If that includes records, nothing is
 //! started. Otherwise the start itself forbids truncation, because clients may write in between: a

@@ -1,5 +1,5 @@
-//! The periodic syncs of mirrors, as `--describe` shows them. Owns their sentences; the mirror's
-//! coordinator runs them and keeps the last error only until the next success.
+//! Formats the status of mirrors' periodic syncs for `--describe`. The mirror's coordinator runs
+//! the syncs and keeps the last error only until the next success.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Shows a record's timestamp for people. Owns the format: ISO 8601 in UTC.
+//! Formats a record's timestamp as ISO 8601 in UTC.
 
 use chrono::{DateTime, SecondsFormat};
 

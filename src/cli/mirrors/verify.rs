@@ -1,5 +1,5 @@
-//! `--verify`: compares the topics of a mirror with their source, batch by batch. Owns the
-//! connection to the source, the order of the partitions and the report; changes nothing anywhere.
+//! `--verify`: compares the topics of a mirror with their source, batch by batch, and reports the
+//! result. It changes nothing in either cluster.
 
 mod cleanup_policy;
 mod difference;

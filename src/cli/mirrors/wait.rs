@@ -1,5 +1,5 @@
-//! `--wait`: polls topics until they reach a command's target state. Owns the polling, the
-//! progress and the end by Ctrl-C; the command itself continues without this tool.
+//! `--wait`: polls topics and shows progress until they reach a command's target state. Ctrl-C
+//! ends only the wait; the command itself continues.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! `--describe --watch`: repeatedly shows the progress of the copies. Owns the interval, the end
-//! by Ctrl-C, and drawing in place on a terminal; elsewhere each table is a block of its own.
+//! `--describe --watch`: shows mirroring progress at intervals until Ctrl-C. On a terminal the
+//! table is redrawn in place; elsewhere each table is printed as a separate block.
 
 mod rates;
 mod view;

@@ -1,5 +1,5 @@
-//! Reads the batches of one partition in order, one Fetch at a time, so in bounded memory. Owns
-//! the position, which survives a move of the leader; never judges a record.
+//! Reads the batches of one partition in order, one Fetch at a time to bound memory use. The
+//! position survives a leader change.
 
 use std::collections::VecDeque;
 use std::ops::Range;

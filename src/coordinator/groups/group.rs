@@ -1,5 +1,5 @@
-//! A group and its members in memory. Owns the data and simple queries on it; the protocol is in
-//! the files of the requests.
+//! A group and its members in memory, with simple queries on them. The protocol is in the file for
+//! each request.
 
 use std::collections::{BTreeMap, BTreeSet};
 

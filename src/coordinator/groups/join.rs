@@ -1,4 +1,4 @@
-//! JoinGroup, versions 0 to 9. Owns who becomes a member; `rebalance` decides when the others are
+//! JoinGroup, versions 0 to 9: admits members to a group. `rebalance` decides when the others are
 //! notified.
 //!
 //! From version 4 a member without an id first gets one (KIP-394), from 5 a member may be static

@@ -1,4 +1,4 @@
-//! ListGroups (versions 0 to 5) and DescribeGroups (0 to 6). Owns how groups appear to clients.
+//! ListGroups (versions 0 to 5) and DescribeGroups (0 to 6).
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

@@ -1,5 +1,5 @@
-//! Heartbeat (versions 0 to 4), LeaveGroup (0 to 5) and missed sessions. Owns how members stay in
-//! a group and leave it.
+//! Heartbeat (versions 0 to 4), LeaveGroup (0 to 5) and session expiry: how members stay in a
+//! group and leave it.
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;

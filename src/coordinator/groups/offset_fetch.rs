@@ -1,6 +1,6 @@
 //! OffsetFetch, versions 1 to 10: one group per request up to version 7, several from version 8 on
-//! (KIP-709). Owns the response for one group, splitting a request by group and merging the
-//! responses; the caller sends each group to its coordinator.
+//! (KIP-709). It splits a request by group, answers for one group and merges the responses; the
+//! caller sends each group to its coordinator.
 
 use std::collections::BTreeSet;
 

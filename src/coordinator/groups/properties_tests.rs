@@ -1,6 +1,6 @@
-//! Property tests: random and oversized requests against the group coordinator. Owns its
-//! invariants: every request gets exactly one response, a new coordinator loads what the old one
-//! had, and no large request is kept in memory or compared with itself.
+//! Property tests that send random and oversized requests to the group coordinator. They check
+//! that every request gets exactly one response, a new coordinator loads what the old one had, and
+//! no large request is kept in memory or compared with itself.
 
 use std::collections::{BTreeSet, VecDeque};
 

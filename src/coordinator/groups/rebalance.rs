@@ -1,5 +1,5 @@
-//! Takes a group from one generation to the next. Owns how both phases start and end; joining and
-//! assigning are in the files of those requests.
+//! Takes a group from one generation to the next by starting and ending both phases of a
+//! rebalance. Joining and assigning are in the files for those requests.
 
 use std::collections::BTreeSet;
 

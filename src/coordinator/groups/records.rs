@@ -1,5 +1,5 @@
 //! Encodes groups and offsets as records of `__consumer_offsets`, in Kafka's own formats, and
-//! decodes them. Owns the record types; never decides what is written.
+//! decodes them.
 //!
 //! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Consumer groups have
 //! their own types, in `consumer/records.rs`.

@@ -1,5 +1,5 @@
-//! Runs the group coordinator's golden scripts. Owns the small language they are written in; the
-//! scripts and their output are in `testscripts/`.
+//! Parses and runs the group coordinator's golden scripts. The scripts and their output are in
+//! `testscripts/`.
 //!
 //! A member's random id `00000000-…-0000000n` is written `#n`.
 

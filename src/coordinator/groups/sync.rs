@@ -1,6 +1,6 @@
-//! SyncGroup, versions 0 to 5. Owns how the leader's assignment becomes durable and reaches the
-//! members. From version 3 members may be static (KIP-345), from 5 the protocol's type and name
-//! are checked (KIP-559).
+//! SyncGroup, versions 0 to 5: persists the leader's assignment and delivers it to the members.
+//! From version 3 members may be static (KIP-345); from 5 the protocol's type and name are checked
+//! (KIP-559).
 
 use std::collections::BTreeMap;
 

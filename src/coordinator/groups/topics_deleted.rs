@@ -1,6 +1,6 @@
-//! Removes the offsets of deleted topics. Owns which ones: a topic recreated under the same name
-//! has another id, so offsets committed for the old one do not apply to it. A mirror topic can
-//! come back under the same id; then the time of the commit decides.
+//! Removes the offsets of deleted topics. A topic recreated under the same name has another id, so
+//! the old offsets do not apply to it; a mirror topic can come back under the same id, and then
+//! the time of the commit decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 

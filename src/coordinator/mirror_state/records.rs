@@ -1,5 +1,4 @@
-//! Encodes rows as records of `__mirror_state` and decodes them. Owns both key layouts; never
-//! keeps a row.
+//! Encodes rows as records of `__mirror_state` and decodes them, in both key layouts.
 //!
 //! Type 1 is the last mirror epoch, type 2 the state. Our keys hold mirror, topic id and
 //! partition, so that compaction keeps every partition's record. KIP-1279's own keys hold only the

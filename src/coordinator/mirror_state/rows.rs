@@ -1,4 +1,4 @@
-//! The rows of a mirror coordinator in memory. Owns lookup and merging; never encodes one.
+//! The rows of a mirror coordinator in memory, with lookup and merging.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,4 @@
-//! Everything a mirror partition can request. Owns the closed list of effects; never carries one
-//! out.
+//! The complete set of effects that a mirror partition's state machine can request.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Everything that can happen to a mirror partition. Owns the events; never reacts to one.
+//! The events that a mirror partition's state machine receives.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 

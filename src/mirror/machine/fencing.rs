@@ -1,5 +1,5 @@
-//! EPOCH_FENCING: raises our leader epoch above the source's. Owns the two steps; the numbers are
-//! in `epochs`.
+//! EPOCH_FENCING: raises our leader epoch above the source's, in two steps. The numbers are in
+//! `epochs`.
 
 use protocol::ids::{LeaderEpoch, TimestampMs};
 

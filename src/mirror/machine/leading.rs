@@ -1,5 +1,5 @@
-//! Gaining and losing leadership, and writing rows to the coordinator. Owns the transitions
-//! between states; what a state does is in its own file.
+//! Handles leadership changes and state transitions, and writes rows to the coordinator. What each
+//! state does is in its own file.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 

@@ -1,4 +1,4 @@
-//! PAUSING: removes the fetcher. Owns that one step; PAUSED has none.
+//! PAUSING: removes the fetcher. PAUSED has no steps of its own.
 
 use protocol::ids::TimestampMs;
 

@@ -1,5 +1,5 @@
 //! PREPARING: finds the last point shared with the source, truncates the log to it and waits for
-//! the followers. Owns the steps; `truncation` chooses the point.
+//! the followers. `truncation` chooses the point.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 

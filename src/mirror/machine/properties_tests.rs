@@ -1,5 +1,6 @@
-//! Property tests: random events against the machine. Owns its invariants: no panic, no illegal
-//! transition, no append outside a durable STOPPING, no way out of STOPPED except a start.
+//! Property tests that send random events to the machine. They check that there is no panic, no
+//! illegal transition, no append outside a durable STOPPING, and no way out of STOPPED except a
+//! start.
 
 use std::collections::BTreeSet;
 

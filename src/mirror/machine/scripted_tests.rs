@@ -1,5 +1,5 @@
-//! Runs the machine's golden scripts. Owns the small language they are written in; the scripts and
-//! their output are in `testscripts/`.
+//! Parses and runs the machine's golden scripts. The scripts and their output are in
+//! `testscripts/`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,5 +1,5 @@
-//! STOPPING and STOPPED: the steps of a failover. Owns their order. Each may run twice, and a new
-//! leader may take over at any of them. None needs the source, and none can end in FAILED.
+//! STOPPING and STOPPED: the steps of a failover, in order. Each may run twice and a new leader
+//! may take over at any of them; none needs the source, and none can end in FAILED.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 

@@ -1,6 +1,5 @@
-//! Gets tokens for OAUTHBEARER with client credentials (RFC 6749, section 4.4).
-//!
-//! Owns the cached token, and renews it before it expires. It never checks a token: the peer does.
+//! Gets tokens for OAUTHBEARER with client credentials (RFC 6749, section 4.4), caches them and
+//! renews them before they expire. Only the peer validates a token.
 
 use std::io;
 use std::sync::Arc;

@@ -1,6 +1,5 @@
-//! The client side of SCRAM (RFC 5802) as pure computation.
-//!
-//! Owns the messages, and the proof that the server knows the user too. It never sends anything.
+//! The client side of SCRAM (RFC 5802) as pure computation, including the check of the server's
+//! proof.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

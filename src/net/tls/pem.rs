@@ -1,4 +1,4 @@
-//! PEM text. Owns its syntax; never knows what a section means.
+//! Parses PEM text into sections, without interpreting them.
 //!
 //! Settings files join continued lines, so that a certificate in one often is a single line. PEM
 //! libraries refuse that, while Kafka accepts it.

@@ -1,6 +1,5 @@
-//! Reads keystores and truststores: PEM, PKCS#12 and JKS, in files or in the settings.
-//!
-//! Owns the formats, and what is wrong with a store. It never writes one. Its functions block.
+//! Reads keystores and truststores: PEM, PKCS#12 and JKS, in files or in the settings. Its
+//! functions block.
 
 use std::io::{self, Read};
 

@@ -1,9 +1,9 @@
 //! Decides whether to trust a server's certificate, as Java does, so that a truststore that works
 //! for Kafka's clients works here.
 //!
-//! Owns the exceptions that Java makes: a certificate that is itself in the truststore needs no
-//! issuer, and one that lists no host names may name the host as its subject. It verifies no
-//! signature itself.
+//! Java makes two exceptions: a certificate that is itself in the truststore needs no issuer, and
+//! one that lists no host names may name the host as its subject. This file verifies no signatures
+//! itself.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};

@@ -1,5 +1,5 @@
-//! Builds a batch from records. Owns the fields that depend on the records (deltas, max timestamp,
-//! count, checksum); never checks that a client may write such a batch.
+//! Builds a batch from records, computing the deltas, max timestamp, count and checksum. It does
+//! not check that a client may write such a batch.
 
 use bytes::Bytes;
 

@@ -1,5 +1,6 @@
-//! Checks the records of a client's Produce request before they get offsets. Owns Kafka's rules
-//! for magic 2 and the error code for each broken rule; knows neither producer state nor the log.
+//! Validates the records of a Produce request against Kafka's rules for magic 2 before they get
+//! offsets, with an error code for each rule. Checks that need producer state or the log are made
+//! elsewhere.
 //!
 //! The order of the checks decides which code a batch with several faults gets:
 //!

@@ -1,5 +1,5 @@
 //! Snappy in snappy-java's framing, which Kafka's clients write, and raw snappy, which others
-//! write. Owns the framing only; never allocates more than a block can decompress to.
+//! write. It never allocates more than a block can decompress to.
 //!
 //! ```text
 //! 8 bytes  magic 82 'S' 'N' 'A' 'P' 'P' 'Y' 00

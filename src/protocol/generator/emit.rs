@@ -1,6 +1,6 @@
 //! Generates the Rust code of the messages: one module per message with its structs, their
-//! defaults, `write` and `read`. Owns the shape of the generated code; the primitives it calls are
-//! in the crate's `reader` and `writer`.
+//! defaults, `write` and `read`. The generated code calls the primitives in the crate's `reader`
+//! and `writer`.
 
 use crate::schema::{Field, Kind, Message, Type, Versions};
 use std::fmt::Write;

@@ -1,5 +1,5 @@
-//! Generates the enums over all APIs: `ApiKey`, `Request` and `Response`. Owns their generated
-//! part; the special cases (headers, the shared key 94) are written by hand in `api.rs`.
+//! Generates the enums over all APIs: `ApiKey`, `Request` and `Response`. The special cases
+//! (headers, the shared key 94) are written by hand in `api.rs`.
 
 use crate::emit::line;
 use crate::schema::{Kind, Message, Versions};

@@ -1,5 +1,4 @@
-//! Parses the compact schema tables. Owns the table format (the fields of a line and their order);
-//! generates nothing. Used by the build script, and by the test that compares the tables with
+//! Parses the compact schema tables, for the build script and for the test that compares them with
 //! Kafka's layouts.
 
 use std::fmt;

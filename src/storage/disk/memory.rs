@@ -1,5 +1,5 @@
 //! An in-memory file system that simulates crashes: every file has live and durable bytes, every
-//! directory live and durable names. Owns the faults that tests inject; never fails on its own.
+//! directory live and durable names. It fails only when a test injects a fault.
 //!
 //! Gives only the guarantees of a journalling file system: a name is durable once its directory is
 //! synced, bytes once their file is. A crash reverts everything to its durable state; older

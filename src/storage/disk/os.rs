@@ -1,4 +1,4 @@
-//! The machine's file system. Owns the system calls; never buffers.
+//! Unbuffered system calls on the machine's file system.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};

@@ -1,6 +1,6 @@
-//! Snapshots of a log's producers, so that recovery need not read the whole log. Owns the files
-//! `<offset, 20 digits>.snapshot` in a partition's directory, which hold the producers' state
-//! before the batch at that offset. Never decides when to take one.
+//! Snapshots of a log's producers, so that recovery need not read the whole log. The file
+//! `<offset, 20 digits>.snapshot` in a partition's directory holds the producers' state before the
+//! batch at that offset.
 //!
 //! All numbers are big-endian.
 //!

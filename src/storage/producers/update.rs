@@ -1,4 +1,4 @@
-//! Checks an append against the state of its producers. Owns Kafka's rules; never changes the
+//! Checks an append against the state of its producers by Kafka's rules, without changing that
 //! state.
 
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! The file of `--export`: one record per line, as JSON. Owns the format, and that the file
-//! appears under its name only once it is complete and on disk; never replaces a file.
+//! Writes the `--export` file: one record per line, as JSON. The file appears under its name only
+//! once it is complete and on disk, and never replaces an existing one.
 
 use std::fs::File;
 use std::io::{BufWriter, Write};

@@ -1,5 +1,4 @@
-//! What differs between a batch of the source and the one here at the same place. Owns the words;
-//! reads nothing from a cluster.
+//! Describes how a source batch differs from the local batch at the same position.
 
 use mirror::overlap::different_fields;
 use protocol::batch::RecordBatch;

@@ -1,6 +1,6 @@
-//! Compares one partition at the source with its copy here, while both are in use. Owns which
-//! offsets can be compared, and compares again before it reports a difference: the source may just
-//! have lost records in an unclean election that the copy is about to lose too.
+//! Compares one partition at the source with its copy here, while both are in use. It compares
+//! again before reporting a difference: the source may just have lost records in an unclean
+//! election that the copy is about to lose too.
 //!
 //! Mirrored batches are equal byte for byte. On a compacted topic they are until one side removes
 //! records, so there the records are compared.

@@ -1,6 +1,6 @@
-//! Records of a compacted topic that one side lacks. Compaction removes a record only if a later
-//! one has its key, or if it is a tombstone that has expired. Owns the keys for which a later
-//! record has not been seen yet, in a table of limited size.
+//! Tracks the records of a compacted topic that one side lacks, keeping their keys in a bounded
+//! table until a later record is seen. Compaction removes a record only if a later one has its
+//! key, or if it is an expired tombstone.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

@@ -1,4 +1,4 @@
-//! One cluster's copy of a partition, read at a limited rate. Owns the pace; compares nothing.
+//! Reads one cluster's copy of a partition at a limited rate.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! How fast partitions grow and are copied, from a few recent samples. Owns the windows; has
-//! no clock of its own.
+//! Estimates how fast partitions grow and are copied, from a window of recent samples. It reads no
+//! clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

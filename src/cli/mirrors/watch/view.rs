@@ -1,5 +1,5 @@
-//! The table of `--describe --watch`. Owns what fits on a terminal: a row per partition, else per
-//! topic, else only the topics that lag most; then problems, and last the syncs. Draws nothing.
+//! Lays out the `--describe --watch` table to fit the terminal: a row per partition, else per
+//! topic, else only the topics that lag most. Problems and then syncs follow it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! A consumer group in memory. Owns its indexes, and notes which records each change outdates.
+//! A consumer group in memory, with its indexes. It tracks which records each change makes stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat, versions 0 and 1, and the timeouts of members. Owns how members join a
-//! consumer group, stay in it and leave it.
+//! ConsumerGroupHeartbeat, versions 0 and 1, and member timeouts: how members join a consumer
+//! group, stay in it and leave it.
 //!
 //! From version 1 on a member chooses its id (KIP-1082), and may subscribe by regular expression.
 //!

@@ -1,5 +1,5 @@
-//! Fills messages with seeded values. Owns what a seed means: the same seed, message and version
-//! always give the same content, on which the vectors depend.
+//! Fills messages with seeded values. The test vectors rely on the same seed, message and version
+//! always giving the same content.
 
 use protocol::Message;
 use protocol::messages;
