@@ -24,8 +24,9 @@ use crate::open_files::Files;
 use crate::partition_log::{Opening, PartitionLog, Stop};
 use crate::writer::{DELETE_SUFFIX, Writer, WriterParts};
 
-/// Maximum number of threads that open logs. They wait for the disk unless its cache is warm.
-const OPENING_THREADS_MAX: usize = 8;
+/// Maximum number of threads that open logs. Each log has five small files to read, so with a cold
+/// page cache the time depends on how many reads the disk has in flight, not on the cores.
+const OPENING_THREADS_MAX: usize = 64;
 
 /// Fewer logs than this are not worth another thread.
 const LOGS_PER_THREAD_MIN: usize = 256;
