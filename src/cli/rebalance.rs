@@ -46,8 +46,8 @@ After Ctrl-C, started moves go on and stay throttled. Run the command again to
 finish, or with --cancel. Either way it removes the replication throttles.
 
 Exit codes:
-  0  everything has moved, or nothing had to; also --dry-run and --cancel
-  1  invalid usage, no valid plan, something could not move, or no response";
+  0  everything has moved or can move, nothing had to, or --cancel is done
+  1  invalid usage, no valid plan, something cannot move, or no response";
 
 /// Spread partitions evenly over the brokers, or empty a broker.
 #[derive(clap::Args, Debug)]
@@ -109,7 +109,8 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
             throttle.remove().await?;
         }
         let (moves, stuck) = planned?;
-        // Partitions may be created on a broker while it is drained, so a drain plans again.
+        // A drain goes on until the brokers are empty. Evening out has one pass, or it would never
+        // end while topics come and go.
         let is_due = is_first || !drained.is_empty();
         if arguments.dry_run {
             say(&report::dry_run(&survey, &moves));
@@ -125,7 +126,7 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
             bail!(obstacles);
         }
         if !arguments.dry_run {
-            say(&report::conclusion(&survey, &drained));
+            say(&report::conclusion(&survey, &moves, &drained));
         }
         return Ok(ExitCode::SUCCESS);
     }
@@ -246,4 +247,46 @@ async fn elect_preferred_leaders(admin: &Admin, moved: &[Reassignment]) -> Resul
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Brokers 1 to 3 are running, and the partitions of topic `a` have these replicas.
+    fn survey_of(replicas: &[&[i32]]) -> Survey {
+        let partitions = (0..).map(|index| TopicPartition::new("a", index));
+        Survey {
+            layout: Layout {
+                racks: (1..=3).map(|id| (id, None)).collect(),
+                replicas: partitions.zip(replicas.iter().map(|it| it.to_vec())).collect(),
+            },
+            running: Vec::new(),
+            leaderless: BTreeSet::new(),
+            hidden: BTreeSet::new(),
+            sizes: Sizes::new(),
+        }
+    }
+
+    #[test]
+    fn drain_reports_a_running_move_without_a_leader_instead_of_waiting() {
+        let mut survey = survey_of(&[&[2]]);
+        let partition = TopicPartition::new("a", 0);
+        survey.leaderless.insert(partition.clone());
+        survey.running.push(Reassignment { partition, from: vec![4], to: vec![2] });
+        let running = survey.running.clone();
+        assert_eq!(next_moves(&mut survey, &[4].into()).unwrap(), (Vec::new(), running));
+        assert_eq!(survey.running, []);
+    }
+
+    #[test]
+    fn cluster_is_called_balanced_only_if_no_move_remains() {
+        let conclusion = |replicas: &[&[i32]]| {
+            let (mut survey, drained) = (survey_of(replicas), BTreeSet::new());
+            let (moves, _) = next_moves(&mut survey, &drained).unwrap();
+            report::conclusion(&survey, &moves, &drained)
+        };
+        assert_eq!(conclusion(&[&[1], &[2], &[3]]), "The cluster is balanced.\n");
+        assert!(conclusion(&[&[1], &[1], &[1]]).contains("Run the command again"));
+    }
 }

@@ -81,8 +81,13 @@ pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
     )
 }
 
-/// The last line of a run that has succeeded.
-pub fn conclusion(survey: &Survey, drained: &BTreeSet<i32>) -> String {
+/// The last line of a run that has succeeded. `moves` is the plan for the cluster as it is now.
+pub fn conclusion(survey: &Survey, moves: &[Reassignment], drained: &BTreeSet<i32>) -> String {
+    if !moves.is_empty() || !survey.running.is_empty() {
+        return "The planned moves are done, but the cluster has changed meanwhile.\n\
+                Run the command again to balance it.\n"
+            .to_owned();
+    }
     if drained.is_empty() {
         return "The cluster is balanced.\n".to_owned();
     }
