@@ -181,6 +181,8 @@ def test_nodes_log_in_as_initial_users_and_a_deleted_one_stays_deleted_after_a_c
             warnings = format_with_users(node, "node", "alice").stderr
             assert ("--add-scram is ignored" in warnings) == (node.roles == servers.BROKER)
             assert not any(PASSWORD.encode() in file.read_bytes() for file in node.data.iterdir())
+        # Their stores may not show yet that the cluster's creation is committed.
+        nodes.start(1, 2).kill(1, 2)
         alice = {"bootstrap.servers": nodes.start().bootstrap, "sasl.mechanism": SCRAM[0],
                  "security.protocol": "SASL_PLAINTEXT", "sasl.username": "alice",
                  "sasl.password": PASSWORD, "log_level": 0}
