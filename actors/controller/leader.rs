@@ -212,28 +212,31 @@ impl ControllerLeaderState {
         };
         self.record_heartbeat(incoming.request());
         if let Request::BrokerRegistration(registration) = incoming.request()
-            && self.is_too_early(registration)
+            && self.is_back_from_power_cut(registration)
         {
-            let error_code = Refusal::RegistrationTooEarly.code().code();
-            let refusal = BrokerRegistrationResponse { error_code, ..Default::default() };
-            respond(reply, Ok(refusal.into()));
-            return Ok(());
+            // It will leave every ISR. A broker that the same cut has killed must be fenced first,
+            // or that one alone would be eligible.
+            self.sessions.on_return(NodeId(registration.broker_id), Instant::now());
+            let mut unfenced = self.working.image().cluster.unfenced();
+            if unfenced.any(|broker| self.sessions.is_silent(broker.id)) {
+                let error_code = Refusal::RegistrationTooEarly.code().code();
+                let refusal = BrokerRegistrationResponse { error_code, ..Default::default() };
+                respond(reply, Ok(refusal.into()));
+                return Ok(());
+            }
         }
         self.process(&incoming, reply)
     }
 
-    /// Whether a broker that returns from a power cut has to ask again later. It leaves every ISR,
-    /// so a broker that the same cut has killed must be fenced first, or it alone would be
-    /// eligible.
-    fn is_too_early(&mut self, registration: &BrokerRegistrationRequest) -> bool {
-        let (id, cluster) = (NodeId(registration.broker_id), &self.working.image().cluster);
-        let directory_id = decide::directory_of(registration);
-        let is_back = cluster.broker(id).is_some_and(|known| known.directory_id == directory_id);
-        if !is_back || !registration.complete_replicas.is_empty() {
-            return false;
-        }
-        self.sessions.on_return(id, Instant::now());
-        cluster.unfenced().any(|broker| self.sessions.is_silent(broker.id))
+    /// Whether a broker returns with its directory but vouches for none of its logs. A broker
+    /// without logs looks the same, and waits for one session at most.
+    fn is_back_from_power_cut(&self, registration: &BrokerRegistrationRequest) -> bool {
+        self.has_same_directory(registration) && registration.complete_replicas.is_empty()
+    }
+
+    fn has_same_directory(&self, registration: &BrokerRegistrationRequest) -> bool {
+        let known = self.working.image().cluster.broker(NodeId(registration.broker_id));
+        known.is_some_and(|known| known.directory_id == decide::directory_of(registration))
     }
 
     fn process(
@@ -285,10 +288,8 @@ impl ControllerLeaderState {
         if let Request::BrokerRegistration(registration) = incoming.request() {
             let id = NodeId(registration.broker_id);
             // After a restart of the whole cluster, brokers may all return on other hosts.
-            let known = self.working.image().cluster.broker(id).map(|known| known.directory_id);
-            let is_back = known == Some(decide::directory_of(registration));
             inputs.session_alive = self.sessions.is_alive(id, Instant::now())
-                && (!is_back || self.sessions.is_live(id));
+                && (!self.has_same_directory(registration) || self.sessions.is_live(id));
             inputs.broker_epoch = self.next_broker_epoch();
         }
         inputs
