@@ -114,7 +114,7 @@ impl Folder {
             let path = path.display();
             bail!(
                 "folder {path} holds partition logs but no metadata, and a new cluster would \
-                 delete them: restore node-{first}/metadata, or choose another --dir"
+                 not serve them: restore node-{first}/metadata, or choose another --dir"
             );
         }
         // Only voters store metadata, and two voters mean that there were three.

@@ -235,7 +235,7 @@ fn check_head(path: &str, text: &str) -> Vec<Fault> {
     if text.starts_with("//!") {
         return Vec::new();
     }
-    vec![fault(path, 1, "open with `//!`: what the file owns, and what it never does")]
+    vec![fault(path, 1, "open with `//!`: one plain sentence on what the file is for")]
 }
 
 /// A table of messages must open with a comment, too: versions served, behaviour, KIPs.

@@ -234,7 +234,11 @@ pub async fn hello(host: &Host, voter: NodeId) -> Result<QuorumHelloResponse, St
     match state_in(link.call(Request::from(QuorumHelloRequest {}), DEADLINE).await)? {
         state if state.node_id == voter.0 => Ok(state),
         state => {
-            Err(format!("node {} responds there: check 'controller.quorum.voters'", state.node_id))
+            let advice = match host.is_static_voter(voter) {
+                true => "check 'controller.quorum.voters'",
+                false => "start this one at its new address, or remove it from the voters",
+            };
+            Err(format!("node {} responds there: {advice}", state.node_id))
         }
     }
 }
