@@ -14,6 +14,8 @@ import org.junit.jupiter.api.extension.TestTemplateInvocationContext;
  * processes. Kafka's own extension creates and calls it.
  */
 public final class RaftClusterInvocationContext implements TestTemplateInvocationContext {
+    private static final long EXIT_WAIT_MS = 5_000;
+
     private final String name;
     private final ClusterConfig config;
     private final boolean combined;
@@ -47,7 +49,21 @@ public final class RaftClusterInvocationContext implements TestTemplateInvocatio
         AfterTestExecutionCallback stop = context -> {
             Exit.resetExitProcedure();
             cluster.stop();
+            joinExecutorThreads();
         };
         return List.of(start, stop, new ClusterInstanceParameterResolver(cluster));
+    }
+
+    /**
+     * Kafka's extension checks for leaked threads next. Those of an executor that the test has shut
+     * down may still be exiting, because our cluster stops much sooner than Kafka's.
+     */
+    private static void joinExecutorThreads() throws InterruptedException {
+        long deadline = System.currentTimeMillis() + EXIT_WAIT_MS;
+        for (Thread thread : Thread.getAllStackTraces().keySet()) {
+            if (thread.getName().startsWith("pool-")) {
+                thread.join(Math.max(1, deadline - System.currentTimeMillis()));
+            }
+        }
     }
 }
