@@ -1,6 +1,6 @@
 """A steady load of numbered records that remembers what was acknowledged.
 
-Owns one producer and its thread. Only returns what the cluster acknowledged: tests judge it.
+One producer runs on a thread of its own. Tests compare its acknowledgements with what they read.
 """
 
 import threading

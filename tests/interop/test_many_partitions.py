@@ -58,11 +58,13 @@ def test_many_partitions_recover_from_a_flapping_link_to_the_source():
         with silence(source):
             wait_all("FAILED", 90)
         wait_all("MIRRORING", 180)
+        # The source is the reference: its producer may duplicate a record while Kafka is frozen.
+        expected = load.read_all(source.bootstrap, topics[0], PARTITIONS, timeout=120)
 
         def is_complete():
             copied = sum(row["destinationOffset"] for row in cli.describe("many"))
-            # More, if a response was lost.
-            return copied >= len(acknowledged) + 100 * (TOPICS - 1)
+            return copied >= len(expected) + 100 * (TOPICS - 1)
         harness.eventually(is_complete, 120, "all records", interval=1)
         found = load.read_all(destination.bootstrap, topics[0], PARTITIONS, timeout=120)
-        load.assert_kept(acknowledged, found, topics[0])
+        assert sorted(found) == sorted(expected)
+        assert acknowledged.keys() <= {key for _, _, key, _ in found}

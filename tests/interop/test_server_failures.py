@@ -34,39 +34,39 @@ def cluster(shared_cluster):
     print(shared_cluster.folder, shared_cluster.tail(), sep="\n")
 
 
-def test_rolling_restart(cluster, source):
-    with Workload(cluster, source, "rolling") as workload:
+def test_rolling_restart(cluster, source, unique):
+    with Workload(cluster, source, unique("rolling")) as workload:
         for node in cluster.nodes:
             cluster.stop(node)
             workload.wait_progress()
             cluster.start(node).wait_in_sync()
 
 
-def test_kill_of_one_process(cluster, source):
-    with Workload(cluster, source, "kill-one") as workload:
+def test_kill_of_one_process(cluster, source, unique):
+    with Workload(cluster, source, unique("kill-one")) as workload:
         cluster.kill(cluster.controller())
         workload.wait_progress()
         cluster.start()
 
 
 @pytest.mark.long
-def test_kill_of_a_majority(cluster, source):
-    with Workload(cluster, source, "kill-majority"):
+def test_kill_of_a_majority(cluster, source, unique):
+    with Workload(cluster, source, unique("kill-majority")):
         survivor = cluster.nodes[cluster.controller()]
         cluster.kill(*(cluster.nodes.keys() - {survivor.id}))
         harness.eventually(lambda: not survivor.is_active_controller(), what="its resignation")
         cluster.start()
 
 
-def test_kill_of_all_processes(cluster, source):
-    with Workload(cluster, source, "kill-all"):
+def test_kill_of_all_processes(cluster, source, unique):
+    with Workload(cluster, source, unique("kill-all")):
         cluster.kill()
         cluster.start()
 
 
 @pytest.mark.parametrize("victim", ["controller", "leader"])
-def test_process_frozen_beyond_its_session(cluster, source, victim):
-    with Workload(cluster, source, f"frozen-{victim}") as workload:
+def test_process_frozen_beyond_its_session(cluster, source, unique, victim):
+    with Workload(cluster, source, unique(f"frozen-{victim}")) as workload:
         node = (cluster.controller() if victim == "controller"
                 else harness.eventually(workload.leader_besides_controller))
         cluster.signal(signal.SIGSTOP, node)
@@ -75,8 +75,8 @@ def test_process_frozen_beyond_its_session(cluster, source, victim):
         cluster.signal(signal.SIGCONT, node)
 
 
-def test_sigterm_to_all_processes_ends_them_within_ten_seconds(cluster, source):
-    with Workload(cluster, source, "stop-all"):
+def test_sigterm_to_all_processes_ends_them_within_ten_seconds(cluster, source, unique):
+    with Workload(cluster, source, unique("stop-all")):
         cluster.stop(timeout=10)
         cluster.start()
 
@@ -92,10 +92,10 @@ def nodes_dialled_by(process, cluster):
 
 
 @pytest.mark.long
-def test_two_nodes_in_one_process_and_a_third_in_another(source):
+def test_two_nodes_in_one_process_and_a_third_in_another(source, unique):
     with servers.Cluster(overrides=CLUSTER_SETTINGS, together=[(1, 2)]) as cluster:
         assert [node["id"] for node in cluster.processes[1].wait_ready()["nodes"]] == [1, 2]
-        with Workload(cluster, source, "mixed") as workload:
+        with Workload(cluster, source, unique("mixed")) as workload:
             harness.eventually(lambda: nodes_dialled_by(cluster.processes[1], cluster) == {3})
             cluster.kill(3)
             workload.wait_progress()

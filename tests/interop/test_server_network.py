@@ -46,8 +46,8 @@ def peers(network, node):
     return [machine for at, machine in network.machines.items() if at != node]
 
 
-def test_leader_cut_off_from_everything(network, cluster, source):
-    with Workload(cluster, source, "isolated") as workload:
+def test_leader_cut_off_from_everything(network, cluster, source, unique):
+    with Workload(cluster, source, unique("isolated")) as workload:
         node = harness.eventually(workload.leader_besides_controller)
         network.cut(network.machines[node], [network.clients, *peers(network, node)])
         workload.wait_failed_over(node)
@@ -56,9 +56,9 @@ def test_leader_cut_off_from_everything(network, cluster, source):
 
 
 @pytest.mark.long
-def test_controller_cut_off_from_its_peers_but_not_from_clients(network, cluster, source):
+def test_controller_cut_off_from_its_peers_but_not_from_clients(network, cluster, source, unique):
     """Its partitions have two leaders, which both receive writes and fetch from the source."""
-    with Workload(cluster, source, "split") as workload:
+    with Workload(cluster, source, unique("split")) as workload:
         node = cluster.controller()
         network.cut(network.machines[node], peers(network, node))
         workload.wait_failed_over(node)
@@ -66,9 +66,9 @@ def test_controller_cut_off_from_its_peers_but_not_from_clients(network, cluster
 
 
 @pytest.mark.long
-def test_one_link_cut_between_the_controller_and_a_leader(network, cluster, source):
+def test_one_link_cut_between_the_controller_and_a_leader(network, cluster, source, unique):
     """The third node reaches both, so each of them could have a majority."""
-    with Workload(cluster, source, "one-link") as workload:
+    with Workload(cluster, source, unique("one-link")) as workload:
         ends = cluster.controller(), harness.eventually(workload.leader_besides_controller)
         (third,) = cluster.nodes.keys() - set(ends)
         network.cut(network.machines[ends[0]], [network.machines[ends[1]]])
