@@ -1,6 +1,6 @@
 """Record batches and Produce requests built byte by byte, valid and invalid.
 
-Owns the layouts, with an argument for each fault that a test needs; never judges a response.
+Each fault that a test needs has an argument.
 """
 
 import struct

@@ -1,6 +1,6 @@
 """Measures a release build, with Apache Kafka beside it in the same run.
 
-Owns the measurements of the broker, and runs those of mirroring after them. Client and broker
+The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 security, transactions, groups, scale.

@@ -1,7 +1,6 @@
 """Measures mirroring: throughput, lag, failover, failback, and a large catch-up.
 
-Owns these measurements and their targets. Throughput counts the bytes of the log as it is stored,
-so compressed ones where records are compressed.
+Throughput counts the bytes of the log as it is stored, so after compression.
 """
 
 import os

@@ -1,6 +1,6 @@
 """Makes the certificates of secured clusters and their clients, with openssl and keytool.
 
-Owns one issuer in a folder. The files are valid for two days.
+Each issuer has a directory. The files are valid for two days.
 """
 
 import subprocess

@@ -1,6 +1,6 @@
 """Starts what the interop tests talk to: real Kafka clusters, Heliograph, and Kafka's own tools.
 
-Owns the processes it starts: each has a temporary folder and free local ports, and is ended by its
+Each process that it starts has a temporary directory and free local ports, and is ended by its
 process id. Waits until a client gets a response, never for a guessed time. Knows nothing about
 pytest.
 """

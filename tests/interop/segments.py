@@ -1,6 +1,6 @@
 """Reads the segment files of a partition, ours or Kafka's, and compares them batch by batch.
 
-Owns the fields of a batch header that a comparison needs; never decompresses.
+Parses only the fields of a batch header that a comparison needs, and decompresses nothing.
 """
 
 import struct

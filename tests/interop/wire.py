@@ -1,6 +1,6 @@
 """A few Kafka requests written byte by byte, as no client library would send them.
 
-Owns one blocking connection and the encodings the tests need; never retries, never negotiates.
+Connections are blocking, and neither retry nor negotiate versions.
 """
 
 import socket
