@@ -107,6 +107,9 @@ async fn reconnect(fixture: &mut Fixture) {
 
 async fn check_all_there(fixture: &Fixture, id: TopicIdPartition, what: &str) {
     eventually("the partition has a leader", async || fixture.seen(id).leader.is_some()).await;
+    // A leader that has lost its high watermark raises it again once its followers have fetched.
+    let is_readable = async || fixture.read(id).await.len() >= RECORDS;
+    eventually(&format!("all records are readable: {what}"), is_readable).await;
     let read: Vec<String> = fixture.read(id).await.into_values().collect();
     let written: Vec<String> = (0..RECORDS).map(|record| record.to_string()).collect();
     assert_eq!(read, written, "{what}");

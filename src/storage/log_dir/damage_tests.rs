@@ -133,7 +133,14 @@ fn outcome(bench: &Bench, path: &Path) -> Result<&'static str, String> {
     let lost = dir.lost_records();
     let lease = ask(&dir, |reply| dir.lease(id(), small(), reply)).unwrap();
     match read(&lease) {
-        Ok(records) if records == BATCHES * 3 && lease.view.log_end() == LOG_END => Ok("whole"),
+        Ok(records) if records == BATCHES * 3 && lease.view.log_end() == LOG_END => {
+            // Followers truncate their logs by these.
+            let starts = [0, 1, 2, 3].map(|epoch| lease.view.epoch_start(LeaderEpoch(epoch)));
+            match starts == [0, 15, 30, 45].map(|start| Some(Offset(start))) {
+                true => Ok("whole"),
+                false => Err(format!("the epochs start at {starts:?}")),
+            }
+        }
         Ok(_) if lost && lease.view.loss().is_some_and(|loss| loss.reason.contains("/t-0")) => {
             Ok("lost, and says where")
         }
@@ -163,6 +170,15 @@ fn no_damage_goes_unreported() {
     }
     println!("{outcomes:?}");
     assert!(silent.is_empty(), "{} silent:\n{}", silent.len(), silent.join("\n"));
+}
+
+#[test]
+fn missing_epochs_are_rebuilt_from_a_single_segment() {
+    let mut bench = Bench::new();
+    bench.append(&bench.lease(), replica(batch_at(0, 3, 7))).unwrap();
+    let path = Path::new(DIR).join("t-0").join(crate::epochs::LEADER_EPOCH_FILE);
+    bench.stop_and_change(|disk| disk.remove(&path).unwrap());
+    assert_eq!(bench.lease().view.epoch_start(LeaderEpoch(7)), Some(Offset::ZERO));
 }
 
 /// If a start finds damage and it is not repaired, the next start must report it too, however the

@@ -18,7 +18,7 @@ use crate::aborted::AbortedTransactions;
 use crate::active_segment::{ActiveSegment, set_len};
 use crate::config::LogConfig;
 use crate::disk::ReadMode;
-use crate::epochs::Epochs;
+use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::producers::ProducerStates;
@@ -64,11 +64,14 @@ impl RecoveredLog {
         let first = bases.first().copied().unwrap_or(Offset::ZERO);
         let log_start = checkpoint.log_start.unwrap_or(first).max(first);
         let aborted = read_all_aborted(files, dir, bases)?;
-        let suspect = match &epochs {
-            None => Some(first),
-            Some(_) => {
-                bases.iter().zip(&aborted).find(|(_, one)| one.is_none()).map(|(at, _)| *at)
-            }
+        // A leader that lacks the epochs of its records has its followers truncate them.
+        let sealed_end = bases.last().copied().filter(|last| *last > log_start);
+        let covers_sealed = |epochs: &Epochs| {
+            sealed_end.is_none_or(|end| epochs.last_written(end) != LeaderEpoch::NONE)
+        };
+        let suspect = match epochs.as_ref().is_some_and(covers_sealed) {
+            true => bases.iter().zip(&aborted).find(|(_, one)| one.is_none()).map(|(at, _)| *at),
+            false => Some(first),
         };
         let mut walk = Walk {
             files,
@@ -91,6 +94,10 @@ impl RecoveredLog {
         };
         if checkpoint.stop == Stop::Clean && suspect.is_none() {
             match walk.trust(bases, aborted.clone()) {
+                Ok(_) if walk.lacks_last_epoch() => {
+                    let reason = format!("{LEADER_EPOCH_FILE} lacks epoch {}", walk.last_epoch);
+                    walk.start_over(first, &Error::invalid(reason));
+                }
                 Ok(active) => return walk.finish(Some(active), true),
                 // The last segment is not as the clean stop left it.
                 Err(error @ Error::CorruptBatch { .. }) => walk.start_over(first, &error),
@@ -150,6 +157,11 @@ impl Walk<'_> {
         self.next_offset = first;
     }
 
+    /// Whether the file with the epochs is missing, or older than the last batch.
+    fn lacks_last_epoch(&self) -> bool {
+        self.next_offset > self.log_start && self.last_epoch > self.epochs.latest()
+    }
+
     /// Trusts all segments; reads only the end of the last one.
     fn trust(
         &mut self,
@@ -183,7 +195,11 @@ impl Walk<'_> {
         aborted: Vec<Option<AbortedTransactions>>,
         recovery_point: Offset,
     ) -> Result<ActiveSegment, Error> {
-        let after = bases.partition_point(|base| *base <= recovery_point).max(1);
+        let mut after = bases.partition_point(|base| *base <= recovery_point).max(1);
+        if after > 1 && self.starts_in_unknown_epoch(bases[after - 1])? {
+            // The epoch may have begun in an earlier segment.
+            after = 1;
+        }
         let (trusted, unchecked) = bases.split_at(after - 1);
         for (pair, aborted) in bases[..=trusted.len()].windows(2).zip(aborted) {
             self.push_sealed(pair[0], pair[1], aborted)?;
@@ -196,6 +212,16 @@ impl Walk<'_> {
         let active = self.check_all(unchecked)?;
         self.epochs_changed |= self.epochs != known;
         Ok(active)
+    }
+
+    /// Whether the first batch of a segment is newer than the file with the epochs.
+    fn starts_in_unknown_epoch(&self, base: Offset) -> Result<bool, Error> {
+        let segment = Segment::new(self.dir, base, self.size_of(base)?, TimestampMs::NONE, None);
+        let mut header = [0; batch::HEADER_BYTES];
+        let filled = segment.read_at(self.files, 0, &mut header, ReadMode::MayBlock)?;
+        segment.close_unwritten(self.files);
+        let first = BatchHeader::parse(&header[..filled]);
+        Ok(first.is_ok_and(|first| first.leader_epoch > self.epochs.latest()))
     }
 
     /// Checks the `unchecked` segments, up to the first bad batch.
@@ -474,6 +500,7 @@ impl Walk<'_> {
         let mut scan = Scan::headers(&segment, self.files, from, bytes, ReadMode::MayBlock);
         while let Some(found) = scan.next()? {
             self.next_offset = found.header.next_offset();
+            self.last_epoch = found.header.leader_epoch;
             active.note_timestamp(&found.header);
             active.note_last(&found.header, found.position);
         }
