@@ -298,6 +298,9 @@ fn removable(
     node: NodeId,
     directory: DirectoryId,
 ) -> Result<RaftId, Error> {
+    if node.0 < 0 {
+        return Err(invalid("A voter needs a node id.".to_owned()));
+    }
     let is_any = directory.0.is_nil() && host.is_static_voter(node);
     let why = match voter_on(own, node) {
         None => format!("Node {node} is not a voter."),
