@@ -64,15 +64,6 @@ impl RecoveredLog {
         let first = bases.first().copied().unwrap_or(Offset::ZERO);
         let log_start = checkpoint.log_start.unwrap_or(first).max(first);
         let aborted = read_all_aborted(files, dir, bases)?;
-        // A leader that lacks the epochs of its records has its followers truncate them.
-        let sealed_end = bases.last().copied().filter(|last| *last > log_start);
-        let covers_sealed = |epochs: &Epochs| {
-            sealed_end.is_none_or(|end| epochs.last_written(end) != LeaderEpoch::NONE)
-        };
-        let suspect = match epochs.as_ref().is_some_and(covers_sealed) {
-            true => bases.iter().zip(&aborted).find(|(_, one)| one.is_none()).map(|(at, _)| *at),
-            false => Some(first),
-        };
         let mut walk = Walk {
             files,
             dir,
@@ -92,11 +83,17 @@ impl RecoveredLog {
         let Some(last) = bases.last().copied() else {
             return walk.finish(None, checkpoint.stop == Stop::Clean);
         };
+        // A leader that lacks the epochs of its records has its followers truncate them.
+        let mut suspect = match walk.epochs_changed || walk.lacks_all_epochs(first, last)? {
+            true => Some(first),
+            false => bases.iter().zip(&aborted).find(|(_, one)| one.is_none()).map(|(at, _)| *at),
+        };
         if checkpoint.stop == Stop::Clean && suspect.is_none() {
             match walk.trust(bases, aborted.clone()) {
                 Ok(_) if walk.lacks_last_epoch() => {
                     let reason = format!("{LEADER_EPOCH_FILE} lacks epoch {}", walk.last_epoch);
                     walk.start_over(first, &Error::invalid(reason));
+                    suspect = Some(first);
                 }
                 Ok(active) => return walk.finish(Some(active), true),
                 // The last segment is not as the clean stop left it.
@@ -157,6 +154,14 @@ impl Walk<'_> {
         self.next_offset = first;
     }
 
+    /// Whether there are sealed segments with epochs, but the file with the epochs is missing.
+    fn lacks_all_epochs(&self, first: Offset, last: Offset) -> Result<bool, Error> {
+        let has_sealed_records = last > self.log_start;
+        Ok(has_sealed_records
+            && self.epochs.entries().is_empty()
+            && self.starts_in_unknown_epoch(first)?)
+    }
+
     /// Whether the file with the epochs is missing, or older than the last batch.
     fn lacks_last_epoch(&self) -> bool {
         self.next_offset > self.log_start && self.last_epoch > self.epochs.latest()
@@ -197,7 +202,7 @@ impl Walk<'_> {
     ) -> Result<ActiveSegment, Error> {
         let mut after = bases.partition_point(|base| *base <= recovery_point).max(1);
         if after > 1 && self.starts_in_unknown_epoch(bases[after - 1])? {
-            // The epoch may have begun in an earlier segment.
+            // The epoch begins exactly here, or the file is an old copy: only the batches tell.
             after = 1;
         }
         let (trusted, unchecked) = bases.split_at(after - 1);
