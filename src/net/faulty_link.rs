@@ -176,14 +176,16 @@ impl PeerLink for FaultyLink {
                 return Err(LinkError::Unreachable { reason: "the link is cut".to_owned() });
             }
             let until = Instant::now() + deadline;
-            tokio::select! {
+            let response = tokio::select! {
                 biased;
-                () = cut => {
-                    Err(LinkError::Lost { reason: "the link was cut".to_owned() })
-                }
-                answer = timeout_at(until, self.deliver(request, deadline)) => {
-                    answer.unwrap_or(Err(LinkError::TimedOut { after: deadline }))
-                }
+                () = cut => None,
+                response = timeout_at(until, self.deliver(request, deadline)) => Some(response),
+            };
+            // Another thread may cut the link after the first branch was polled, and the response
+            // may then hold what the peer did after the cut.
+            match response.filter(|_| !self.faults.is_cut()) {
+                Some(response) => response.unwrap_or(Err(LinkError::TimedOut { after: deadline })),
+                None => Err(LinkError::Lost { reason: "the link was cut".to_owned() }),
             }
         })
     }
