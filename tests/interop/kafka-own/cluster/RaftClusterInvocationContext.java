@@ -55,8 +55,8 @@ public final class RaftClusterInvocationContext implements TestTemplateInvocatio
     }
 
     /**
-     * Kafka's extension checks for leaked threads next. Those of an executor that the test has shut
-     * down may still be exiting, because our cluster stops much sooner than Kafka's.
+     * Kafka's extension checks for leaked threads next. Those of an executor that the test has
+     * shut down may still be exiting, because our cluster stops much sooner than Kafka's.
      */
     private static void joinExecutorThreads() throws InterruptedException {
         long deadline = System.currentTimeMillis() + EXIT_WAIT_MS;
