@@ -67,4 +67,8 @@ def test_many_partitions_recover_from_a_flapping_link_to_the_source():
         harness.eventually(is_complete, 120, "all records", interval=1)
         found = load.read_all(destination.bootstrap, topics[0], PARTITIONS, timeout=120)
         assert sorted(found) == sorted(expected)
-        assert acknowledged.keys() <= {key for _, _, key, _ in found}
+        # Of a duplicated record, the copy at the acknowledged offset counts.
+        copies = {key: (partition, offset, key, value) for partition, offset, key, value in found}
+        copies.update({record[2]: record for record in found
+                       if acknowledged.get(record[2]) == record[:2]})
+        load.assert_kept(acknowledged, copies.values(), topics[0])
