@@ -9,7 +9,7 @@
               for our own state machines, in mirror, raft and storage"
 )]
 
-// The layers, from the top: a module uses only those below it, which tests/tidy.rs checks. Blank
+// The layers, from the top: a module uses only those below it, which tests/tidy checks. Blank
 // lines keep rustfmt from sorting them.
 
 pub mod dev;

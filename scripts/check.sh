@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # The gate: runs every check, cheap steps first. Changes no file that git tracks; installs what the
-# machine lacks. Each step has a time limit and a log in target/gate.
+# machine lacks. Each step has a time limit and a log in target/gate. After a failure, every step
+# that does not depend on the failed one still runs.
 #
 #   scripts/check.sh            everything; about half an hour on two cores from a clean checkout
+#   scripts/check.sh --lint     only the first steps: rustfmt, tidy, ruff, ShellCheck and Biome
 #   scripts/check.sh --quick    debug builds, and only the interop tests marked quick
 #   scripts/check.sh --long     only the tests too slow for the gate, some two hours: those marked
 #                               long in pytest, those ignored in Rust with a reason that begins
@@ -11,7 +13,7 @@
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-cd "$root"
+cd "$root" || exit
 export CARGO_TERM_COLOR=never CI=true
 unset UPDATE_GOLDEN
 export PATH="$PATH:$HOME/.cargo/bin:$root/target/tools/bin"
@@ -19,16 +21,18 @@ export PATH="$PATH:$HOME/.cargo/bin:$root/target/tools/bin"
 quick=
 long=
 case "${1:-}" in
+  --lint) shift; set -- crates fmt tidy linters ruff shell js "$@" ;;
   --quick) quick=yes; shift ;;
   --long) long=yes; shift ;;
-  --help | -h) sed -n '2,11s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
+  --help | -h) sed -n '2,12s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; exit 0 ;;
 esac
 only=("$@")
 logs="$root/target/gate"
 mkdir -p "$logs"
 passed=0
 skipped=0
-failed=0
+failed=()
+not_run=()
 # Exit code of a step that cannot run here. Its last line of output says why.
 SKIPPED=77
 
@@ -39,20 +43,41 @@ wanted() {
   return 1
 }
 
+# prerequisites NAME: the steps that must not have failed for this one to run.
+prerequisites() {
+  case $1 in
+    setup) echo needs ;;
+    ruff | shell | js) echo linters ;;
+    fmt | tidy | clippy | doc | build) echo crates ;;
+    deny) echo crates setup ;;
+    rust | release) echo build ;;
+    java | kafka) echo build setup ;;
+    interop) echo build setup release ;;
+  esac
+}
+
 # run NAME LIMIT COMMAND…: runs a step's command, and records its exit code and duration.
 run() {
   local name=$1 limit=$2 started=$SECONDS status=0
   shift 2
   timeout -k 20 "$limit" "$@" >"$logs/$name.log" 2>&1 &
   # `timeout` leads a process group of its own, which would outlive the gate.
-  trap "kill $! 2>/dev/null" TERM INT HUP
+  trap 'kill $! 2>/dev/null' TERM INT HUP
   wait $! || status=$?
   echo "$status $((SECONDS - started)) $limit" >"$logs/$name.result"
 }
 
-# start NAME LIMIT COMMAND…: starts a step in the background, unless an earlier one has failed.
+# start NAME LIMIT COMMAND…: starts a step in the background, unless a prerequisite has failed.
+# Sets job_NAME to its process, or cause_NAME to the failed step that keeps it from running.
 start() {
-  wanted "$1" && [ "$failed" -eq 0 ] || return 0
+  wanted "$1" || return 0
+  local prerequisite cause
+  for prerequisite in $(prerequisites "$1"); do
+    cause="cause_$prerequisite"
+    [ -n "${!cause:-}" ] || continue
+    printf -v "cause_$1" %s "${!cause}"
+    return 0
+  done
   rm -f "$logs/$1.result"
   run "$@" &
   printf -v "job_$1" %s $!
@@ -60,9 +85,14 @@ start() {
 
 # finish NAME: waits for a step that was started, and prints its line.
 finish() {
-  local name=$1 job="job_$1" status seconds limit
-  [ -n "${!job:-}" ] && [ "$failed" -eq 0 ] || return 0
+  local name=$1 job="job_$1" cause="cause_$1" status seconds limit
+  wanted "$name" || return 0
   printf '%-8s ' "$name"
+  if [ -z "${!job:-}" ]; then
+    not_run+=("$name")
+    echo "not run, because ${!cause} failed"
+    return 0
+  fi
   wait "${!job}"
   read -r status seconds limit <"$logs/$name.result" || exit 1
   if [ "$status" -eq 0 ]; then
@@ -75,7 +105,8 @@ finish() {
     tail -n 1 "$logs/$name.log"
     return 0
   fi
-  failed=$((failed + 1))
+  failed+=("$name")
+  printf -v "$cause" %s "$name"
   printf 'FAILED after %d s' "$seconds"
   [ "$status" -ge 124 ] && printf ' (limit: %d s)' "$limit"
   printf ', full log in %s\n' "target/gate/$name.log"
@@ -103,15 +134,21 @@ summary() {
 }
 
 # All tests come from one build. With another choice of packages or features, Cargo would compile
-# most crates again.
+# most crates again. Tidy has a step of its own, and shares no build with them.
 cargo_test() {
-  cargo test --workspace --features failpoints --locked "$@"
+  cargo test --workspace --exclude heliograph-tidy --features failpoints --locked "$@"
+}
+
+# sources PATTERN…: the files that git tracks or would add.
+sources() {
+  git ls-files --cached --others --exclude-standard "$@"
 }
 
 # ignored KIND: runs the Rust tests that are ignored with a reason that begins "KIND:".
 ignored() {
   local names
-  names=$(git ls-files --cached --others --exclude-standard '*.rs' | xargs awk -v kind="$1" '
+  # shellcheck disable=SC2016
+  names=$(sources '*.rs' | xargs awk -v kind="$1" '
     index($0, "#[ignore = \"" kind ":") { ignored = 1 }
     ignored && match($0, /fn [a-z0-9_]+/) {
       print substr($0, RSTART + 3, RLENGTH - 3)
@@ -122,7 +159,7 @@ ignored() {
     return 1
   fi
   # shellcheck disable=SC2086
-  cargo_test --tests -- --ignored $names
+  cargo_test --no-fail-fast --tests -- --ignored $names
 }
 
 documentation() {
@@ -167,7 +204,7 @@ interop() {
   # to time out on a busy machine. They run once more, alone, and the step's line counts them. Any
   # other failure or error is final, and so is any skip in the full run.
   [ "$status" -eq 10 ] || return "$status"
-  INTEROP_SKIPS= "${suite[@]}" "${marked[@]}" --last-failed
+  INTEROP_SKIPS='' "${suite[@]}" "${marked[@]}" --last-failed
 }
 
 # tidy checks the licences too; this adds sources and duplicates. setup.sh installs cargo-deny on
@@ -175,54 +212,62 @@ interop() {
 deny() {
   PATH="$root/.venv/bin:$PATH"
   if ! cargo deny --version >/dev/null 2>&1; then
-    echo 'skipped: cargo-deny is not installed (tests/tidy.rs has checked the licences)'
+    echo 'skipped: cargo-deny is not installed (tidy has checked the licences)'
     return "$SKIPPED"
   fi
   cargo deny --offline --all-features check licenses bans sources
 }
 
-export -f cargo_test ignored documentation build_failpoints kafka interop deny
+export -f cargo_test sources ignored documentation build_failpoints kafka interop deny
 export root quick long SKIPPED
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
 before=$(git status --porcelain 2>/dev/null)
-step needs 900 bash -c "scripts/setup.sh --check ${long:+long} && scripts/setup.sh rust"
+step needs 60 scripts/setup.sh --check ${long:+long}
+step crates 900 scripts/setup.sh rust
 if [ -n "$long" ]; then
   step setup 900 scripts/setup.sh long
+  step build 1200 bash -c 'cargo_test -q --no-run'
   step rust 7200 bash -c 'ignored long'
   step interop 7200 bash -c interop
   step kafka 7200 bash -c kafka
 else
   # Downloads and tests mostly wait, so each runs beside a compiler.
-  start setup 900 scripts/setup.sh
+  start linters 900 scripts/setup.sh linters
   step fmt 120 cargo fmt --all --check
+  step tidy 300 cargo test -p heliograph-tidy --locked -q
+  finish linters
+  start setup 900 scripts/setup.sh
+  step ruff 60 target/linters/bin/ruff check --output-format concise
+  step shell 60 bash -c "sources '*.sh' .ci/run | xargs shellcheck --format gcc"
+  step js 60 target/linters/node_modules/.bin/biome lint --error-on-warnings --colors off
   step clippy 1200 cargo clippy --workspace --all-targets --all-features --locked -q -- -D warnings
   finish setup
   step doc 600 bash -c documentation
   step deny 120 bash -c deny
   step build 1200 bash -c 'cargo_test -q --no-run'
   [ -n "$quick" ] || start release 2400 nice -n 19 cargo build --locked -q --release
-  step rust 1500 bash -c cargo_test
+  step rust 1500 bash -c 'cargo_test --no-fail-fast'
   step java 600 bash -c 'ignored java'
   [ -n "$quick" ] || step kafka 900 bash -c kafka
-  finish release
+  [ -n "$quick" ] || finish release
   step interop 2400 bash -c interop
 fi
 
-# Even after a failure: an interrupted installation would leave the system's packages broken.
-[ -z "${job_setup:-}" ] || wait "$job_setup" 2>/dev/null
 for name in "${only[@]}"; do
-  job="job_$name"
-  [ "$failed" -eq 0 ] && [ -z "${!job:-}" ] || continue
+  job="job_$name" cause="cause_$name"
+  [ -z "${!job:-}${!cause:-}" ] || continue
   echo "this run has no step called '$name': see the end of scripts/check.sh"
-  failed=$((failed + 1))
+  failed+=("$name")
 done
 
 if [ "$(git status --porcelain 2>/dev/null)" != "$before" ]; then
   echo 'the gate must only read, but it changed files that git tracks:'
   git status --porcelain
-  failed=$((failed + 1))
+  failed+=(read-only)
 fi
+[ ${#failed[@]} -eq 0 ] || echo "failed: ${failed[*]}"
+[ ${#not_run[@]} -eq 0 ] || echo "not run: ${not_run[*]}"
 echo "seconds: $SECONDS"
-echo "gate: $passed passed, $failed failed, $skipped skipped"
-[ "$failed" -eq 0 ]
+echo "gate: $passed passed, ${#failed[@]} failed, $((skipped + ${#not_run[@]})) skipped"
+[ ${#failed[@]} -eq 0 ]

@@ -133,7 +133,7 @@ checksum() {
 # All that is missing is named before the long compilation, not after it.
 if [ -n "${HELIOGRAPH_BIN:-}" ]; then
   compiled=$HELIOGRAPH_BIN
-  [ -f "$compiled" ] && [ -x "$compiled" ] || fail "HELIOGRAPH_BIN: $compiled is not a program"
+  [[ -f $compiled && -x $compiled ]] || fail "HELIOGRAPH_BIN: $compiled is not a program"
   # shellcheck disable=SC2086
   "$root/scripts/setup.sh" $parts
 else

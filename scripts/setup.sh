@@ -3,11 +3,12 @@
 # It installs system packages only as root with apt-get. Otherwise it names all that are missing,
 # with the command that installs them, and changes nothing.
 #
-#   scripts/setup.sh                  for the gate: rust, Kafka's jars in .kafka, Python's packages
-#                                     in .venv, Chromium, the clients of the examples
+#   scripts/setup.sh                  for the gate: rust, linters, Kafka's jars in .kafka, Python's
+#                                     packages in .venv, Chromium, the clients of the examples
 #   scripts/setup.sh long             for the long tests: that, and their tools; some of
 #                                     them go to target/tools/bin
 #   scripts/setup.sh rust             only for cargo: a C compiler, the toolchain, the crates
+#   scripts/setup.sh linters          only ShellCheck, and ruff and Biome in target/linters
 #   scripts/setup.sh java             only for scripts/kafka.sh: a JDK and Maven
 #   scripts/setup.sh PART…            only for these parts of scripts/release.sh
 #   scripts/setup.sh --check [NAME…]  installs nothing; fails if something cannot be installed
@@ -18,7 +19,10 @@ cd "$root"
 
 maturin_version=1.16.0
 actionlint_version=1.7.12
+ruff_version=0.17.8
+biome_version=2.6.11
 tools="$root/target/tools"
+linters="$root/target/linters"
 
 # A need | its description | its packages for apt-get | dnf | brew | what to do without a package
 table='
@@ -33,6 +37,7 @@ go|Go 1.21 or later||golang|go|install it from https://go.dev/dl
 openssl|openssl|openssl|openssl|openssl|
 ip|ip|iproute2|iproute||
 chromium|Chromium|chromium|chromium||install it or Chrome, and name its program in CHROMIUM
+shellcheck|ShellCheck|shellcheck|ShellCheck|shellcheck|
 strip|strip|binutils|binutils||run xcode-select --install on macOS
 buildah|buildah|buildah|||
 busybox|busybox|busybox|||
@@ -95,6 +100,7 @@ add() {
 choose() {
   case $1 in
     rust) add needs cc cargo; add downloads crates ;;
+    linters) add needs python npm shellcheck; add downloads ruff biome ;;
     java) add needs jdk mvn ;;
     archive) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
@@ -107,6 +113,7 @@ choose() {
       choose rust
       choose java
       add needs git python npm go openssl chromium
+      choose linters
       # Tests between network namespaces run only as root.
       [ "$EUID" -ne 0 ] || [[ $OSTYPE != linux* ]] || add needs ip
       add downloads jars python_packages javascript_client go_client
@@ -123,7 +130,7 @@ choose() {
       fi
       ;;
     *)
-      sed -n '2,13s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
+      sed -n '2,14s/^# \{0,1\}//p' "$root/scripts/setup.sh" >&2
       exit 1
       ;;
   esac
@@ -227,6 +234,20 @@ download_go_client() {
   CGO_ENABLED=0 go test -vet=off -gcflags='all=-N -l' -c -o /dev/null
 }
 
+download_ruff() {
+  [ "$("$linters/bin/ruff" --version 2>/dev/null)" != "ruff $ruff_version" ] || return 0
+  python3 -m venv "$linters"
+  "$linters/bin/pip" install -q --disable-pip-version-check "ruff==$ruff_version"
+}
+
+download_biome() {
+  local biome="$linters/node_modules/.bin/biome"
+  [ "$("$biome" --version 2>/dev/null)" != "Version: $biome_version" ] || return 0
+  mkdir -p "$linters"
+  npm install --prefix "$linters" --no-save --loglevel=error --ignore-scripts --no-audit \
+    --no-fund "@biomejs/biome@$biome_version" >/dev/null
+}
+
 download_maturin() {
   [ "$("$tools/bin/maturin" --version 2>/dev/null)" != "maturin $maturin_version" ] || return 0
   python3 -m venv "$tools"
@@ -279,8 +300,7 @@ for name in "$@"; do choose "$name"; done
 find_manager
 find_missing
 if [ "$missing" != ' ' ]; then
-  [ "$EUID" -eq 0 ] && [ "$manager" = apt-get ] && [ -z "$unpackaged" ] ||
-    give_up 'these are missing'
+  [[ $EUID -eq 0 && $manager = apt-get && -z $unpackaged ]] || give_up 'these are missing'
 fi
 [ -z "$check" ] || exit 0
 

@@ -58,6 +58,7 @@ class Expected:
     def __init__(self, text):
         self.head = [line for line in text.splitlines() if line.startswith("#")]
         self.in_gate, self.tests = {}, {}
+        current = None
         for line in text.splitlines():
             if line.startswith("  "):
                 name, result = line.strip().split(": ", 1)

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.quick
 
 NOBODY = 65534
 EVERYTHING = ["a C compiler", "cargo", "JDK", "Maven", "git", "Python", "Node.js", "Go 1.21",
-              "openssl", "Chromium"]
+              "openssl", "Chromium", "ShellCheck"]
 
 
 class Machine:
@@ -54,7 +54,7 @@ def machine():
 
 @pytest.mark.parametrize("manager, command", [
     ("apt-get", "sudo apt-get install build-essential default-jdk-headless maven git python3 "
-                "python3-venv nodejs npm openssl chromium\n"),
+                "python3-venv nodejs npm openssl chromium shellcheck\n"),
     ("dnf", "sudo dnf install gcc "),
     ("brew", "  brew install openjdk maven "),
     (None, "Install them"),

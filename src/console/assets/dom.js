@@ -6,6 +6,7 @@ const SVG = "http://www.w3.org/2000/svg";
 
 // Control characters but tab and line feed, and those that hide or reorder the text around them.
 const INVISIBLE =
+  // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what it looks for
   /[\0-\x08\x0b-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g;
 
 // The description that each element was last patched to.
@@ -16,8 +17,8 @@ let isScheduled = false;
 
 /** Replaces invisible characters by their escapes, such as \u202e. */
 function reveal(text) {
-  const escape = (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, "0")}`;
-  return text.replace(INVISIBLE, escape);
+  const toEscape = (found) => `\\u${found.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return text.replace(INVISIBLE, toEscape);
 }
 
 /**

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::process::Command;
+use std::sync::Mutex;
 
 use regex::Regex;
 use serde_json::Value;
@@ -27,7 +28,7 @@ const ROOT_ENTRIES: [&str; 12] = [
     "src",
     "tests",
 ];
-const TESTS_ENTRIES: [&str; 6] = ["README.md", "interop", "it", "sim", "tidy", "tidy.rs"];
+const TESTS_ENTRIES: [&str; 5] = ["README.md", "interop", "it", "sim", "tidy"];
 const DRAWERS: [&str; 7] = ["utils", "util", "common", "helpers", "helper", "misc", "types"];
 const LINE_COLUMNS_MAX: usize = 99;
 const FILE_LINES_MAX: usize = 1_000;
@@ -119,14 +120,18 @@ fn fault(path: &str, line: usize, fix: impl Into<String>) -> Fault {
     Fault { path: path.to_owned(), line, fix: fix.into() }
 }
 
-fn regex(pattern: &str) -> Regex {
-    Regex::new(pattern).expect("the patterns of this file are valid")
+/// Compiles each pattern only once: that takes longer than searching a file.
+fn regex(pattern: &str) -> &'static Regex {
+    static COMPILED: Mutex<BTreeMap<String, &Regex>> = Mutex::new(BTreeMap::new());
+    let compile = || Regex::new(pattern).expect("the patterns of this file are valid");
+    let mut compiled = COMPILED.lock().expect("no pattern has failed to compile");
+    compiled.entry(pattern.to_owned()).or_insert_with(|| Box::leak(Box::new(compile())))
 }
 
 // ---- the tree ----
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }
 
 /// All files that git tracks or would add, as they are in the work tree.
@@ -179,7 +184,7 @@ fn check_tests_listing<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<Fault> {
     let inner = paths.filter_map(|path| path.strip_prefix("tests/"));
     let entries: BTreeSet<&str> = inner.filter_map(|path| path.split('/').next()).collect();
     let strangers = entries.into_iter().filter(|entry| !TESTS_ENTRIES.contains(entry));
-    let fix = "tests/ holds interop, it, sim and tidy.rs: put this into one of them";
+    let fix = "tests/ holds interop, it, sim and tidy: put this into one of them";
     strangers.map(|entry| fault(&format!("tests/{entry}"), 1, fix)).collect()
 }
 
@@ -913,8 +918,5 @@ fn assertion_density_is_reported() {
     }
 }
 
-#[path = "tidy/examples.rs"]
-mod examples;
-
-#[path = "tidy/cycles.rs"]
 mod cycles;
+mod examples;
