@@ -138,6 +138,9 @@ pub enum Error {
         /// The deadline.
         for_ms: u128,
     },
+    /// The broker is still starting, and the client has waited for `request.timeout.ms`.
+    #[error("this broker has not been unfenced yet")]
+    Starting,
     /// Too many clients of the listener have not logged in.
     #[error("evicted before its login")]
     Evicted,
@@ -319,6 +322,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         let waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
         if let Some(route) = unset_route.take() {
             Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
+            Box::pin(hold_until_unfenced(&context)).await?;
         }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
             let step =
@@ -345,6 +349,17 @@ async fn read_requests<R: AsyncRead + Unpin>(
     drop(queue);
     tokio::time::sleep(ANSWERS_AFTER_CLOSE).await;
     Ok(())
+}
+
+/// Makes a client of a starting broker wait, as Kafka does: it would learn that the cluster lacks
+/// this broker, or has none. Other nodes are served at once.
+async fn hold_until_unfenced(context: &RequestContext) -> Result<(), Error> {
+    let host = &context.broker.host;
+    let deadline = host.config.network.request_timeout;
+    let may_go_on = context.listener == ListenerPurpose::Controller
+        || context.claimed_node.is_some()
+        || host.wait_for_image(deadline, |_| host.has_been_unfenced()).await;
+    if may_go_on { Ok(()) } else { Err(Error::Starting) }
 }
 
 async fn begin(

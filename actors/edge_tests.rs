@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use protocol::Reader;
 use protocol::api::{ApiKey, Response, ResponseHeader};
 use protocol::frame::{read_response, request_frame};
-use protocol::ids::{DirectoryId, NodeId};
+use protocol::ids::{BrokerEpoch, DirectoryId, NodeId};
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -79,14 +79,25 @@ async fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     tokio::time::timeout(WAIT, read).await.expect("a response or a close in time")
 }
 
-async fn api_versions(stream: &mut TcpStream) -> ApiVersionsResponse {
+async fn send_api_versions(stream: &mut TcpStream, client_id: &str) {
     let request = ApiVersionsRequest {
         client_software_name: "test".to_owned(),
         client_software_version: "1".to_owned(),
         ..ApiVersionsRequest::default()
     };
-    let frame = request_frame(&request.into(), 4, 7, Some("test")).unwrap();
+    let frame = request_frame(&request.into(), 4, 7, Some(client_id)).unwrap();
     stream.write_all(&frame).await.unwrap();
+}
+
+fn unfence(broker: &Broker) {
+    let mut image = raft::MetadataImage::default();
+    let delta = image.replay_batch(&[crate::test_nodes::registration(&NodeId(1))]).unwrap();
+    broker.host.set_broker_epoch(BrokerEpoch(1));
+    broker.host.publish(Arc::new(image), &Arc::new(delta), 1);
+}
+
+async fn api_versions(stream: &mut TcpStream) -> ApiVersionsResponse {
+    send_api_versions(stream, "test").await;
     let answer = read_frame(stream).await.expect("an answer");
     let (correlation_id, response) = read_answer(answer, ApiKey::ApiVersions, 4);
     assert_eq!(correlation_id, 7);
@@ -116,7 +127,7 @@ async fn controller_listener_advertises_its_own_apis_but_no_private_ones() {
 }
 
 #[tokio::test]
-async fn clients_are_refused_until_the_ports_open() {
+async fn clients_are_refused_until_the_ports_open_and_only_nodes_are_served_until_unfenced() {
     let broker = broker(60_000);
     let sockets = Arc::default();
     let _edge = edge(&broker, &sockets).await;
@@ -124,7 +135,16 @@ async fn clients_are_refused_until_the_ports_open() {
     let refused = TcpStream::connect(address).await;
     assert!(refused.is_err(), "{refused:?}");
     sockets.get().unwrap().open(50);
-    api_versions(&mut TcpStream::connect(address).await.unwrap()).await;
+    let mut client = TcpStream::connect(address).await.unwrap();
+    send_api_versions(&mut client, "test").await;
+    let mut node = TcpStream::connect(address).await.unwrap();
+    for _ in 0..3 {
+        send_api_versions(&mut node, "broker-2").await;
+        read_frame(&mut node).await.expect("a node is served on the clients' listener");
+    }
+    assert!(client.try_read(&mut [0]).is_err(), "the client waits");
+    unfence(&broker);
+    read_frame(&mut client).await.expect("the held request is served");
 }
 
 #[tokio::test]
@@ -195,6 +215,7 @@ async fn an_idle_connection_is_closed() {
 #[tokio::test]
 async fn unregister_controller_is_refused_as_unsupported() {
     let broker = broker(60_000);
+    unfence(&broker);
     let (mut client, server) = TcpPair::connected().await;
     let connection = crate::connection::Connection {
         listener: ListenerPurpose::InterBroker,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -130,6 +130,7 @@ pub struct Host {
     quorum_leader_changed: Notify,
     log_dir: ArcSwapOption<LogDir>,
     broker_epoch: AtomicI64,
+    was_unfenced: AtomicBool,
     advertised: ArcSwap<Vec<raft::AdvertisedListener>>,
 }
 
@@ -198,6 +199,7 @@ impl Host {
             quorum_leader_changed: Notify::new(),
             log_dir: ArcSwapOption::empty(),
             broker_epoch: AtomicI64::new(-1),
+            was_unfenced: AtomicBool::new(false),
             advertised: ArcSwap::default(),
         };
         host.set_voters(host.founders().to_vec());
@@ -244,6 +246,7 @@ impl Host {
             || !Arc::ptr_eq(&image.acls, &self.image.load().acls);
         // Store settings and addresses first: tasks woken by the new image must see them.
         self.image.store(image);
+        self.was_unfenced.store(self.has_been_unfenced(), Ordering::Release);
         self.image_version.store(version, Ordering::Release);
         if has_other_names {
             self.names_version.store(version, Ordering::Release);
@@ -466,6 +469,15 @@ impl Host {
         self.broker_epoch.store(epoch.0, Ordering::Release);
         self.image_changed.notify_waiters();
         self.notify_subscribers(&Arc::default());
+    }
+
+    /// Whether this node's image has shown its broker as unfenced since it started.
+    pub fn has_been_unfenced(&self) -> bool {
+        // The image may still have the registration from before a restart.
+        let is_unfenced =
+            |own: &Arc<raft::BrokerRegistration>| !own.fenced && own.epoch == self.broker_epoch();
+        self.was_unfenced.load(Ordering::Acquire)
+            || self.image().cluster.broker(self.node_id()).is_some_and(is_unfenced)
     }
 
     /// The addresses at which clients and brokers reach this broker.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mirror::names::name_fault;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{TopicId, TopicName};
+use protocol::ids::{NodeId, TopicId, TopicName};
 use protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -16,7 +16,7 @@ use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, MetadataRequest, MetadataResponse,
 };
 use raft::acl::{CLUSTER_NAME, Operation, ResourceType};
-use raft::{MetadataImage, TopicImage};
+use raft::{AdvertisedListener, MetadataImage, TopicImage};
 
 use super::access::{Access, Denial};
 use super::admin;
@@ -49,12 +49,19 @@ enum TopicKey {
 
 /// Handles a Metadata request.
 pub async fn metadata(context: RequestContext, request: MetadataRequest) -> MetadataResponse {
+    let image = context.broker.host.image();
+    let view = ListenerView::new(&image, &context.listener_name);
+    let mut response = MetadataResponse {
+        brokers: brokers(&context, view),
+        cluster_id: image.cluster.id().map(str::to_owned),
+        controller_id: view.controller_id(context.broker.host.quorum_leader()),
+        ..MetadataResponse::default()
+    };
     let Some(mut selection) = selection(&request, context.version) else {
-        return invalid_request(request);
+        return MetadataResponse { topics: invalid_topics(request), ..response };
     };
     // As in Kafka, an automatically created topic is still missing in this response. By the time
     // the client retries, the partition leaders know the topic too.
-    let image = context.broker.host.image();
     let access = context.access();
     let creates =
         request.allow_auto_topic_creation && context.broker.host.config.auto_create_topics_enable;
@@ -65,7 +72,6 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             create_missing(&context, &image, topics).await;
         }
     }
-    let view = ListenerView::new(&image, &context.listener_name);
     let describe = |topic: &TopicImage| topic_response(&context, view, topic);
     let mut topics: Vec<MetadataResponseTopic> = match selection {
         Selection::All => image
@@ -93,13 +99,7 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
         is_internal: false,
         ..unknown(topic)
     }));
-    let mut response = MetadataResponse {
-        brokers: brokers(view),
-        cluster_id: image.cluster.id().map(str::to_owned),
-        controller_id: view.controller_id(context.broker.host.quorum_leader()),
-        topics,
-        ..MetadataResponse::default()
-    };
+    response.topics = topics;
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations =
             access.authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
@@ -147,7 +147,7 @@ fn selection(request: &MetadataRequest, version: i16) -> Option<Selection> {
     topics.collect::<Option<BTreeSet<TopicKey>>>().map(Selection::Topics)
 }
 
-fn invalid_request(request: MetadataRequest) -> MetadataResponse {
+fn invalid_topics(request: MetadataRequest) -> Vec<MetadataResponseTopic> {
     let topics = request.topics.unwrap_or_default().into_iter();
     let topics = topics.map(|topic| MetadataResponseTopic {
         error_code: ErrorCode::InvalidRequest.code(),
@@ -155,7 +155,7 @@ fn invalid_request(request: MetadataRequest) -> MetadataResponse {
         topic_id: topic.topic_id,
         ..MetadataResponseTopic::default()
     });
-    MetadataResponse { topics: topics.collect(), ..MetadataResponse::default() }
+    topics.collect()
 }
 
 fn find<'a>(image: &'a MetadataImage, topic: &TopicKey) -> Option<&'a Arc<TopicImage>> {
@@ -235,15 +235,20 @@ fn partition_response(mut partition: VisiblePartition, version: i16) -> Metadata
     }
 }
 
-fn brokers(view: ListenerView<'_>) -> Vec<MetadataResponseBroker> {
-    view.brokers()
-        .map(|(broker, listener)| MetadataResponseBroker {
-            node_id: broker.id.0,
-            host: listener.host.clone(),
-            port: i32::from(listener.port),
-            rack: broker.rack.clone(),
-        })
-        .collect()
+/// The unfenced brokers or, if there are none, this one. librdkafka forgets the brokers that are
+/// not listed and its bootstrap servers, so after an empty list it would have nobody to ask.
+fn brokers(context: &RequestContext, view: ListenerView<'_>) -> Vec<MetadataResponseBroker> {
+    let entry = |node: NodeId, at: &AdvertisedListener, rack: &Option<String>| {
+        let (host, port) = (at.host.clone(), i32::from(at.port));
+        MetadataResponseBroker { node_id: node.0, host, port, rack: rack.clone() }
+    };
+    let mut brokers: Vec<_> = view.brokers().map(|(it, at)| entry(it.id, at, &it.rack)).collect();
+    if brokers.is_empty() {
+        let (host, advertised) = (&context.broker.host, context.broker.host.advertised());
+        let own = advertised.iter().find(|at| *at.name == *context.listener_name);
+        brokers.extend(own.map(|at| entry(host.node_id(), at, &host.config.rack)));
+    }
+    brokers
 }
 
 /// Creates missing topics and waits briefly, so that the client finds them when it retries. Errors

@@ -5,7 +5,7 @@
 //! A controller listener accepts at once, because the quorum forms over it. The others start
 //! listening when the broker requests to be unfenced, so that clients can connect as soon as they
 //! find it in the metadata. Until then connections are refused, so that clients try another
-//! broker.
+//! broker. A client's first request then waits until the broker is unfenced.
 
 use std::convert::Infallible;
 use std::sync::Arc;

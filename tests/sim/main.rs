@@ -30,6 +30,7 @@ mod consumer_groups;
 mod damaged_batches;
 mod eligible_replicas;
 mod failing_logs;
+mod first_metadata;
 mod follower_reads;
 mod formats;
 mod lost_records;

@@ -20,8 +20,9 @@ has_polled = threading.Event()
 
 
 def restart_if_stalled():
-    """librdkafka 2.16 waits forever, whatever the timeout, if the broker that it takes for the
-    group's coordinator leaves the metadata during send_offsets_to_transaction."""
+    """librdkafka 2.16 waits forever, whatever the timeout, in send_offsets_to_transaction if
+    it has dropped the broker that it takes for the group's coordinator. It drops all of them when
+    none is up. The same happens with Apache Kafka."""
     while has_polled.wait(STALL_S):
         has_polled.clear()
     print("failed: stalled", flush=True)
