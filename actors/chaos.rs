@@ -63,8 +63,9 @@ impl Chaos {
             Command::Restart { node } => self.nodes.apply(NodeAction::Restart, &node).await?,
             Command::Freeze { node } => self.nodes.apply(NodeAction::Freeze, &node).await?,
             Command::Thaw { node } => self.nodes.apply(NodeAction::Thaw, &node).await?,
-            Command::Cut { from, to, one_way, reset } => {
-                links::apply(&self.cluster, LinkAction::Cut { reset }, [from, to], one_way).await?
+            Command::Cut { from, to, one_way, reset, dial } => {
+                let action = LinkAction::Cut { reset, dial };
+                links::apply(&self.cluster, action, [from, to], one_way).await?
             }
             Command::Slow { from, to, one_way, delay_ms } => {
                 let action = LinkAction::Slow(checked_delay(delay_ms)?);

@@ -37,6 +37,8 @@ use crate::error::{Error, Refusal};
 use crate::folder::Folder;
 use crate::host::{Host, QuorumRole};
 use crate::part::Part;
+use crate::peers::Plane;
+use crate::reachability::warn_while_unreachable;
 use crate::runtimes::AbortOnDrop;
 use crate::supervision::RestartPolicy;
 use leader::{ControllerLeader, ControllerLeaderArgs, ControllerLeaderHandle};
@@ -206,7 +208,7 @@ pub struct ControllerState {
     deciding: Option<u64>,
     /// Wakes the task of [`Membership`].
     changed: Arc<Notify>,
-    _tasks: [AbortOnDrop; 2],
+    _tasks: [AbortOnDrop; 3],
 }
 
 impl Actor for Controller {
@@ -252,6 +254,7 @@ impl Actor for Controller {
                 tracing::debug!("the controller part is gone");
             }
         });
+        let warn = tokio::spawn(warn_while_unreachable(Arc::clone(&host), Plane::Control));
         let children = Children::new(
             &myself,
             host.tree.branch(Part::Controller.name()),
@@ -268,7 +271,7 @@ impl Actor for Controller {
             deciding: None,
             folder,
             changed,
-            _tasks: [follow, AbortOnDrop::new(join)],
+            _tasks: [follow, AbortOnDrop::new(join), AbortOnDrop::new(warn)],
         };
         let (publisher, args) = (ControllerChild::Publisher, state.publisher_args());
         state.children.spawn_required(publisher, PUBLISHER, MetadataPublisher, args).await?;

@@ -19,6 +19,8 @@ use rules::Rules;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Party {
     Node(NodeId),
+    /// A node in the calls that it starts, but not in its responses to the other end.
+    Dialer(NodeId),
     /// The clients of the node at the other end.
     Clients,
     Mirror(String),
@@ -26,10 +28,18 @@ pub enum Party {
     Source,
 }
 
+impl Party {
+    /// The name of the direction from this party to `to`.
+    pub fn link_to(&self, to: &Party) -> String {
+        let kind = if matches!(self, Party::Dialer(_)) { " (dial)" } else { "" };
+        format!("{self} -> {to}{kind}")
+    }
+}
+
 impl fmt::Display for Party {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Party::Node(id) => write!(f, "{id}"),
+            Party::Node(id) | Party::Dialer(id) => write!(f, "{id}"),
             Party::Clients => f.write_str("clients"),
             Party::Mirror(name) => write!(f, "mirror:{name}"),
             Party::Source => f.write_str("source"),
@@ -40,7 +50,7 @@ impl fmt::Display for Party {
 impl From<&Party> for Endpoint {
     fn from(party: &Party) -> Endpoint {
         match party {
-            Party::Node(id) => Endpoint::Node(NodeRef::Id(id.0)),
+            Party::Node(id) | Party::Dialer(id) => Endpoint::Node(NodeRef::Id(id.0)),
             Party::Clients => Endpoint::Clients,
             Party::Mirror(name) => Endpoint::Mirror(name.clone()),
             Party::Source => Endpoint::Source,
@@ -90,6 +100,12 @@ impl InjectedFaults {
         Route { outbound: self.direction(Party::Node(near), Party::Node(far)), ..Route::default() }
     }
 
+    /// The route that the calls of `near` to `far` take in addition to that of all their traffic.
+    pub fn dial_route(&self, near: NodeId, far: NodeId) -> Route {
+        let outbound = self.direction(Party::Dialer(near), Party::Node(far));
+        Route { outbound, ..Route::default() }
+    }
+
     /// The switch for the disk of a node's logs.
     pub fn disk(&self, node: NodeId) -> Arc<FaultSwitch> {
         Arc::clone(self.disks.lock().entry(node).or_default())
@@ -106,8 +122,8 @@ impl InjectedFaults {
         for ((from, to), direction) in self.directions.lock().iter() {
             let Condition { cut, delay } = direction.condition();
             let cut = cut.map(|cut| match cut {
-                Cut::Silent => format!("cut {from} -> {to}"),
-                Cut::Reset => format!("cut {from} -> {to} (reset)"),
+                Cut::Silent => format!("cut {}", from.link_to(to)),
+                Cut::Reset => format!("cut {} (reset)", from.link_to(to)),
             });
             let slow = (!delay.is_zero())
                 .then(|| format!("slow {from} -> {to} ({} ms)", delay.as_millis()));

@@ -56,6 +56,8 @@ pub mod controller_client;
 
 pub mod leader_client;
 
+pub mod reachability;
+
 pub mod folder;
 
 pub mod replication_throttle;

@@ -15,6 +15,7 @@ use protocol::messages::{
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use raft::MetadataImage;
 use storage::LogDir;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::controller::decide::own_min_isr;
@@ -23,6 +24,8 @@ use crate::controller_client;
 use crate::edge::sockets::{SocketSlot, Sockets};
 use crate::error::Error;
 use crate::host::Host;
+use crate::peers::Plane;
+use crate::reachability::warn_while_unreachable;
 use crate::runtimes::AbortOnDrop;
 
 /// How long one registration may search for a controller before it starts over.
@@ -33,6 +36,10 @@ const REGISTRATION_RETRY: Duration = Duration::from_millis(50);
 
 /// Pause after a refusal that only an operator can resolve.
 const REFUSED_RETRY: Duration = Duration::from_secs(2);
+
+/// How long a voter sends heartbeats without getting metadata, in election timeouts. That exceeds
+/// the longest pause between a leader's attempts to reach it.
+const UNCALLED_ELECTION_TIMEOUTS: u32 = 2;
 
 /// How long leaderships may take to move away during a shutdown.
 const SHUTDOWN_DEADLINE: Duration = Duration::from_secs(5);
@@ -83,6 +90,9 @@ pub struct LifecycleState {
     request: Option<AbortOnDrop>,
     /// Why the last registration failed; the same reason is logged once.
     last_failure: Option<String>,
+    /// Since when a controller responds to heartbeats, but does not call this voter.
+    uncalled_since: Option<Instant>,
+    _warnings: AbortOnDrop,
 }
 
 impl Actor for Lifecycle {
@@ -102,6 +112,7 @@ impl Actor for Lifecycle {
             epoch => Registration::Registered { epoch, fenced: true },
         };
         let incarnation_id = host.entropy.next_uuid();
+        let warnings = tokio::spawn(warn_while_unreachable(Arc::clone(&host), Plane::Data));
         let mut state = LifecycleState {
             host,
             sockets,
@@ -110,6 +121,8 @@ impl Actor for Lifecycle {
             registration,
             request: None,
             last_failure: None,
+            uncalled_since: None,
+            _warnings: AbortOnDrop::new(warnings),
         };
         state.step();
         Ok(state)
@@ -135,6 +148,9 @@ impl LifecycleState {
         if self.host.stopped.is_cancelled() {
             return;
         }
+        if self.lacks_metadata() {
+            return self.step_after(self.host.config.timing.broker_heartbeat);
+        }
         let host = Arc::clone(&self.host);
         let sockets = self.sockets.get();
         let myself = self.myself.clone();
@@ -155,6 +171,16 @@ impl LifecycleState {
             }
         });
         self.request = Some(AbortOnDrop::new(request));
+    }
+
+    /// Whether this is a voter that the controller has not been able to call for a while, so that
+    /// its metadata stands still. It then sends no heartbeats: it must not keep its partitions.
+    fn lacks_metadata(&mut self) -> bool {
+        if self.host.has_quorum_leader() {
+            self.uncalled_since = None;
+        }
+        let limit = self.host.config.timing.raft_election_max * UNCALLED_ELECTION_TIMEOUTS;
+        self.uncalled_since.is_some_and(|since| since.elapsed() > limit)
     }
 
     /// Takes the next step after a pause, or as soon as a replica has something to report.
@@ -213,6 +239,9 @@ impl LifecycleState {
         match result.map(|response| (ErrorCode::from_code(response.error_code), response)) {
             Ok((ErrorCode::None, response)) => {
                 self.host.heartbeat_answered.set(self.host.clock.now());
+                if self.host.config.roles.controller && !self.host.has_quorum_leader() {
+                    self.uncalled_since.get_or_insert_with(Instant::now);
+                }
                 let fenced = response.is_fenced;
                 if fenced != was_fenced {
                     let now = if fenced { "unfenced → fenced" } else { "fenced → unfenced" };

@@ -278,16 +278,17 @@ impl Peers {
         let neighbours = Arc::clone(&self.neighbours);
         let is_hosted = neighbours.hosted.lock().contains(&to);
         let is_local = to == self.from || is_hosted && self.mode == LinkMode::Local;
+        let dial = self.injected().dial_route(self.from, to);
         let link: Arc<dyn PeerLink> = if is_local {
             let last_fetch = Mutex::default();
             let route = self.injected().route(Party::Node(self.from), Party::Node(to));
-            Arc::new(LocalLink { from: self.from, to, plane, neighbours, route, last_fetch })
+            Arc::new(LocalLink { from: self.from, to, plane, neighbours, dial, route, last_fetch })
         } else {
             let client_id = format!("{LINK_CLIENT_PREFIX}{}", self.from);
             let mut options =
                 TcpLinkOptions::new(client_id, self.connect_timeout, fault_seed(self.from, to));
             let route = self.injected().socket_route(self.from, to);
-            options.connector = route.connector(options.connector);
+            options.connector = dial.connector(route.connector(options.connector));
             let security =
                 if plane == Plane::Control { &self.to_controllers } else { &self.to_brokers };
             security.secure(&mut options.connector, &mut options.connection);
@@ -318,6 +319,7 @@ struct LocalLink {
     to: NodeId,
     plane: Plane,
     neighbours: Arc<Neighbours>,
+    dial: Route,
     route: Route,
     /// Cancelled when the next fetch arrives: as on a connection, that ends the wait of the last
     /// one.
@@ -341,7 +343,7 @@ impl PeerLink for LocalLink {
         deadline: Duration,
     ) -> BoxFuture<'_, Result<Response, LinkError>> {
         // The `FaultyLink` around this one keeps the deadline while the route holds a call.
-        Box::pin(self.route.call(async move {
+        let served = self.route.call(async move {
             let gone =
                 || LinkError::Unreachable { reason: format!("node {} is not running", self.to) };
             let node = self.neighbours.node(self.to).ok_or_else(gone)?;
@@ -372,7 +374,8 @@ impl PeerLink for LocalLink {
                 }
                 Some(Err(_elapsed)) => Err(LinkError::TimedOut { after: deadline }),
             }
-        }))
+        });
+        Box::pin(self.dial.call(served))
     }
 }
 

@@ -14,7 +14,7 @@ use crate::faults::Party;
 /// What a command does to a link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LinkAction {
-    Cut { reset: bool },
+    Cut { reset: bool, dial: bool },
     Slow(Duration),
     Heal,
 }
@@ -26,13 +26,14 @@ pub async fn apply(
     [from, to]: [Endpoint; 2],
     one_way: bool,
 ) -> Result<Vec<String>, Error> {
-    if one_way && action == (LinkAction::Cut { reset: true }) {
+    if one_way && action == (LinkAction::Cut { reset: true, dial: false }) {
         return Err(
             ErrorKind::Invalid.because("a reset closes connections, so it cannot be one-way")
         );
     }
     let mut directions = directions(cluster, &from, &to).await?;
-    if !one_way {
+    let dial = matches!(action, LinkAction::Cut { dial: true, .. });
+    if !one_way && !dial {
         directions.extend(directions.clone().into_iter().map(|(from, to)| (to, from)));
     }
     let hosted = cluster.node_ids();
@@ -45,6 +46,19 @@ pub async fn apply(
             "the link from {from} to {to} belongs to another process: send the command to its \
              HTTP port"
         )));
+    }
+    let calls = directions.iter().filter_map(|direction| match direction {
+        (Party::Node(from), to @ Party::Node(_)) => Some((Party::Dialer(*from), to.clone())),
+        _ => None,
+    });
+    let calls: BTreeSet<_> = calls.collect();
+    if dial && calls.is_empty() {
+        return Err(ErrorKind::Invalid.because("only a link between nodes can be cut with dial"));
+    }
+    if dial {
+        directions = calls;
+    } else if action == LinkAction::Heal {
+        directions.extend(calls);
     }
     let injected = &cluster.neighbours().injected;
     if action == LinkAction::Heal {
@@ -60,10 +74,10 @@ pub async fn apply(
     }
     let mut hit = Vec::new();
     for (from, to) in directions {
-        hit.push(format!("{from} -> {to}"));
+        hit.push(from.link_to(&to));
         injected.direction(from, to).change(|condition| match action {
-            LinkAction::Cut { reset: true } => condition.cut = Some(Cut::Reset),
-            LinkAction::Cut { reset: false } => condition.cut = Some(Cut::Silent),
+            LinkAction::Cut { reset: true, .. } => condition.cut = Some(Cut::Reset),
+            LinkAction::Cut { reset: false, .. } => condition.cut = Some(Cut::Silent),
             LinkAction::Slow(delay) => condition.delay = delay,
             LinkAction::Heal => *condition = Condition::default(),
         });

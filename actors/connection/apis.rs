@@ -21,6 +21,7 @@ use super::{
     reassignments, sasl, scram_credentials, write_txn_markers,
 };
 use crate::coordinators::served_states;
+use crate::reachability;
 
 /// Who may call an API, and so which listeners serve it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -270,6 +271,8 @@ apis! {
         RecordMirrorStops, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordSourceClusterId, Nodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;
+        Probe, BrokersAndNodes, Cluster(ClusterAction):
+            reachability::on_probe(&context.broker.host, &request).await;
         OpenLink, BrokersAndNodes, Cluster(ClusterAction): link::open(&context, &request);
         BumpLeaderEpochs, BrokersAndNodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;

@@ -24,10 +24,16 @@ use crate::error::{Error, Refusal};
 use crate::folder::random_cluster_id;
 use crate::host::Host;
 use crate::mailbox::{self, NoReply, respond};
+use crate::peers::Plane;
+use crate::reachability;
+use crate::runtimes::AbortOnDrop;
 
 /// Maximum requests waiting for a commit. Those that each broker sends one at a time are admitted
 /// beyond it.
 const IN_FLIGHT_MAX: usize = 10_000;
+
+/// The longest pause between two checks that the other voters can call this one.
+const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 type Reply = RpcReplyPort<Result<Response, Error>>;
 
@@ -50,6 +56,8 @@ pub enum ControllerLeaderMsg {
     },
     /// Time to check the brokers' sessions.
     Tick,
+    /// A check that began at this time gave no reason to hand over.
+    Reachable(Instant),
 }
 
 /// The leader's start arguments.
@@ -120,6 +128,7 @@ pub struct ControllerLeaderState {
     /// The last broker epoch assigned. Each is above all earlier ones.
     last_broker_epoch: BrokerEpoch,
     myself: ActorRef<ControllerLeaderMsg>,
+    _probes: AbortOnDrop,
 }
 
 /// Why this node is not the controller in this term. Losing the election to another node is
@@ -164,7 +173,9 @@ impl Actor for ControllerLeader {
         let sessions = Sessions::new(session, brokers, now);
         let newest = image.cluster.brokers.values().map(|broker| broker.epoch).max();
         myself.send_interval(session / 10, || ControllerLeaderMsg::Tick);
+        let probes = lead_while_reachable(Arc::clone(&host), consensus.clone(), myself.clone());
         Ok(ControllerLeaderState {
+            _probes: AbortOnDrop::new(tokio::spawn(probes)),
             mutation_quotas: MutationQuotas::new(host.config.network.controller_quota_windows),
             host,
             consensus,
@@ -193,6 +204,10 @@ impl Actor for ControllerLeader {
                 state.on_committed(sequence, result)
             }
             ControllerLeaderMsg::Tick => state.on_tick(),
+            ControllerLeaderMsg::Reachable(at) => {
+                state.sessions.on_reachable(at);
+                Ok(())
+            }
         }
     }
 }
@@ -427,6 +442,35 @@ impl ControllerLeaderState {
         let preferred = records.len() - unclean;
         tracing::info!(preferred, unclean, "electing leaders");
         self.propose(records, None)
+    }
+}
+
+/// Hands over the leadership once the majority of the voters cannot call this node. Raft would
+/// never notice, because all its calls start at the leader, while those of brokers go to it.
+async fn lead_while_reachable(
+    host: Arc<Host>,
+    consensus: Consensus,
+    leader: ActorRef<ControllerLeaderMsg>,
+) {
+    let node = host.node_id();
+    let interval = (host.config.timing.broker_session / 4).min(PROBE_INTERVAL_MAX);
+    loop {
+        tokio::time::sleep(interval).await;
+        let (started, mut others) = (Instant::now(), host.voters());
+        let needed = others.len() / 2;
+        others.retain(|voter| *voter != node);
+        // Without a successor it carries on: the brokers that reach it still need a controller.
+        if let Some(failures) =
+            reachability::failures(&host, Plane::Control, &others, needed).await
+            && let Some(successor) = consensus.resign(&[]).await
+        {
+            tracing::warn!(
+                %node, %successor,
+                "handing over, because the majority cannot call this controller ({failures})"
+            );
+        } else if leader.cast(ControllerLeaderMsg::Reachable(started)).is_err() {
+            return;
+        }
     }
 }
 

@@ -32,6 +32,8 @@ pub struct Sessions {
     length: Duration,
     brokers: BTreeMap<NodeId, Session>,
     checked_at: Instant,
+    /// When brokers were last known to be able to call this controller.
+    reachable_at: Instant,
 }
 
 impl Sessions {
@@ -42,7 +44,7 @@ impl Sessions {
         now: Instant,
     ) -> Sessions {
         let sessions = brokers.into_iter().map(|(id, epoch)| (id, Session::new(epoch, now)));
-        Sessions { length, brokers: sessions.collect(), checked_at: now }
+        Sessions { length, brokers: sessions.collect(), checked_at: now, reachable_at: now }
     }
 
     /// Starts a session.
@@ -66,6 +68,11 @@ impl Sessions {
         }
     }
 
+    /// Records that brokers could call this controller at that time.
+    pub fn on_reachable(&mut self, at: Instant) {
+        self.reachable_at = at;
+    }
+
     /// Whether this controller has had no sign of life from a broker.
     pub fn is_silent(&self, broker: NodeId) -> bool {
         self.brokers.get(&broker).is_some_and(|session| !session.live && !session.returning)
@@ -83,6 +90,7 @@ impl Sessions {
 
     /// The brokers whose sessions have expired since the last call; to be called several times per
     /// session. After a longer gap no session counts as expired: heartbeats may still be queued.
+    /// Nor does one unless this controller was reachable well after its last heartbeat.
     pub fn expired(&mut self, now: Instant) -> Vec<(NodeId, BrokerEpoch)> {
         let paused = now - self.checked_at > self.length / 2;
         self.checked_at = now;
@@ -90,7 +98,9 @@ impl Sessions {
             self.brokers.values_mut().for_each(|session| session.last_heartbeat = now);
         }
         let over = self.brokers.iter_mut().filter_map(|(id, session)| {
-            let is_new = !session.expired && now - session.last_heartbeat >= self.length;
+            let is_new = !session.expired
+                && now - session.last_heartbeat >= self.length
+                && self.reachable_at >= session.last_heartbeat + self.length / 2;
             session.expired |= is_new;
             is_new.then_some((*id, session.epoch))
         });
@@ -114,6 +124,7 @@ mod tests {
             sessions.on_heartbeat(B.0, BrokerEpoch(5), start + ms(at));
             assert_eq!(sessions.expired(start + ms(at)), []);
         }
+        sessions.on_reachable(start + ms(750));
         assert_eq!(sessions.expired(start + ms(1_000)), [B]);
         assert_eq!(sessions.expired(start + ms(1_000)), [], "it is reported once");
         assert!(sessions.is_alive(A.0, start + ms(1_000)));
@@ -129,6 +140,19 @@ mod tests {
         for at in (3_100..4_000).step_by(100) {
             assert_eq!(sessions.expired(start + ms(at)), []);
         }
+        sessions.on_reachable(start + ms(3_750));
         assert_eq!(sessions.expired(start + ms(4_000)), [A]);
+    }
+
+    #[test]
+    fn no_session_ends_until_the_controller_is_known_to_be_reachable() {
+        let (start, ms) = (Instant::now(), Duration::from_millis);
+        let mut sessions = Sessions::new(ms(1_000), [A], start);
+        sessions.on_reachable(start + ms(100));
+        for at in (100..3_000).step_by(100) {
+            assert_eq!(sessions.expired(start + ms(at)), []);
+        }
+        sessions.on_reachable(start + ms(2_900));
+        assert_eq!(sessions.expired(start + ms(3_000)), [A]);
     }
 }

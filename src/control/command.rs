@@ -43,6 +43,10 @@ pub enum Command {
         /// Closes connections, so that callers fail fast.
         #[serde(default)]
         reset: bool,
+        /// Between nodes: blocks only the calls of `from` to `to`, as a firewall or a wrong
+        /// address would. Those of `to` still get their responses.
+        #[serde(default)]
+        dial: bool,
     },
     /// Adds latency to a link.
     Slow {

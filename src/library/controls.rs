@@ -73,19 +73,25 @@ impl Cluster {
     /// Cuts a link silently, in both directions.
     pub fn cut(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
-        self.execute(Command::Cut { from, to, one_way: false, reset: false })
+        self.execute(Command::Cut { from, to, one_way: false, reset: false, dial: false })
     }
 
     /// Silently cuts only what `from` sends to `to`.
     pub fn cut_one_way(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
-        self.execute(Command::Cut { from, to, one_way: true, reset: false })
+        self.execute(Command::Cut { from, to, one_way: true, reset: false, dial: false })
+    }
+
+    /// Silently blocks the calls of the node `from` to the node `to`, but not those of `to`.
+    pub fn cut_dial(&self, from: impl Display, to: impl Display) -> Result<Report> {
+        let (from, to) = (parse(from)?, parse(to)?);
+        self.execute(Command::Cut { from, to, one_way: false, reset: false, dial: true })
     }
 
     /// Cuts a link and closes its connections, so that callers fail fast.
     pub fn cut_with_reset(&self, from: impl Display, to: impl Display) -> Result<Report> {
         let (from, to) = (parse(from)?, parse(to)?);
-        self.execute(Command::Cut { from, to, one_way: false, reset: true })
+        self.execute(Command::Cut { from, to, one_way: false, reset: true, dial: false })
     }
 
     /// Adds `delay`, in whole milliseconds, to each direction of a link.

@@ -115,7 +115,7 @@ impl TcpLink {
             &self.fetches
         } else if key == ApiKey::RaftRpc {
             &self.raft
-        } else if key == ApiKey::BrokerHeartbeat {
+        } else if key == ApiKey::BrokerHeartbeat || key == ApiKey::Probe {
             &self.heartbeats
         } else {
             &self.rest

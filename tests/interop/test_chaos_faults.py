@@ -74,6 +74,22 @@ def test_a_one_way_cut_between_processes_loses_responses():
             eventually(lambda: len(isr_at(cluster, controller, topic)) == 2)
 
 
+def test_a_controller_that_nobody_can_dial_is_replaced_and_says_why():
+    with servers.Cluster(overrides=servers.CHAOS) as cluster:
+        old = cluster.controller()
+        others = sorted({1, 2, 3} - {old})
+        topic = create_topic(cluster, "t", 1, [others])
+        hit = cluster.chaos("cut", from_="all", to=old, dial=True)
+        assert hit == [f"{node} -> {old} (dial)" for node in others]
+        cluster.controller(among=others)
+        assert Writer(cluster, topic).send().outcome() == 0
+        warning = f"no other controller can reach node {old}"
+        eventually(lambda: warning in cluster.processes[old].logged())
+        assert "fenced: no heartbeat" not in cluster.processes[old].logged()
+        assert cluster.chaos("heal", from_="all", to=old) == hit
+        cluster.wait_in_sync()
+
+
 def test_client_faults_hit_open_connections_and_survive_a_restart(cluster, unique):
     writer = Writer(cluster, create_topic(cluster, unique("t"), 1, [[1]]), enable_idempotence=True)
     assert writer.send().outcome() == 0
@@ -109,6 +125,8 @@ def test_heal_reports_only_what_was_faulty(cluster):
 
 
 def test_links_that_do_not_exist_are_refused(cluster):
+    with pytest.raises(harness.ChaosError, match="invalid: only a link between nodes"):
+        cluster.chaos("cut", from_="clients", to=1, dial=True)
     for one, other, kind in [(1, 1, "invalid"), ("clients", "clients", "invalid"),
                              (1, "source", "invalid"), (1, 9, "no-match"),
                              ("mirror:unknown", "source", "no-match")]:

@@ -57,6 +57,7 @@ fn controls_work_without_a_runtime() {
         scope.spawn(|| cluster.list_mirrors().unwrap());
         cluster.await_rule(&rule).unwrap();
     });
+    assert_eq!(chaos_error(cluster.cut_dial(1, "clients")), ChaosErrorKind::Invalid);
     assert_eq!(cluster.cut_one_way(1, "clients").unwrap().hit, ["1 -> clients"]);
     cluster.heal(1, "clients").unwrap();
     assert_eq!(cluster.status().faults, [""; 0]);

@@ -43,4 +43,5 @@ mod settings;
 mod silent_broker;
 mod throttles;
 mod transactions;
+mod unreachable;
 mod voter_changes;

@@ -59,7 +59,7 @@ pub async fn run_with_lost_disk(
 }
 
 async fn cause_fault(simulation: &mut Simulation, options: Options) {
-    match pick(simulation, 8) {
+    match pick(simulation, 9) {
         0 | 1 => {
             let victim = one_of(simulation);
             crash(simulation, &[victim], options).await;
@@ -85,6 +85,7 @@ async fn cause_fault(simulation: &mut Simulation, options: Options) {
             isolate(simulation, victim).await;
         }
         6 => fail_a_write(simulation).await,
+        7 => crate::unreachable::block_controller(simulation).await,
         _ => slow_down(simulation).await,
     }
 }

@@ -45,6 +45,9 @@ pub enum Action {
         /// Close connections, so that callers fail fast
         #[arg(long)]
         reset: bool,
+        /// Like a firewall: FROM cannot call TO, but TO can still call FROM
+        #[arg(long, conflicts_with = "one_way")]
+        dial: bool,
     },
     /// Add latency to a link
     #[command(after_help = help::LINKS)]
@@ -192,8 +195,8 @@ impl Action {
             Action::Restart(Node { node }) => Command::Restart { node },
             Action::Freeze(Node { node }) => Command::Freeze { node },
             Action::Thaw(Node { node }) => Command::Thaw { node },
-            Action::Cut { link, reset } => {
-                Command::Cut { to: link.to(), from: link.from, one_way: link.one_way, reset }
+            Action::Cut { link, reset, dial } => {
+                Command::Cut { to: link.to(), from: link.from, one_way: link.one_way, reset, dial }
             }
             Action::Slow { link, delay: delay_ms } => {
                 Command::Slow { to: link.to(), from: link.from, one_way: link.one_way, delay_ms }

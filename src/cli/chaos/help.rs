@@ -86,6 +86,7 @@ by the ids that were printed.
 Examples:
   heliograph chaos cut 2                      # from all other nodes
   heliograph chaos cut 1 2 --one-way
+  heliograph chaos cut all controller --dial  # nobody can call it
   heliograph chaos cut leader:orders-0 clients --reset
   heliograph chaos slow mirror:standby source --delay 200ms
   heliograph chaos heal 1 2";

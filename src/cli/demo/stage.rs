@@ -161,7 +161,7 @@ impl Stage {
             Source::Primary(primary) => primary.crash().await,
             Source::Elsewhere { .. } => {
                 let (from, to) = (Endpoint::Mirror(super::MIRROR.to_owned()), Endpoint::Source);
-                let cut = Command::Cut { from, to, one_way: false, reset: true };
+                let cut = Command::Cut { from, to, one_way: false, reset: true, dial: false };
                 self.standby.chaos().execute(cut).await?;
             }
         }

@@ -137,8 +137,12 @@ export interface Chaos {
   /** Suspends a node like SIGSTOP: its sockets stay open. */
   freeze(node: Target): Hit
   thaw(node: Target): Hit
-  /** Cuts a link silently. With `reset` its connections fail at once. */
-  cut(from: Endpoint, to: Endpoint, options?: { oneWay?: boolean, reset?: boolean }): Hit
+  /**
+   * Cuts a link silently. With `reset` its connections fail at once. With `dial` the node `from`
+   * cannot call `to`, which can still call it.
+   */
+  cut(from: Endpoint, to: Endpoint,
+      options?: { oneWay?: boolean, reset?: boolean, dial?: boolean }): Hit
   slow(from: Endpoint, to: Endpoint, options: { delayMs: number, oneWay?: boolean }): Hit
   /** Removes the faults of a link. */
   heal(from: Endpoint, to: Endpoint, options?: { oneWay?: boolean }): Hit

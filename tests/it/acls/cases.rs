@@ -430,6 +430,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     let of_brokers = empty! {
         LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
+        ProbeRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest

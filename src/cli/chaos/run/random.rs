@@ -50,6 +50,8 @@ const SCENARIOS: &[&[&str]] = &[
     // Clients still reach a leader that is being replaced, and that must acknowledge nothing.
     &["cut $A all; hold", "cut $A all --reset; hold"],
     &["cut $A $B; hold", "cut $N all --one-way; hold", "cut $A $B --one-way; hold"],
+    // Raft's calls still succeed, so the controller has to notice by itself.
+    &["cut all controller --dial; hold", "cut all controller --dial --reset; hold"],
     &["cut $A clients; wait", "cut $A clients --reset; wait"],
     &["cut mirror:$M source; hold", "cut mirror:$M source --reset; hold"],
     &["slow $N all; wait", "slow $A clients; wait", "slow mirror:$M source; wait"],

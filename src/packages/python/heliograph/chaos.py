@@ -57,9 +57,10 @@ class Chaos:
         return self.command("thaw", node=node)
 
     def cut(self, one: Target, other: Target, *, one_way: bool = False,
-            reset: bool = False) -> list[str]:
-        """Cuts a link silently. With `reset` its connections fail at once."""
-        return self._link("cut", one, other, one_way=one_way, reset=reset)
+            reset: bool = False, dial: bool = False) -> list[str]:
+        """Cuts a link silently. With `reset` its connections fail at once. With `dial` the node
+        `one` cannot call `other`, which can still call it."""
+        return self._link("cut", one, other, one_way=one_way, reset=reset, dial=dial)
 
     def slow(self, one: Target, other: Target, *, delay_ms: int,
              one_way: bool = False) -> list[str]:

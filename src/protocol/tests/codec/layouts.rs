@@ -41,6 +41,8 @@ pub const ONLY_OURS: &[&str] = &[
     "PauseMirrorTopicsResponse",
     "PreviewMirrorStartRequest",
     "PreviewMirrorStartResponse",
+    "ProbeRequest",
+    "ProbeResponse",
     "QuorumHelloRequest",
     "QuorumHelloResponse",
     "RaftRpcRequest",
