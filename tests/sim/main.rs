@@ -39,6 +39,7 @@ mod mirroring;
 mod new_controller;
 mod power_loss;
 mod reassignments;
+mod restored_nodes;
 mod settings;
 mod silent_broker;
 mod throttles;

@@ -1,12 +1,12 @@
-//! Breaks things at random, by the seed: crashes nodes, cuts power, takes disks, cuts and slows
-//! links, and repairs everything again. Never reads what is written.
+//! Breaks things at random, by the seed: crashes nodes, cuts power, takes and restores disks, cuts
+//! and slows links, and repairs everything again. Never reads what is written.
 
 use std::time::Duration;
 
 use protocol::ids::NodeId;
 
 use crate::mover::Mover;
-use crate::simulation::{Crash, Simulation};
+use crate::simulation::{Crash, Simulation, Snapshot};
 
 /// The faults that a run may have.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +56,21 @@ pub async fn run_with_lost_disk(
     simulation.replace_disk(victim);
     simulation.restart(victim).await;
     run(simulation, Options { faults: options.faults - before, ..options }).await;
+}
+
+/// Ends all nodes one by one, restores a snapshot, and starts them again in another order.
+pub async fn restore(simulation: &mut Simulation, snapshot: &Snapshot) {
+    for node in shuffled(simulation) {
+        match pick(simulation, 2) {
+            0 => simulation.stop(node).await,
+            _ => simulation.crash(&[node], Crash::Kill).await,
+        }
+    }
+    simulation.restore(snapshot);
+    for node in shuffled(simulation) {
+        pause(simulation, 0, 1_500).await;
+        simulation.restart(node).await;
+    }
 }
 
 async fn cause_fault(simulation: &mut Simulation, options: Options) {
@@ -148,9 +163,16 @@ async fn slow_down(simulation: &mut Simulation) {
     }
 }
 
-fn one_of(simulation: &Simulation) -> NodeId {
+/// A node at random.
+pub fn one_of(simulation: &Simulation) -> NodeId {
     let nodes = simulation.nodes();
     nodes[pick(simulation, nodes.len())]
+}
+
+fn shuffled(simulation: &Simulation) -> Vec<NodeId> {
+    let mut nodes = simulation.nodes();
+    nodes.sort_by_cached_key(|_| simulation.random.next_u64());
+    nodes
 }
 
 fn pick(simulation: &Simulation, count: usize) -> usize {

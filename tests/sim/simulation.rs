@@ -38,6 +38,12 @@ pub enum Crash {
     PowerCut,
 }
 
+/// The contents of a node's log directory at one moment, by path.
+pub struct Snapshot {
+    node: NodeId,
+    files: BTreeMap<PathBuf, Vec<u8>>,
+}
+
 /// A running cluster of the simulation.
 pub struct Simulation {
     /// The source of all random choices.
@@ -107,6 +113,11 @@ pub fn seeds(few: u64) -> std::ops::Range<u64> {
         Some((from, to)) => number(from)..number(to),
         None => 1..number(&setting) + 1,
     }
+}
+
+/// Where a node keeps its logs.
+pub fn log_directory(node: NodeId) -> PathBuf {
+    PathBuf::from(format!("/simulated/node-{node}/data"))
 }
 
 struct ShowOnPanic {
@@ -230,6 +241,37 @@ impl Simulation {
         disk.remove_dir(&root.join(format!("node-{node}"))).unwrap();
         disk.sync_dir(&root).unwrap();
         self.stores[&node].wipe();
+    }
+
+    /// Copies a node's log directory, as a snapshot of its volume does while it runs.
+    pub fn snapshot(&self, node: NodeId) -> Snapshot {
+        self.trace.note(&format!("snapshot of node {node}"));
+        let disk = Disk::Memory(self.disks[&node].clone());
+        let (mut files, mut directories) = (BTreeMap::new(), vec![log_directory(node)]);
+        while let Some(directory) = directories.pop() {
+            for entry in disk.list(&directory).unwrap() {
+                let path = directory.join(entry.name);
+                match entry.is_dir {
+                    true => directories.push(path),
+                    false => drop(files.insert(path.clone(), disk.read(&path).unwrap())),
+                }
+            }
+        }
+        Snapshot { node, files }
+    }
+
+    /// Replaces the log directory of a node that is down with a snapshot of it.
+    pub fn restore(&self, Snapshot { node, files }: &Snapshot) {
+        self.trace.note(&format!("node {node} is restored from its snapshot"));
+        let (disk, root) = (Disk::Memory(self.disks[node].clone()), log_directory(*node));
+        disk.remove_dir(&root).unwrap();
+        for (path, bytes) in files {
+            disk.create_dir(path.parent().unwrap()).unwrap();
+            disk.write_atomically(path, bytes).unwrap();
+        }
+        for directory in [&*root, root.parent().unwrap()] {
+            disk.sync_dir(directory).unwrap();
+        }
     }
 
     /// Kills the supervisor of a node's partitions, and the partitions with it.
