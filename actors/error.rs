@@ -51,6 +51,9 @@ pub enum Refusal {
     /// This replica does not follow, or no longer in the epoch of the fetch.
     #[error("this replica no longer follows in leader epoch {0}")]
     NotFollower(LeaderEpoch),
+    /// A follower keeps committed records that its leader lacks, and has reported that leader.
+    #[error("the leader lacks the committed records from offset {0} on")]
+    IncompleteLeader(Offset),
     /// A follower's log ends outside the leader's, but has records that the leader may have, too.
     #[error("this log ends at {log_end}, the leader's begins at {leader_log_start}")]
     OutsideOfLeadersLog {
@@ -155,7 +158,9 @@ impl Refusal {
         match self {
             Refusal::NotLeader => ErrorCode::NotLeaderOrFollower,
             Refusal::NotFollower(_) => ErrorCode::FencedLeaderEpoch,
-            Refusal::OutsideOfLeadersLog { .. } => ErrorCode::OffsetOutOfRange,
+            Refusal::IncompleteLeader(_) | Refusal::OutsideOfLeadersLog { .. } => {
+                ErrorCode::OffsetOutOfRange
+            }
             Refusal::TooFewInSync { .. } | Refusal::EarlierBatchUnverified => {
                 ErrorCode::NotEnoughReplicas
             }

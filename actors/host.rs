@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use crate::admission::MirrorPermits;
 use crate::clock::{Clock, SharedMoment};
+use crate::counter::Counter;
 use crate::entropy::Entropy;
 use crate::error::{Error, Refusal};
 use crate::log_limit::LogLimits;
@@ -113,6 +114,8 @@ pub struct Host {
     pub heartbeat_answered: SharedMoment,
     /// What the next heartbeat says about its replicas.
     pub replica_reports: ReplicaReports,
+    /// Records that its followers set aside, because their leaders lacked committed ones.
+    pub records_set_aside: Arc<Counter>,
     settings: ArcSwap<Settings>,
     image: ArcSwap<MetadataImage>,
     /// Orders the images of different sources.
@@ -170,6 +173,7 @@ impl Host {
         let to_brokers = security.link(&parts.config.security.to_brokers);
         let host = Host {
             replica_reports: ReplicaReports::new(parts.identity.node_id),
+            records_set_aside: Arc::default(),
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,

@@ -372,6 +372,7 @@ async fn heartbeat(
         want_fence: false,
         want_shut_down,
         replica_reports: host.replica_reports.pending(&host.image()),
+        incomplete_leaders: host.replica_reports.take_incomplete_leaders(),
         ..BrokerHeartbeatRequest::default()
     };
     let deadline = host.config.timing.broker_session;

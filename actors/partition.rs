@@ -116,6 +116,17 @@ pub struct ReplicaAppend {
     pub compacted: Vec<CompactionReach>,
 }
 
+/// What a leader answers to a follower whose log differs from its own.
+#[derive(Debug, Clone, Copy)]
+pub struct Divergence {
+    /// The leader epoch of the fetch.
+    pub leader_epoch: LeaderEpoch,
+    /// The leader's largest epoch that is not above the follower's, and its end there.
+    pub common: ::mirror::epochs::EpochEnd,
+    /// How far the leader's log may be committed.
+    pub committed: Offset,
+}
+
 /// The state of the leader's log that a follower's position was compared with. In another
 /// leadership, or after a truncation, the same offset may hold different records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -251,16 +262,7 @@ pub enum PartitionMsg {
     /// Batches from the leader.
     ReplicaAppend(ReplicaAppend, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// The leader's and this follower's logs differ from here on.
-    Diverged {
-        /// The leader epoch of the fetch.
-        leader_epoch: LeaderEpoch,
-        /// The leader's largest epoch that is not above ours.
-        diverging_epoch: LeaderEpoch,
-        /// End of that epoch in the leader's log.
-        end_offset: Offset,
-        /// The log's position afterwards.
-        reply: RpcReplyPort<Result<FollowerPosition, Error>>,
-    },
+    Diverged(Divergence, RpcReplyPort<Result<FollowerPosition, Error>>),
     /// The follower's log end is outside the leader's log: start over at the leader's log start.
     OutOfRange {
         /// The leader epoch of the fetch.
@@ -354,6 +356,8 @@ pub struct PartitionState {
     /// The leader's high watermark in its last response to this follower, with the leader epoch
     /// and the number of this log's truncations at that time.
     last_committed: Option<(LeaderEpoch, u64, Offset)>,
+    /// The epoch of the last leader that this follower has reported, to log each only once.
+    reported_leader: LeaderEpoch,
     /// Reads a log that was damaged before this actor started.
     recheck: Option<AbortOnDrop>,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
@@ -391,6 +395,7 @@ impl Actor for Partition {
             running_truncations: Arc::default(),
             is_successor,
             last_committed: None,
+            reported_leader: LeaderEpoch::NONE,
             recheck: None,
             mirror: None,
             tick_at: None,
@@ -434,9 +439,7 @@ impl Actor for Partition {
             }
             PartitionMsg::Position(reply) => state.on_position(reply),
             PartitionMsg::ReplicaAppend(append, reply) => state.on_replica_append(append, reply),
-            PartitionMsg::Diverged { leader_epoch, diverging_epoch, end_offset, reply } => {
-                state.on_diverged(leader_epoch, diverging_epoch, end_offset, reply);
-            }
+            PartitionMsg::Diverged(divergence, reply) => state.on_diverged(divergence, reply),
             PartitionMsg::OutOfRange { leader_epoch, leader_log_start, reply } => {
                 state.on_out_of_range(leader_epoch, leader_log_start, reply);
             }

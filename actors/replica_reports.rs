@@ -1,11 +1,14 @@
 //! What this broker has to tell the controller about its replicas. Every heartbeat repeats a
 //! report until the metadata image shows it, so a lost or late heartbeat needs no handling.
+//!
+//! A report about a leader is sent only once. It holds only while that leader has committed nothing
+//! new, so the follower renews it with each fetch.
 
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use protocol::ids::{NodeId, TopicIdPartition};
-use protocol::messages::broker_heartbeat_request::ReplicaReport;
+use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
+use protocol::messages::broker_heartbeat_request::{IncompleteLeader, ReplicaReport};
 use raft::{MetadataImage, ReplicaFault};
 use tokio::sync::Notify;
 
@@ -14,13 +17,19 @@ use tokio::sync::Notify;
 pub struct ReplicaReports {
     me: NodeId,
     pending: Mutex<BTreeMap<TopicIdPartition, Option<ReplicaFault>>>,
+    incomplete_leaders: Mutex<BTreeMap<TopicIdPartition, LeaderEpoch>>,
     added: Notify,
 }
 
 impl ReplicaReports {
     /// The reports of the broker `me`.
     pub fn new(me: NodeId) -> ReplicaReports {
-        ReplicaReports { me, pending: Mutex::default(), added: Notify::new() }
+        ReplicaReports {
+            me,
+            pending: Mutex::default(),
+            incomplete_leaders: Mutex::default(),
+            added: Notify::new(),
+        }
     }
 
     /// Notes the fault of a replica. Call it again whenever the partition changes in the image.
@@ -41,6 +50,29 @@ impl ReplicaReports {
             topic_id: id.topic_id.0,
             partition_index: id.partition.0,
             fault: ReplicaFault::code(*fault),
+        });
+        reports.collect()
+    }
+
+    /// Notes that a partition's leader in this epoch lacks committed records, or with `None`,
+    /// that it must not be replaced for that.
+    pub fn set_incomplete_leader(&self, id: TopicIdPartition, epoch: Option<LeaderEpoch>) {
+        let mut leaders = self.incomplete_leaders.lock();
+        if let Some(epoch) = epoch {
+            leaders.insert(id, epoch);
+            self.added.notify_one();
+        } else {
+            leaders.remove(&id);
+        }
+    }
+
+    /// Takes the reports about leaders for the next heartbeat.
+    pub fn take_incomplete_leaders(&self) -> Vec<IncompleteLeader> {
+        let leaders = std::mem::take(&mut *self.incomplete_leaders.lock());
+        let reports = leaders.into_iter().map(|(id, epoch)| IncompleteLeader {
+            topic_id: id.topic_id.0,
+            partition_index: id.partition.0,
+            leader_epoch: epoch.0,
         });
         reports.collect()
     }

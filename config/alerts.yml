@@ -85,6 +85,16 @@ groups:
           summary: "{{ $labels.instance }} has set damaged files aside"
           description: "It copies their records from another replica, if it can. Check its disk."
 
+      - alert: CommittedRecordsTruncated
+        expr: >-
+          increase(heliograph_set_aside_records_total[1h]) > 0
+          or (heliograph_set_aside_records_total > 0
+          unless heliograph_set_aside_records_total offset 1h)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has truncated records that were committed"
+          description: "A leader lacked them. The last copy may be in its *.truncated.log files."
+
       - alert: ReplicaStaysDamaged
         expr: heliograph_damaged_partitions > 0
         for: 30m

@@ -167,6 +167,21 @@ tests:
               summary: "2 has set damaged files aside"
               description: "It copies their records from another replica, if it can. Check its disk."
 
+  - name: truncated committed records alert for an hour, even at a node's start
+    interval: 1m
+    input_series:
+      - series: 'heliograph_set_aside_records_total{job="dr", instance="1"}'
+        values: 400x200
+    alert_rule_test:
+      - {alertname: CommittedRecordsTruncated, eval_time: 90m, exp_alerts: []}
+      - alertname: CommittedRecordsTruncated
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: dr, instance: "1"}
+            exp_annotations:
+              summary: "1 has truncated records that were committed"
+              description: "A leader lacked them. The last copy may be in its *.truncated.log files."
+
   - name: damage alerts only if it is not repaired
     interval: 1m
     input_series:

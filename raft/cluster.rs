@@ -5,6 +5,7 @@
 //! working cluster, and the rest is decided again: a broker leaves its partitions before it is
 //! fenced, and leads again only after it is unfenced.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use protocol::ids::{BrokerEpoch, DirectoryId, NodeId, PartitionIndex, TopicId, TopicIdPartition};
@@ -128,9 +129,9 @@ impl MetadataImage {
         Ok(())
     }
 
-    /// Processes a heartbeat: records the faults of replicas, unfences a broker that has caught
-    /// up, fences one that requests it, moves leaderships off one that wants to shut down, and
-    /// lets it stop once none are left.
+    /// Processes a heartbeat: records the faults of replicas, replaces leaders that lack committed
+    /// records, unfences a broker that has caught up, fences one that requests it, moves
+    /// leaderships off one that wants to shut down, and lets it stop once none are left.
     ///
     /// # Errors
     /// The broker is not registered, or has another epoch: it must register again.
@@ -141,13 +142,19 @@ impl MetadataImage {
         let id = NodeId(request.broker_id);
         let epoch = BrokerEpoch(request.broker_epoch);
         self.check_broker_epoch(id, epoch)?;
-        let mut records = self.updates_for_reports(id, &request.replica_reports);
-        if records.is_empty() {
-            return Ok(self.decide_broker_status(id, request));
-        }
-        let mut after = self.clone();
-        after.replay_batch(&records).expect("a decided change replays");
-        let status = after.decide_broker_status(id, request);
+        // Each step may change the same partition, so it decides on the result of the last.
+        let (mut image, mut records) = (Cow::Borrowed(self), Vec::new());
+        let mut apply = |image: &mut Cow<'_, Self>, changes: Vec<MetadataRecord>| {
+            if !changes.is_empty() {
+                image.to_mut().replay_batch(&changes).expect("a decided change replays");
+                records.extend(changes);
+            }
+        };
+        let faults = image.updates_for_reports(id, &request.replica_reports);
+        apply(&mut image, faults);
+        let elections = image.updates_for_incomplete_leaders(id, &request.incomplete_leaders);
+        apply(&mut image, elections);
+        let status = image.decide_broker_status(id, request);
         records.extend(status.records);
         Ok(Decision::new(records, status.response))
     }

@@ -11,7 +11,7 @@ use mirror::epochs;
 use protocol::ids::{
     BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicIdPartition,
 };
-use protocol::messages::broker_heartbeat_request::ReplicaReport;
+use protocol::messages::broker_heartbeat_request::{IncompleteLeader, ReplicaReport};
 use protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BumpLeaderEpochsRequest,
     BumpLeaderEpochsResponse, alter_partition_request, alter_partition_response,
@@ -64,6 +64,27 @@ impl MetadataImage {
             let unchanged = PartitionChange::new(at.topic_id, at.partition);
             self.settle(PartitionChange { eligibility: Some(eligibility), ..unchanged }, None)
         });
+        changes.map(MetadataRecord::PartitionChange).collect()
+    }
+
+    /// The elections that follow when a broker reports leaders that lack committed records. A
+    /// report about an earlier leader, or about records that were given up, changes nothing.
+    pub(crate) fn updates_for_incomplete_leaders(
+        &self,
+        broker: NodeId,
+        reports: &[IncompleteLeader],
+    ) -> Vec<MetadataRecord> {
+        let current = BTreeSet::from_iter(reports.iter().filter_map(|report| {
+            let partition = PartitionIndex(report.partition_index);
+            let at = TopicIdPartition { topic_id: TopicId(report.topic_id), partition };
+            let image = self.topics.partition(at)?;
+            let is_current = image.leader_epoch.0 == report.leader_epoch
+                && image.leader != Some(broker)
+                && image.may_replace_leader(broker);
+            is_current.then_some(at)
+        }));
+        let changes =
+            current.into_iter().filter_map(|at| self.replace_incomplete_leader(at, broker));
         changes.map(MetadataRecord::PartitionChange).collect()
     }
 
@@ -128,8 +149,17 @@ impl MetadataImage {
             .ok_or_else(|| Error::UnknownPartition { topic: topic.name.clone(), partition })?;
         check_leader(image, broker, requested)?;
         let isr = self.checked_isr(image, broker, requested)?;
-        let wanted =
-            PartitionChange { isr: Some(isr), ..PartitionChange::new(topic_id, partition) };
+        // A leader has compared the logs of the replicas that it adds. It requests the same ISR
+        // again once it has compared those of all members.
+        let is_same = isr.len() == image.isr.len() && isr.iter().all(|id| image.is_in_sync(*id));
+        let matches = |id: &NodeId| isr.contains(id) && (is_same || !image.is_in_sync(*id));
+        let mut eligibility = image.eligibility.clone();
+        eligibility.may_truncate.retain(|(id, _)| !matches(id));
+        let wanted = PartitionChange {
+            isr: Some(isr),
+            eligibility: Some(eligibility),
+            ..PartitionChange::new(topic_id, partition)
+        };
         Ok((image, self.settle(wanted, None)))
     }
 

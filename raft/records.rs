@@ -9,7 +9,7 @@
 mod eligibility;
 mod numbers;
 
-pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault};
+pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault, TruncationCause};
 
 #[cfg(test)]
 pub(crate) mod tests;

@@ -43,6 +43,12 @@ const DAMAGED_FILES: Definition = Definition {
     labels: &[],
 };
 
+const RECORDS_SET_ASIDE: Definition = Definition {
+    name: "heliograph_set_aside_records_total",
+    help: "Records that followers set aside, because their leaders lacked committed ones.",
+    labels: &[],
+};
+
 const ACTIVE_CONTROLLER: Definition = Definition {
     name: "heliograph_active_controller",
     help: "1 if this node is the active controller, else 0.",
@@ -152,6 +158,7 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     families.add(&REASSIGNING, &[], f64::from(reassigning));
     families.add(&UNDER_MIN_ISR, &[], f64::from(under_min_isr));
     families.add(&DAMAGED_PARTITIONS, &[], f64::from(damaged));
+    families.add(&RECORDS_SET_ASIDE, &[], host.records_set_aside.get() as f64);
     if let Ok(log_dir) = host.log_dir() {
         families.add(&DAMAGED_FILES, &[], log_dir.damaged_files() as f64);
     }

@@ -1,7 +1,6 @@
 //! Gives the partitions of mirror topics access to the mirrors on this node, the mirror
 //! coordinators on any node, and the controller. Every request has a deadline.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +16,7 @@ use protocol::messages::record_mirror_stops_request::{StoppedPartition, StoppedT
 use protocol::messages::{
     BumpLeaderEpochsRequest, RecordMirrorEventsRequest, RecordMirrorStopsRequest,
 };
-use raft::{MirrorEventKind, MirrorName};
+use raft::MirrorName;
 use storage::ReadView;
 use uuid::Uuid;
 
@@ -135,20 +134,10 @@ impl MirrorServices for NodeMirrorServices {
 
     fn record_truncation(
         &self,
-        partition: SourcePartition,
-        to: Offset,
-        epoch: LeaderEpoch,
-        discarded: RangeInclusive<LeaderEpoch>,
+        id: TopicIdPartition,
+        event: PartitionEvent,
     ) -> BoxFuture<'static, Result<(), Error>> {
         let host = Arc::clone(&self.host);
-        let id = partition.id();
-        let event = PartitionEvent {
-            offset: to.0,
-            leader_epoch: epoch.0,
-            first_discarded_epoch: discarded.start().0,
-            last_discarded_epoch: discarded.end().0,
-            ..MirrorEventKind::Truncation.event(id, host.clock.wall_time())
-        };
         let truncations = self.truncations.clone();
         Box::pin(async move {
             let send = move |(), batch| send_truncations(Arc::clone(&host), batch);

@@ -1,5 +1,10 @@
 //! The role of the follower: appends what the leader sent, and truncates the log where it diverges
 //! from the leader's. It fetches nothing itself: the replica fetcher does.
+//!
+//! A leader may lack committed records without knowing it, for example after its disk was restored
+//! from a snapshot. So a follower truncates below its own high watermark only if the controller has
+//! recorded why, or if that leader has committed other records in their place. Otherwise it keeps
+//! its log and reports the leader, which the controller then replaces.
 
 use std::sync::Arc;
 
@@ -7,12 +12,12 @@ use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
-use raft::{PartitionImage, ReplicaFault};
+use raft::{PartitionImage, ReplicaFault, TruncationCause};
 use storage::epochs::EpochStart;
 use storage::{Follows, LogDir, Origin, ReadView, Reply, Truncated};
 
 use super::leader::tell;
-use super::{FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
+use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
 use crate::error::{Error, Refusal};
 use crate::mailbox::respond;
 
@@ -161,18 +166,48 @@ impl PartitionState {
         log_dir.set_log_start(&self.lease, to, Box::new(raised));
     }
 
-    pub(super) fn on_diverged(
-        &mut self,
-        leader_epoch: LeaderEpoch,
-        diverging_epoch: LeaderEpoch,
-        end_offset: Offset,
-        reply: PositionReply,
-    ) {
-        if let Err(error) = self.check_following(leader_epoch) {
-            return respond(reply, Err(error));
+    pub(super) fn on_diverged(&mut self, divergence: Divergence, reply: PositionReply) {
+        let common = divergence.common;
+        let to = divergence_point(&self.lease.view, common.epoch, common.end_offset);
+        let allowed = self
+            .check_following(divergence.leader_epoch)
+            .and_then(|()| self.check_truncation(to, divergence));
+        match allowed {
+            Ok(follows) => self.truncate(to, follows, reply),
+            Err(error) => respond(reply, Err(error)),
         }
-        let to = divergence_point(&self.lease.view, diverging_epoch, end_offset);
-        self.truncate(to, "the leader's log diverges here", reply);
+    }
+
+    /// Decides how the log is truncated to `to`. Reports the leader and fails if it must not be.
+    fn check_truncation(&mut self, to: Offset, divergence: Divergence) -> Result<Follows, Error> {
+        let high_watermark = self.lease.view.high_watermark();
+        if to >= high_watermark {
+            return Ok(Follows::Leader);
+        }
+        let Divergence { leader_epoch, common, committed } = divergence;
+        let (image, id, me) = (self.host.image(), self.shared.id(), self.host.node_id());
+        let partition = image.topics.partition(id).filter(|it| it.leader_epoch == leader_epoch);
+        let partition = partition.ok_or(Refusal::NotFollower(leader_epoch))?;
+        if partition.truncation_cause(me) == Some(TruncationCause::Mirror) {
+            return Ok(Follows::Leader);
+        }
+        let takes_over =
+            partition.may_replace_leader(me) && committed <= to.min(common.end_offset);
+        self.host.replica_reports.set_incomplete_leader(id, takes_over.then_some(leader_epoch));
+        if std::mem::replace(&mut self.reported_leader, leader_epoch) != leader_epoch {
+            let consequence = match takes_over {
+                true => "asking the controller for another leader",
+                false => "setting them aside in files named *.truncated.log",
+            };
+            tracing::warn!(
+                partition = %id, topic = %self.shared.topic, leader = %partition.leader_id(),
+                from = %to, %high_watermark, "the leader lacks committed records: {consequence}"
+            );
+        }
+        match takes_over {
+            true => Err(Refusal::IncompleteLeader(to).into()),
+            false => Ok(Follows::IncompleteLeader),
+        }
     }
 
     pub(super) fn on_out_of_range(
@@ -234,25 +269,28 @@ impl PartitionState {
     }
 
     /// Truncates the log to `to`, and replies with its new position.
-    pub(super) fn truncate(&mut self, to: Offset, why: &'static str, reply: PositionReply) {
+    fn truncate(&self, to: Offset, follows: Follows, reply: PositionReply) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
         };
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
-        let done = self.after_truncation(reply);
-        log_dir.truncate(
-            &self.lease,
-            to,
-            Follows::Leader,
-            Box::new(move |result| {
-                if let Ok(cut) = &result {
-                    let records = cut.records_truncated;
-                    tracing::info!(partition = %id, %topic, %to, records, why, "truncated");
+        let (set_aside, done) =
+            (Arc::clone(&self.host.records_set_aside), self.after_truncation(reply));
+        let truncated = move |result: Result<Truncated, storage::Error>| {
+            match (&result, follows) {
+                (Ok(Truncated { records_truncated: records, .. }), Follows::IncompleteLeader) => {
+                    set_aside.add(*records);
+                    tracing::warn!(partition = %id, %topic, %to, records, "truncated and set aside");
                 }
-                done(result);
-            }),
-        );
+                (Ok(Truncated { records_truncated: records, .. }), _) => {
+                    tracing::info!(partition = %id, %topic, %to, records, "truncated to match the leader");
+                }
+                (Err(_), _) => {}
+            }
+            done(result);
+        };
+        log_dir.truncate(&self.lease, to, follows, Box::new(truncated));
     }
 
     /// Replies to a truncation of this follower's log. Until then, the replica does not lead: the

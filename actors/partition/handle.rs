@@ -22,8 +22,8 @@ use super::mirror::MirrorInput;
 use super::mirror::totals::MirrorTotals;
 use super::waiters::Waiters;
 use super::{
-    AppendRequest, AppendResult, Deletion, FollowerFetch, FollowerPosition, PartitionMsg,
-    ReplicaAppend, SourceBounds,
+    AppendRequest, AppendResult, Deletion, Divergence, FollowerFetch, FollowerPosition,
+    PartitionMsg, ReplicaAppend, SourceBounds,
 };
 use crate::error::Error;
 use crate::host::Host;
@@ -312,18 +312,10 @@ impl PartitionHandle {
     /// As [`PartitionHandle::replica_append`].
     pub async fn diverged(
         &self,
-        leader_epoch: LeaderEpoch,
-        diverging_epoch: LeaderEpoch,
-        end_offset: Offset,
+        divergence: Divergence,
         deadline: Duration,
     ) -> Result<FollowerPosition, Error> {
-        self.ask(deadline, |reply| PartitionMsg::Diverged {
-            leader_epoch,
-            diverging_epoch,
-            end_offset,
-            reply,
-        })
-        .await
+        self.ask(deadline, |reply| PartitionMsg::Diverged(divergence, reply)).await
     }
 
     /// Starts this follower's log over at the leader's log start.

@@ -53,6 +53,8 @@ pub struct LeaderState {
     first_batches: FirstBatches,
     /// The effective min.insync.replicas.
     pub min_isr: MinIsr,
+    /// Whether the controller allows a member of the ISR to truncate committed records.
+    pub members_may_truncate: bool,
     /// Where this epoch begins in the log; followers below it may not join the ISR. `None` until
     /// the log has recorded the epoch.
     epoch_start: Option<Offset>,
@@ -105,6 +107,7 @@ impl LeaderState {
             deletions: PendingDeletions::default(),
             first_batches: FirstBatches::default(),
             min_isr,
+            members_may_truncate: false,
             epoch_start: None,
             truncations: 0,
             isr_request: 0,

@@ -112,6 +112,10 @@ impl PartitionState {
                 self.enter_epoch(epoch, mirror_role.is_read_only());
             }
         }
+        if let Role::Leader(leader) = &mut self.role {
+            leader.members_may_truncate =
+                registration.isr.iter().any(|id| registration.truncation_cause(*id).is_some());
+        }
         if !mirror_role.is_read_only() {
             self.accept_loss();
         }

@@ -16,7 +16,7 @@ use crate::records::{
     DeletedMirrorTopics, Eligibility, MirrorDesired, MirrorHistory, MirrorPartitionHistory,
     MirrorPartitionStarted, MirrorPartitionStopped, MirrorStop, MirrorTopicRemoved,
     MirrorTopicState, PartitionChange, PartitionRecord, Reassignment, RemoveTopic, ReplicaFault,
-    TopicRecord,
+    TopicRecord, TruncationCause,
 };
 
 /// Every topic, by id and by name.
@@ -359,6 +359,29 @@ impl PartitionImage {
     /// What the broker has reported about its replica.
     pub fn fault_of(&self, broker: NodeId) -> Option<ReplicaFault> {
         self.eligibility.faults.iter().find(|(id, _)| *id == broker).map(|(_, fault)| *fault)
+    }
+
+    /// Why the broker's replica may truncate committed records to match its leader, if it may.
+    pub fn truncation_cause(&self, broker: NodeId) -> Option<TruncationCause> {
+        let mut listed = self.eligibility.may_truncate.iter();
+        listed.find(|(id, _)| *id == broker).map(|(_, cause)| *cause)
+    }
+
+    /// Whether the broker's replica takes over if the leader lacks its committed records.
+    pub fn may_replace_leader(&self, broker: NodeId) -> bool {
+        self.is_replica(broker)
+            && self.truncation_cause(broker).is_none()
+            && self.fault_of(broker).is_none_or(|fault| fault == ReplicaFault::Damaged)
+    }
+
+    /// The eligibility once the leader's log no longer has all committed records.
+    pub(crate) fn allowing_truncation(&self, cause: TruncationCause) -> Eligibility {
+        let followers = self.replicas.iter().copied().filter(|id| self.leader != Some(*id));
+        let with_cause = |id| (id, self.truncation_cause(id).map_or(cause, |it| it.max(cause)));
+        Eligibility {
+            may_truncate: followers.map(with_cause).collect(),
+            ..self.eligibility.clone()
+        }
     }
 
     /// Whether no fault keeps the broker's replica out of the ISR. A damaged one is as good as a

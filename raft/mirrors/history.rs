@@ -1,6 +1,6 @@
 //! Keeps the history of mirror partitions from the events that brokers report.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::ids::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition,
@@ -12,7 +12,10 @@ use protocol::messages::{RecordMirrorEventsRequest, RecordMirrorEventsResponse};
 use crate::decision::Decision;
 use crate::error::Error;
 use crate::image::MetadataImage;
-use crate::records::{MetadataRecord, MirrorHistory, MirrorPartitionHistory, Truncation};
+use crate::records::{
+    MetadataRecord, MirrorHistory, MirrorPartitionHistory, PartitionChange, Truncation,
+    TruncationCause,
+};
 
 /// Truncations kept per partition.
 const TRUNCATIONS_MAX: usize = 32;
@@ -31,11 +34,23 @@ pub enum MirrorEventKind {
     LateFetch = 3,
     /// It did so into an empty log.
     FirstFetch = 4,
+    /// The leader is about to empty the log, and to copy the same records again.
+    CopyAgain = 5,
 }
 
 impl MirrorEventKind {
-    const ALL: [Self; 5] =
-        [Self::Truncation, Self::OffsetCopy, Self::Fetch, Self::LateFetch, Self::FirstFetch];
+    const ALL: [Self; 6] = [
+        Self::Truncation,
+        Self::OffsetCopy,
+        Self::Fetch,
+        Self::LateFetch,
+        Self::FirstFetch,
+        Self::CopyAgain,
+    ];
+
+    fn shortens_log(self) -> bool {
+        [Self::Truncation, Self::CopyAgain].contains(&self)
+    }
 
     /// An event of this kind at a wall time.
     pub fn event(self, at: TopicIdPartition, time: TimestampMs) -> PartitionEvent {
@@ -89,6 +104,7 @@ impl MirrorHistory {
         let time = TimestampMs(event.time_ms);
         match kind {
             MirrorEventKind::Truncation => self.add_truncation(event),
+            MirrorEventKind::CopyAgain => {}
             MirrorEventKind::OffsetCopy => self.has_copied_offsets |= time == self.stopped_at,
             MirrorEventKind::Fetch => self.fetched_at = time,
             MirrorEventKind::LateFetch | MirrorEventKind::FirstFetch => {
@@ -119,26 +135,36 @@ impl MirrorHistory {
 }
 
 impl MetadataImage {
-    /// Adds events to the histories of their partitions, with one error code per event.
+    /// Adds events to the histories of their partitions, with one error code per event. If a log
+    /// is about to be shortened, its followers may truncate committed records.
     pub fn decide_record_mirror_events(
         &self,
         request: &RecordMirrorEventsRequest,
     ) -> Decision<RecordMirrorEventsResponse> {
         let mut histories: BTreeMap<(TopicId, PartitionIndex), MirrorHistory> = BTreeMap::new();
+        let mut shortened = BTreeSet::new();
         let mut response = RecordMirrorEventsResponse::default();
         for event in &request.events {
             let error_code = match self.check_event(NodeId(request.broker_id), event) {
                 Ok((kind, history)) => {
                     let at = (TopicId(event.topic_id), PartitionIndex(event.partition));
                     histories.entry(at).or_insert_with(|| history.clone()).add(kind, event);
+                    shortened.extend(kind.shortens_log().then_some(at));
                     0
                 }
                 Err(error) => error.code(),
             };
             response.results.push(EventResult { error_code });
         }
-        let records =
+        let changes = shortened.into_iter().filter_map(|(topic_id, partition)| {
+            let image = self.topics.partition(TopicIdPartition { topic_id, partition })?;
+            let eligibility = Some(image.allowing_truncation(TruncationCause::Mirror));
+            let unchanged = PartitionChange::new(topic_id, partition);
+            self.settle(PartitionChange { eligibility, ..unchanged }, None)
+        });
+        let histories =
             histories.into_iter().map(|((topic, index), new)| new.into_record(topic, index));
+        let records = changes.map(MetadataRecord::PartitionChange).chain(histories);
         Decision::new(records.collect(), response)
     }
 
@@ -156,10 +182,10 @@ impl MetadataImage {
         let kind = MirrorEventKind::ALL.into_iter().find(|kind| *kind as i8 == event.kind);
         let may_truncate = image.leader == Some(sender)
             && topic.mirror_role(image).is_read_only()
-            && event.offset >= 0;
+            && (event.offset >= 0 || kind == Some(MirrorEventKind::CopyAgain));
         let reason = match kind {
             None => format!("{} is not a kind of event", event.kind),
-            Some(MirrorEventKind::Truncation) if !may_truncate => {
+            Some(kind) if kind.shortens_log() && !may_truncate => {
                 format!("broker {sender} may not truncate {}-{partition}", topic.name)
             }
             Some(kind) => return Ok((kind, &image.history)),

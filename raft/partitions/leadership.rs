@@ -11,12 +11,17 @@
 //!
 //! Unlike Kafka, step 3 passes over a replica that has lost its disk or reports lost records: the
 //! others would truncate their logs to match.
+//!
+//! Only step 4 gives up committed records. After any other, a follower that has more of them than
+//! its leader reports it, and the leader is replaced.
 
-use protocol::ids::NodeId;
+use protocol::ids::{NodeId, TopicIdPartition};
 
 use super::UNCLEAN_ELECTION;
 use crate::image::{MetadataImage, PartitionImage, TopicImage};
-use crate::records::{LastKnownReplica, PartitionChange, ReplicaFault, ResourceKind};
+use crate::records::{
+    LastKnownReplica, PartitionChange, ReplicaFault, ResourceKind, TruncationCause,
+};
 
 /// A broker's new status, which the image does not show yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +58,29 @@ impl MetadataImage {
         let mut draft = Draft::new(self, &wanted, None)?;
         draft.elect();
         draft.elect_uncleanly(|_, _| true);
+        draft.into_change(wanted)
+    }
+
+    /// Replaces a leader that lacks committed records which `reporter` has. The reporter becomes
+    /// the last resort in its place: it may lack later records, which the others would report too.
+    pub(super) fn replace_incomplete_leader(
+        &self,
+        at: TopicIdPartition,
+        reporter: NodeId,
+    ) -> Option<PartitionChange> {
+        let (partition, broker) = (self.topics.partition(at)?, self.cluster.broker(reporter)?);
+        let leader = partition.leader?;
+        let wanted = PartitionChange::new(at.topic_id, at.partition);
+        let mut draft = Draft::new(self, &wanted, Some(BrokerStatus::Unclean(leader)))?;
+        let last_known = &mut draft.next.eligibility.last_known_elr;
+        last_known.retain(|known| known.broker != leader);
+        if partition.is_in_sync(reporter) {
+            draft.next.leader = Some(reporter);
+        } else if !last_known.iter().any(|known| known.broker == reporter) {
+            last_known
+                .push(LastKnownReplica { broker: reporter, directory_id: broker.directory_id });
+        }
+        draft.elect();
         draft.into_change(wanted)
     }
 
@@ -204,6 +232,8 @@ impl<'a> Draft<'a> {
             self.next.eligibility.elr.clear();
             self.next.eligibility.last_known_elr.clear();
             self.lead_alone(leader);
+            self.next.eligibility =
+                self.next.allowing_truncation(TruncationCause::UncleanElection);
         }
     }
 
@@ -290,6 +320,7 @@ impl<'a> Draft<'a> {
             }
         }
         next.eligibility.emptied.retain(|id| next.replicas.contains(id) && !next.isr.contains(id));
+        next.eligibility.may_truncate.retain(|(id, _)| next.replicas.contains(id));
         let has_other_replicas = next.replicas.len() != before.replicas.len()
             || !next.replicas.iter().all(|id| before.is_replica(*id));
         let change = PartitionChange {

@@ -17,6 +17,19 @@ pub struct Eligibility {
     pub emptied: Vec<NodeId>,
     /// What brokers report about their replicas.
     pub faults: Vec<(NodeId, ReplicaFault)>,
+    /// The replicas that may still have committed records which the partition has given up, until
+    /// a leader has seen their logs match its own. Any other replica that has committed records
+    /// beyond its leader's reports that leader.
+    pub may_truncate: Vec<(NodeId, TruncationCause)>,
+}
+
+/// Why a partition has given up committed records. If both apply, the greater one counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum TruncationCause {
+    /// A mirror has truncated the log to match its source.
+    Mirror,
+    /// A replica that may lack them was elected.
+    UncleanElection,
 }
 
 /// A replica that once had every committed record.

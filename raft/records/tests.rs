@@ -44,6 +44,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 }],
                 emptied: vec![NodeId(2)],
                 faults: vec![(NodeId(2), ReplicaFault::Offline)],
+                may_truncate: vec![(NodeId(2), TruncationCause::UncleanElection)],
             },
             leader: Some(NodeId(1)),
             leader_epoch: LeaderEpoch(3),

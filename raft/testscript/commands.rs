@@ -25,6 +25,7 @@ use crate::topics::{
 const KEYS: [&str; 29] = [
     "complete",
     "report",
+    "incomplete_leader",
     "keep",
     "dir",
     "incarnation",
@@ -214,7 +215,7 @@ fn features(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= ok".to_owned()])
 }
 
-/// `report=TOPIC:FAULT` is about the topic's first partition.
+/// `report=TOPIC:FAULT` and `incomplete_leader=TOPIC:EPOCH` are about the topic's first partition.
 fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let reports =
         args.text("report").and_then(|text| text.split_once(':')).map(|(name, fault)| {
@@ -225,6 +226,12 @@ fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
                 fault: BTreeMap::from_iter(faults)[fault],
             }
         });
+    let leader = args.text("incomplete_leader").and_then(|text| text.split_once(':'));
+    let leader = leader.map(|(name, epoch)| broker_heartbeat_request::IncompleteLeader {
+        topic_id: topic_id(script, name).0,
+        partition_index: 0,
+        leader_epoch: epoch.parse().expect("an epoch is a number"),
+    });
     let id = args.number(0);
     let known = script.image.cluster.broker(NodeId(id)).map_or(-1, |broker| broker.epoch.0);
     let request = BrokerHeartbeatRequest {
@@ -232,6 +239,7 @@ fn heartbeat(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         broker_epoch: args.get("epoch").unwrap_or(known),
         current_metadata_offset: args.get("offset").unwrap_or(i64::MAX),
         replica_reports: Vec::from_iter(reports),
+        incomplete_leaders: Vec::from_iter(leader),
         want_fence: args.has("fence"),
         want_shut_down: args.has("shutdown"),
         ..BrokerHeartbeatRequest::default()

@@ -129,7 +129,10 @@ fn eligibility(eligibility: &Eligibility) -> String {
     ];
     let lists = lists.into_iter().filter(|(_, list)| !list.is_empty());
     let faults = eligibility.faults.iter().map(|(id, fault)| format!(" {id}:{fault:?}"));
-    lists.map(|(name, list)| format!(" {name}={}", ids(list))).chain(faults).collect()
+    let causes = eligibility.may_truncate.iter();
+    let causes = causes.map(|(id, cause)| format!(" {id}:may_truncate({cause:?})"));
+    let lists = lists.map(|(name, list)| format!(" {name}={}", ids(list)));
+    lists.chain(faults).chain(causes).collect()
 }
 
 /// Small ids as numbers, others in Kafka's text form.

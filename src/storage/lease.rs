@@ -20,6 +20,9 @@ use crate::read_view::ReadView;
 pub enum Follows {
     /// Its leader's: that has, or copies again, what was not committed here.
     Leader,
+    /// Its leader's, which lacks records that were committed here. What a truncation removes is
+    /// set aside first: it may be the last copy.
+    IncompleteLeader,
     /// Another cluster's, with a history of its own.
     Source,
 }

@@ -13,7 +13,7 @@
 //! | `leader-epoch-checkpoint` | epoch → first offset | before a sync |
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
 //! | `compaction-checkpoint` | how far compaction has come | when a compaction begins or ends |
-//! | `*.damaged*` | segments that were set aside | see `set_aside.rs` |
+//! | `*.damaged*`, `*.truncated.log` | segments that were set aside | see `set_aside.rs` |
 //!
 //! Above the recovery point, only `.log` files are trusted after a crash; the others are rebuilt
 //! from them. Below it, only the ends of the indexes are checked, so they have to be durable, too.

@@ -306,6 +306,12 @@ impl ReadView {
         self.led_from.load(Ordering::Acquire) > self.high_watermark().0
     }
 
+    /// No leader has committed a record of this leader's log from here on.
+    #[must_use]
+    pub fn committed_at_most(&self) -> Offset {
+        Offset(self.led_from.load(Ordering::Acquire)).max(self.high_watermark())
+    }
+
     /// This node's current role for the partition.
     #[must_use]
     pub fn serving(&self) -> Serving {

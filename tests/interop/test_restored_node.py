@@ -23,6 +23,7 @@ def test_followers_keep_their_records_when_a_restored_node_leads():
         shutil.copytree(cluster.data(last), snapshot)
         cluster.signal(signal.SIGCONT, last)
         cluster.wait_in_sync()
+        # Followers learn that records are committed with the next ones, at the latest.
         for first in (600, 800):
             produce(cluster, topic, 200, first=first)
         cluster.wait_in_sync()
@@ -32,9 +33,10 @@ def test_followers_keep_their_records_when_a_restored_node_leads():
         snapshot.rename(cluster.data(last))
 
         cluster.start(last)
-        harness.eventually(
-            lambda: [it.leader for it in servers.metadata(cluster.address(last)).partitions.values()]
-            == [last], what="the restored node leading")
+
+        def leaders():
+            return [it.leader for it in servers.metadata(cluster.address(last)).partitions.values()]
+        harness.eventually(lambda: leaders() == [last], what="the restored node leading")
         cluster.start()
         cluster.wait_in_sync()
         values = [value for _, _, _, value in load.read_all(cluster.bootstrap, topic, 1)]

@@ -90,7 +90,7 @@ fn same_seed_gives_the_same_run() {
 #[test]
 fn kills_and_bad_links_lose_nothing() {
     for seed in seeds(5) {
-        run(seed, Options { faults: 8, power_cuts: false });
+        check::no_leader_was_reported(&run(seed, Options { faults: 8, power_cuts: false }));
     }
 }
 

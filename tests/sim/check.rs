@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use crate::client::{isr, partition_id};
 use crate::reader::{ReadRecords, records_of};
 use crate::simulation::{PATIENCE, Simulation};
+use crate::trace::Trace;
 use crate::writer::Acknowledged;
 
 /// One replica's log, by offset.
@@ -110,6 +111,12 @@ pub fn holds(log: &Log, acknowledged: &Acknowledged) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Checks that no follower took its leader for incomplete, in a run in which no disk lost anything.
+pub fn no_leader_was_reported(trace: &Trace) {
+    let events = trace.tail(usize::MAX);
+    assert_eq!(events.lines().find(|line| line.contains("lacks committed records")), None);
 }
 
 /// The whole log of one replica.

@@ -14,6 +14,7 @@ use std::panic::catch_unwind;
 
 use tracing::Level;
 
+use crate::check;
 use crate::simulation::{self, seeds};
 use crate::trace::Trace;
 use story::{REASSIGNING_SEEDS, Story};
@@ -23,6 +24,7 @@ fn run(seed: u64, level: Level) -> Trace {
         let mut story = Box::pin(Story::begin(seed, trace)).await;
         Box::pin(story.run()).await;
         trace.end();
+        check::no_leader_was_reported(trace);
         story.end().await;
     };
     simulation::in_virtual_time(seed, level, story).0

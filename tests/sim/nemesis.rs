@@ -58,16 +58,22 @@ pub async fn run_with_lost_disk(
     run(simulation, Options { faults: options.faults - before, ..options }).await;
 }
 
-/// Ends all nodes one by one, restores a snapshot, and starts them again in another order.
+/// Ends all nodes one by one, restores a snapshot, and starts them again in reverse order. The
+/// restored node is often the last to end, so that it leads afterwards.
 pub async fn restore(simulation: &mut Simulation, snapshot: &Snapshot) {
-    for node in shuffled(simulation) {
+    let mut nodes = simulation.nodes();
+    nodes.sort_by_cached_key(|_| simulation.random.next_u64());
+    if pick(simulation, 2) == 0 {
+        nodes.sort_by_key(|node| *node == snapshot.node);
+    }
+    for &node in &nodes {
         match pick(simulation, 2) {
             0 => simulation.stop(node).await,
             _ => simulation.crash(&[node], Crash::Kill).await,
         }
     }
     simulation.restore(snapshot);
-    for node in shuffled(simulation) {
+    for &node in nodes.iter().rev() {
         pause(simulation, 0, 1_500).await;
         simulation.restart(node).await;
     }
@@ -167,12 +173,6 @@ async fn slow_down(simulation: &mut Simulation) {
 pub fn one_of(simulation: &Simulation) -> NodeId {
     let nodes = simulation.nodes();
     nodes[pick(simulation, nodes.len())]
-}
-
-fn shuffled(simulation: &Simulation) -> Vec<NodeId> {
-    let mut nodes = simulation.nodes();
-    nodes.sort_by_cached_key(|_| simulation.random.next_u64());
-    nodes
 }
 
 fn pick(simulation: &Simulation, count: usize) -> usize {

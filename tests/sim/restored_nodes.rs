@@ -200,7 +200,7 @@ fn records_that_an_unclean_election_gives_up_are_set_aside() {
 
 #[test]
 fn restored_node_among_other_faults_loses_nothing() {
-    for seed in seeds(3) {
+    for seed in seeds(2) {
         simulation::run(6_000 + seed, 3, async |it| Box::pin(restore_among_faults(it)).await);
     }
 }

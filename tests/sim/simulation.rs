@@ -40,7 +40,8 @@ pub enum Crash {
 
 /// The contents of a node's log directory at one moment, by path.
 pub struct Snapshot {
-    node: NodeId,
+    /// Whose directory it is.
+    pub node: NodeId,
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 

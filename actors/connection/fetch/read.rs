@@ -79,6 +79,11 @@ pub(super) async fn read_partition(
         FetchStart::Readable if !leaves_hole(context, options, &handle, &view, spec) => {}
         FetchStart::Diverging(epoch, end) => {
             data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
+            if options.replica.is_some_and(|(id, _)| !is_needed_to_commit(context, &handle, id)) {
+                // It takes over only if nothing was committed without it, and a new leader's high
+                // watermark may lag.
+                data.high_watermark = view.committed_at_most().0;
+            }
             return Ok(Read::without_records(data));
         }
         FetchStart::Readable | FetchStart::OutOfRange => {
@@ -174,6 +179,13 @@ async fn read_batches(
         None => batches.bytes,
     });
     Ok(())
+}
+
+/// Whether a follower is in sync or eligible, so that no record was committed without it.
+fn is_needed_to_commit(context: &RequestContext, handle: &PartitionHandle, id: NodeId) -> bool {
+    let image = context.broker.host.image();
+    let partition = image.topics.partition(handle.shared().id());
+    partition.is_some_and(|it| it.is_in_sync(id) || it.eligibility.elr.contains(&id))
 }
 
 /// Whether a follower's empty log begins above this one, which a mirror may have restarted at a

@@ -64,7 +64,9 @@ impl PartitionState {
         // Below the minimum the high watermark stands still, while writes with acks=1 go on. A
         // follower that joined there would drop them all when it is handed the leadership.
         let advances = leader.replicas.isr().len() >= leader.min_isr.replicas;
+        // Joining would end a follower's permission to truncate before it has needed it.
         epoch_start
+            .filter(|_| !self.shared.is_truncating())
             .into_iter()
             .flat_map(move |start| leader.replicas.candidates(log_start, high_watermark, start))
             .filter(move |follower| advances || leader.replicas.is_near_end(*follower))
@@ -90,6 +92,7 @@ impl PartitionState {
             || !leader.deletions.is_empty()
             || leader.request_again
             || leader.isr_refused
+            || leader.members_may_truncate
             || leader.replicas.is_any_behind()
             || self.lease.view.loss().is_some()
             // The next fetch of a quiet session does not mention a partition that has not changed.
@@ -127,7 +130,8 @@ impl PartitionState {
         let lagging = leader.replicas.lagging(now, lag_max_ms);
         if lagging.is_empty() {
             leader.isr_refused = false;
-            return self.maybe_expand_isr(None);
+            self.maybe_expand_isr(None);
+            return self.maybe_end_truncation();
         }
         let isr: BTreeSet<NodeId> = leader.replicas.isr().difference(&lagging).copied().collect();
         tracing::info!(
@@ -135,6 +139,19 @@ impl PartitionState {
             "asking the controller to shrink the ISR"
         );
         self.request_isr(isr);
+    }
+
+    /// Requests the same ISR again once all members' logs match this one after a truncation. That
+    /// ends their permission to truncate committed records.
+    fn maybe_end_truncation(&mut self) {
+        if let Role::Leader(leader) = &self.role
+            && leader.members_may_truncate
+            && leader.replicas.requested().is_none()
+            && leader.replicas.committed_end().is_some()
+            && !self.shared.is_truncating()
+        {
+            self.request_isr(leader.replicas.isr().clone());
+        }
     }
 
     /// Requests the registered ISR. The controller answers after it has decided on a predecessor's

@@ -3,13 +3,13 @@
 //! a deadline that the implementation sets.
 
 use std::fmt;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
+use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorName;
 use storage::ReadView;
 
@@ -89,14 +89,11 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         log: Arc<ReadView>,
     ) -> BoxFuture<'static, Result<CommonPrefix, SourceError>>;
 
-    /// Has the controller record that the log is about to be truncated at `to`. `epoch` is that of
-    /// the record before it, and `discarded` has those of the records after it.
+    /// Has the controller record that the log is about to be truncated or emptied.
     fn record_truncation(
         &self,
-        partition: SourcePartition,
-        to: Offset,
-        epoch: LeaderEpoch,
-        discarded: RangeInclusive<LeaderEpoch>,
+        id: TopicIdPartition,
+        event: PartitionEvent,
     ) -> BoxFuture<'static, Result<(), Error>>;
 
     /// Whether the source responds at all.

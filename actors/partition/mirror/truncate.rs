@@ -1,14 +1,17 @@
 //! Truncates a leader's log so that no consumer skips the records that replace the old ones.
 //!
-//! The controller records the truncation, and then raises the leader epoch, which makes consumers
-//! validate their positions (KIP-320). In the new epoch the state machine repeats its effect, and
-//! the log is truncated. Consumers are not served meanwhile: they would validate against the old
-//! log. If this node dies in between, the next leader takes all steps again.
+//! The controller records the truncation, which allows the followers to do the same. It then raises
+//! the leader epoch, which makes consumers validate their positions (KIP-320). In the new epoch the
+//! state machine repeats its effect, and the log is truncated. Consumers are not served meanwhile:
+//! they would validate against the old log. If this node dies in between, the next leader takes all
+//! steps again.
 
 use std::sync::Arc;
 
 use mirror::{LogEvent, MirrorEvent};
 use protocol::ids::{LeaderEpoch, Offset};
+use protocol::messages::record_mirror_events_request::PartitionEvent;
+use raft::MirrorEventKind;
 
 use super::{LogChange, MirrorRunner};
 use crate::runtimes::AbortOnDrop;
@@ -70,16 +73,22 @@ impl MirrorRunner {
             return true;
         }
         let (view, blocks_consumers) = (&self.lease.view, self.shared.begin_truncation());
-        let recorded = to.map(|to| {
-            let before = view.epoch_at(Offset(to.0 - 1)).unwrap_or(LeaderEpoch::NONE);
-            let discarded =
-                view.epoch_at(to).unwrap_or(LeaderEpoch(0))..=view.newest_epoch_end().0;
-            self.services.record_truncation(self.source_partition(), to, before, discarded)
-        });
+        let now = self.host.clock.wall_time();
+        let event = match to {
+            Some(to) => PartitionEvent {
+                offset: to.0,
+                leader_epoch: view.epoch_at(Offset(to.0 - 1)).unwrap_or(LeaderEpoch::NONE).0,
+                first_discarded_epoch: view.epoch_at(to).map_or(0, |epoch| epoch.0),
+                last_discarded_epoch: view.newest_epoch_end().0.0,
+                ..MirrorEventKind::Truncation.event(id, now)
+            },
+            None => MirrorEventKind::CopyAgain.event(id, now),
+        };
+        let recorded = self.services.record_truncation(id, event);
         let epoch = self.machine.truncation_epoch().unwrap_or(self.leader_epoch);
         let (raised, answer) = (self.services.bump_leader_epoch(id, epoch), self.answer());
         let requests = self.host.runtimes.spawn_data(async move {
-            for request in recorded.into_iter().chain([raised]) {
+            for request in [recorded, raised] {
                 if let Err(error) = request.await {
                     return answer(MirrorEvent::StepFailed { reason: error.to_string() });
                 }

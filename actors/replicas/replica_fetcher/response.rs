@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::{APPEND_DEADLINE, Applied, Follower, RoundOutcome};
 use crate::error::Error;
 use crate::partition::{
-    FollowerPosition, PartitionHandle, Partitions, ReplicaAppend, same_epochs,
+    Divergence, FollowerPosition, PartitionHandle, Partitions, ReplicaAppend, same_epochs,
 };
 
 /// Hands every partition its part of the response and waits until all have stored it.
@@ -77,9 +77,11 @@ async fn apply_partition(
         }),
         _ => divergence_in(&partition, known.clone()).await?,
     };
-    if let Some(EpochEnd { epoch, end_offset: end }) = diverging {
+    if let Some(common) = diverging {
+        let divergence =
+            Divergence { leader_epoch, common, committed: Offset(data.high_watermark) };
         let before = partition.shared().view().map(|view| FollowerPosition::of(&view));
-        let after = partition.diverged(leader_epoch, epoch, end, APPEND_DEADLINE).await?;
+        let after = partition.diverged(divergence, APPEND_DEADLINE).await?;
         if before == Some(after) {
             // The logs diverge below this one's start, so a retry would get the same response.
             partition.out_of_range(leader_epoch, start, APPEND_DEADLINE).await?;

@@ -254,3 +254,38 @@ fn segment_that_disappears_is_repaired() {
     assert!(read(&lease, 12).is_err());
     assert_eq!(drop_damaged(&bench, &lease, 12).unwrap().log_end, Offset(12));
 }
+
+fn truncate_committed(bench: &Bench, lease: &Lease, to: i64) -> Result<Truncated, Error> {
+    let follows = Follows::IncompleteLeader;
+    ask(&bench.dir, |reply| bench.dir.truncate(lease, Offset(to), follows, reply))
+}
+
+/// The truncated records that were set aside: each file's name without leading zeros, and its bytes.
+fn truncated(bench: &Bench) -> Vec<(String, Vec<u8>)> {
+    let disk = bench.dir.disk();
+    let names = disk.list(&folder()).unwrap().into_iter().map(|entry| entry.name);
+    let names = names.filter(|name| name.contains(".truncated"));
+    names.map(|name| (name[18..].to_owned(), disk.read(&folder().join(name)).unwrap())).collect()
+}
+
+#[test]
+fn truncation_of_committed_records_sets_them_aside_each_time() {
+    let (bench, lease) = filled(small());
+    truncate_committed(&bench, &lease, 22).unwrap();
+    let first = ("21.truncated.log".to_owned(), batch_at(21, 3, 1).to_vec());
+    let second = ("24.truncated.log".to_owned(), [24, 27].map(|at| batch_at(at, 3, 1)).concat());
+    assert_eq!(truncated(&bench), [first, second]);
+    assert_eq!(lease.view.log_end(), Offset(21));
+    fill(&bench, &lease);
+    truncate_committed(&bench, &lease, 21).unwrap();
+    assert_eq!(truncated(&bench).len(), 4);
+}
+
+#[test]
+fn committed_records_are_not_truncated_without_space_for_their_copy() {
+    let (bench, lease) = filled(small());
+    let Disk::Memory(memory) = bench.dir.disk() else { unreachable!("tests use memory") };
+    memory.set_free_bytes(1 << 20);
+    truncate_committed(&bench, &lease, 21).unwrap_err();
+    assert_eq!((lease.view.high_watermark(), truncated(&bench)), (Offset(END), Vec::new()));
+}

@@ -3,7 +3,6 @@
 //! transactions and producer state are rebuilt. Never trusts the other files without checking
 //! them.
 
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,11 +24,6 @@ use crate::producers::ProducerStates;
 use crate::scan::{FoundBatch, Scan, size_of_batch};
 use crate::segment::{Indexes, Segment, SegmentFile};
 use crate::set_aside;
-
-/// Free space that the copy of a damaged segment must leave for other logs.
-const SPARE_BYTES: u64 = 16 << 20;
-/// Bytes copied at a time.
-const COPY_BYTES: usize = 1 << 20;
 
 /// The state of a recovered log.
 pub(super) struct RecoveredLog {
@@ -338,7 +332,7 @@ impl Walk<'_> {
             );
             if !self.may_lack_end && !self.is_torn(&segment, kept, bytes)? {
                 self.damage.get_or_insert_with(|| format!("{}: {error}", path.display()));
-                self.keep_copy(&segment)?;
+                set_aside::copy_damaged(self.files, &segment)?;
             }
             set_len(&*segment.file(self.files)?, kept, path)?;
         }
@@ -346,42 +340,6 @@ impl Walk<'_> {
         replace_aborted(self.files, self.dir, base, &aborted)?;
         set_aborted(&segment, Some(aborted));
         Ok((active, fault.is_none()))
-    }
-
-    /// Copies a damaged segment before it is truncated: perhaps no other replica has its records.
-    fn keep_copy(&self, segment: &Segment) -> Result<(), Error> {
-        let free = self.files.disk.free_bytes(self.dir);
-        let free = free.map_err(|error| Error::io("free space check", self.dir, &error))?;
-        let needed = segment.bytes() + SPARE_BYTES;
-        if free < needed {
-            let reason = format!("{needed} bytes are needed, {free} are free");
-            let full = io::Error::new(io::ErrorKind::StorageFull, reason);
-            return Err(Error::io("copy", segment.path(), &full));
-        }
-        let to = set_aside::free_name(self.files, segment.path());
-        let copied = self.copy(segment, &to);
-        if copied.is_err() {
-            // A partial copy is useless, and the disk may be full.
-            remove(self.files, &to)?;
-        } else {
-            self.files.set_aside.add(&to);
-        }
-        copied
-    }
-
-    fn copy(&self, segment: &Segment, to: &Path) -> Result<(), Error> {
-        let copy = self.files.disk.create(to).map_err(|error| Error::io("create", to, &error))?;
-        let mut buffer = vec![0; COPY_BYTES];
-        let mut position = 0;
-        loop {
-            let read = segment.read_at(self.files, position, &mut buffer, ReadMode::MayBlock)?;
-            if read == 0 {
-                return Ok(());
-            }
-            let written = copy.write_at(position, &buffer[..read]);
-            written.map_err(|error| Error::io("write", to, &error))?;
-            position += u64::try_from(read).expect("a length fits");
-        }
     }
 
     /// Whether the file ends inside the batch at `position`, after an interrupted write.

@@ -46,10 +46,14 @@ impl PartitionLog {
         let point =
             self.find_truncation_point(to).inspect_err(|error| self.view.note_damage(error))?;
         let records_truncated = self.records_after(&point);
+        let last_copies = match follows {
+            Follows::IncompleteLeader => self.set_aside_tail(&point)?,
+            Follows::Leader | Follows::Source => Vec::new(),
+        };
         self.changed = true;
         let mut log_end = point.log_end;
         let committed = match follows {
-            Follows::Leader => self.view.high_watermark(),
+            Follows::Leader | Follows::IncompleteLeader => self.view.high_watermark(),
             Follows::Source => end,
         };
         let reaches = self.compaction.reaches();
@@ -62,13 +66,25 @@ impl PartitionLog {
             );
             self.note_lost(point.log_end, Offset::ZERO, follows);
             log_end = Offset::ZERO;
-            self.apply_reset(log_end)
+            self.apply_reset(log_end, &last_copies)
         } else {
-            self.apply_truncation(&point)
+            self.apply_truncation(&point, &last_copies)
         };
         self.or_close(applied)?;
         self.check_in_debug();
         Ok(Truncated { log_end, records_truncated, starts_over })
+    }
+
+    /// Copies what a truncation removes from its first segment. Returns the bases of the later
+    /// segments, which are renamed once no reader uses them.
+    fn set_aside_tail(&self, point: &TruncationPoint) -> Result<Vec<Offset>, Error> {
+        let segments = self.view.segments();
+        let first = &segments[point.segment];
+        if point.position < first.bytes() {
+            set_aside::copy_truncated(&self.files, first, point.position, point.log_end)?;
+        }
+        let later = segments[point.segment + 1..].iter().filter(|segment| segment.bytes() > 0);
+        Ok(later.map(|segment| segment.base).collect())
     }
 
     /// The lowest offset at which the log may end after a truncation to `to`.
@@ -156,7 +172,11 @@ impl PartitionLog {
         Ok(records)
     }
 
-    fn apply_truncation(&mut self, point: &TruncationPoint) -> Result<(), Error> {
+    fn apply_truncation(
+        &mut self,
+        point: &TruncationPoint,
+        last_copies: &[Offset],
+    ) -> Result<(), Error> {
         let segments = self.view.segments();
         let kept = &segments[point.segment];
         let removed = &segments[point.segment + 1..];
@@ -172,7 +192,7 @@ impl PartitionLog {
         self.recovery_point = self.recovery_point.min(point.log_end);
         self.to_sync.retain(|sealed| sealed.base() < kept.base);
         self.syncing.retain(|sealed| sealed.base() < kept.base);
-        self.remove_segments(removed)?;
+        self.remove_segments(removed, last_copies)?;
         self.active.truncate_files(&self.files, &self.dir)?;
         self.refresh_first_timestamp()?;
         self.view.change_epochs(|epochs| epochs.truncate_from_end(point.log_end));
@@ -227,7 +247,7 @@ impl PartitionLog {
         let records_truncated = self.records_after(&all);
         self.changed = true;
         self.note_lost(self.next_offset, start, follows);
-        let applied = self.apply_reset(start);
+        let applied = self.apply_reset(start, &[]);
         self.or_close(applied)?;
         self.check_in_debug();
         Ok(Truncated { log_end: start, records_truncated, starts_over: false })
@@ -255,14 +275,11 @@ impl PartitionLog {
         let starts_over = log_end == start;
         self.changed = true;
         let applied = if starts_over {
-            self.apply_reset(start)
+            self.apply_reset(start, &[])
         } else {
             let kept = segments.partition_point(|segment| segment.base < log_end) - 1;
-            self.apply_truncation(&TruncationPoint {
-                segment: kept,
-                position: segments[kept].bytes(),
-                log_end,
-            })
+            let position = segments[kept].bytes();
+            self.apply_truncation(&TruncationPoint { segment: kept, position, log_end }, &[])
         };
         self.or_close(applied)?;
         self.check_in_debug();
@@ -274,21 +291,21 @@ impl PartitionLog {
     /// copied that again.
     fn note_lost(&self, log_end: Offset, start: Offset, follows: Follows) {
         let had_records = self.view.log_start() < log_end;
-        if follows == Follows::Leader && had_records && start < log_end {
+        if follows != Follows::Source && had_records && start < log_end {
             let dir = self.dir.display();
             let reason = format!("{dir} ended at offset {log_end}, and is being copied again");
             self.view.add_loss(Loss { log_end, reason: reason.into() });
         }
     }
 
-    fn apply_reset(&mut self, start: Offset) -> Result<(), Error> {
+    fn apply_reset(&mut self, start: Offset, last_copies: &[Offset]) -> Result<(), Error> {
         let removed = self.view.segments();
         self.view.set_emptied(start);
         self.view.count_truncation();
         self.begin_emptying(start)?;
         self.to_sync.clear();
         self.syncing.clear();
-        self.remove_segments(&removed)?;
+        self.remove_segments(&removed, last_copies)?;
         self.active = ActiveSegment::create(&self.files, &self.dir, start)?;
         self.view.replace_segments(vec![Arc::clone(&self.active.segment)]);
         self.next_offset = start;
@@ -355,8 +372,13 @@ impl PartitionLog {
     }
 
     /// Removes segments from the log's end durably, before others take their place: a power cut
-    /// must not bring them back after newer batches. Damaged ones are set aside.
-    fn remove_segments(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
+    /// must not bring them back after newer batches. Damaged ones are set aside, and so are those
+    /// with the bases `last_copies`.
+    fn remove_segments(
+        &mut self,
+        removed: &[Arc<Segment>],
+        last_copies: &[Offset],
+    ) -> Result<(), Error> {
         let is_damaged = |segment: &Arc<Segment>| segment.is_damaged.load(Ordering::Acquire);
         // The leader may be lost before the others are copied again. But a full disk is worse.
         let keeps_all = removed.iter().any(is_damaged) && {
@@ -365,6 +387,9 @@ impl PartitionLog {
         };
         for segment in removed.iter().rev() {
             let kept = match (is_damaged(segment), keeps_all) {
+                _ if last_copies.binary_search(&segment.base).is_ok() => {
+                    set_aside::keep_truncated(&self.files, segment)
+                }
                 (true, _) => set_aside::rename(&self.files, segment.path()),
                 (false, true) => set_aside::keep_until_whole(&self.files, segment.path()),
                 (false, false) => Ok(()),

@@ -52,7 +52,7 @@ impl Writer {
                 (log, end)
             }
             // A follower whose emptying is interrupted does lack records that it had.
-            Command::Reset { follows: Follows::Leader, .. }
+            Command::Reset { follows: Follows::Leader | Follows::IncompleteLeader, .. }
             | Command::DropDamaged { .. }
             | Command::Lease { .. }
             | Command::Configure { .. }
