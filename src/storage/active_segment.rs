@@ -14,7 +14,7 @@ use crate::disk::DiskFile;
 use crate::error::Error;
 use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
-use crate::segment::{Indexes, Segment, SegmentFile};
+use crate::segment::{Indexes, Segment, SegmentFile, create_empty_transaction_index};
 use crate::time_index::{self, TimeEntry};
 
 /// Bytes to be written next.
@@ -211,6 +211,9 @@ impl ActiveSegment {
         let base = self.segment.base;
         extend(files, &SegmentFile::OffsetIndex.path(dir, base), from.offsets * 8, &offsets)?;
         extend(files, &SegmentFile::TimeIndex.path(dir, base), from.times * 12, &times)?;
+        if self.segment.with_aborted(|aborted| aborted.entries().is_empty()) {
+            create_empty_transaction_index(files, dir, base)?;
+        }
         self.persisted = now;
         Ok(())
     }

@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | `<base>.log` | record batches | at each append; synced after a roll, at a stop or per group |
 //! | `<base>.index`, `.timeindex` | sparse indexes | with the batches, once sealed |
-//! | `<base>.txnindex` | aborted transactions | with the append of their marker |
+//! | `<base>.txnindex` | aborted transactions | with their marker; if none, empty once sealed |
 //! | `<offset>.snapshot` | producer state at an offset | at each roll and at a clean stop |
 //! | `leader-epoch-checkpoint` | epoch → first offset | before a sync |
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
@@ -17,6 +17,8 @@
 //!
 //! Above the recovery point, only `.log` files are trusted after a crash; the others are rebuilt
 //! from them. Below it, only the ends of the indexes are checked, so they have to be durable, too.
+//! Missing indexes, snapshots and epochs are rebuilt in either case. The compaction checkpoint
+//! cannot be: no batch says how far compaction has read.
 //!
 //! After a failed write or sync the log is *closed*: every change fails with the reason until the
 //! log is reopened and recovered. Readers can still read what was published.

@@ -35,7 +35,7 @@ pub(crate) enum SegmentFile {
 impl SegmentFile {
     /// All kinds, in the order of removal. If a crash interrupts it before the batches go, the
     /// offset and time indexes are rebuilt; without the batches they mean that somebody else
-    /// removed those. The transaction index is not rebuilt, so it goes last.
+    /// removed those. The transaction index takes the longest to rebuild, so it goes last.
     pub(crate) const ALL: [SegmentFile; 5] = [
         SegmentFile::OffsetIndex,
         SegmentFile::TimeIndex,
@@ -352,9 +352,11 @@ impl Segment {
         change(&mut self.aborted.write())
     }
 
-    /// Makes the transaction index durable, if there is one. A truncation may have emptied it, and
-    /// that must not come undone either.
+    /// Makes the transaction index durable, unless it is empty.
     pub(crate) fn sync_aborted(&self, files: &Files) -> Result<(), Error> {
+        if self.with_aborted(|aborted| aborted.entries().is_empty()) {
+            return Ok(());
+        }
         let path = SegmentFile::TransactionIndex.path(&self.dir, self.base);
         let synced = files.disk.open(&path).and_then(|file| file.sync_data());
         match synced.and_then(|()| files.disk.sync_dir(&self.dir)) {
@@ -377,6 +379,16 @@ impl Segment {
             *self.indexes.write() = None;
         }
     }
+}
+
+/// Records that the segment at `base` has no aborts: a missing index would have to be rebuilt.
+pub(crate) fn create_empty_transaction_index(
+    files: &Files,
+    dir: &Path,
+    base: Offset,
+) -> Result<(), Error> {
+    let path = SegmentFile::TransactionIndex.path(dir, base);
+    files.disk.create(&path).map(drop).map_err(|error| Error::io("create", &path, &error))
 }
 
 /// The bytes of a small file; `None` if there is no such file.

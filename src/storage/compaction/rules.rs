@@ -96,7 +96,7 @@ impl<'a> Rules<'a> {
         if header.is_transactional() {
             self.open.insert(header.producer_id);
         }
-        // These go even where no key was read: the new segment has no transaction index.
+        // These go even where no key was read: the new segment has an empty transaction index.
         let is_aborted = self.aborted.has(header);
         if !is_aborted && header.base_offset >= self.latest.end() {
             return Ok(Some(batch.clone()));

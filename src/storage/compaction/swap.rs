@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::open_files::Files;
 use crate::read_view::ReadView;
 use crate::scan::Scan;
-use crate::segment::{Segment, SegmentFile};
+use crate::segment::{Segment, SegmentFile, create_empty_transaction_index};
 
 /// The end of the name once the swap has begun.
 pub(crate) const SWAP: &str = ".swap";
@@ -139,6 +139,7 @@ impl<'a> Swap<'a> {
         }
         // Otherwise an old segment could come back beside the new one.
         sync_dir(files, self.dir)?;
+        create_empty_transaction_index(files, self.dir, self.base)?;
         rename(files, &self.swap_path(), &SegmentFile::Log.path(self.dir, self.base))?;
         sync_dir(files, self.dir)
     }

@@ -730,3 +730,21 @@ fn empty_epoch_does_not_hide_the_epoch_of_a_batch_after_a_gap() {
     copy(3, 11);
     assert_eq!(lease.view.last_epoch(), LeaderEpoch(3));
 }
+
+/// Otherwise every start would check the whole log, to rebuild them.
+#[test]
+fn compacted_segments_have_transaction_indexes() {
+    let bench = Bench::new();
+    let lease = bench.lease_with(compacted());
+    for at in 0..30 {
+        bench.produce(&lease, batch(1, at, at.into(), &[(0, Some(1))]).build()).unwrap();
+    }
+    advance(&lease, 30);
+    compact(&bench, 0);
+    let segments = lease.view.segments();
+    assert!(read_all(&lease).len() < 30);
+    for segment in &segments[..segments.len() - 1] {
+        let path = segment.path().with_extension("txnindex");
+        assert_eq!(Disk::Memory(bench.disk.clone()).size(&path).unwrap(), 0);
+    }
+}

@@ -1,13 +1,15 @@
 //! Tests of transactions in a log: the last stable offset, aborted transactions, coordinators'
 //! markers, the producer reset after mirroring; and all of it after restarts and truncations.
 
+use std::path::{Path, PathBuf};
+
 use bytes::Bytes;
 use protocol::control::{
     EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
 };
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
-use super::tests::{Bench, client, produced, records};
+use super::tests::{Bench, DIR, client, produced, records};
 use super::*;
 use crate::lease::Origin;
 
@@ -166,4 +168,86 @@ fn marker_from_a_stale_coordinator_is_refused() {
     assert!(matches!(refused, Error::Producer(_)), "{refused}");
     let behind = Append { leader_epoch: LeaderEpoch(-1), ..client(produced(1)) };
     assert!(matches!(bench.append(&lease, behind), Err(Error::EpochDecreased { .. })));
+}
+
+/// Several segments with aborts, the last one among them, and some without any. A transaction is
+/// open at the end.
+fn segments_with_and_without_aborts() -> Bench {
+    let bench = Bench::new();
+    let lease = bench.lease();
+    for producer in 1..=3 {
+        for _ in 0..8 {
+            bench.produce(&lease, produced(4)).unwrap();
+        }
+        for sequence in 0..4 {
+            bench.produce(&lease, transactional(producer, sequence * 4, 4)).unwrap();
+        }
+        bench.produce(&lease, transactional(10 + producer, 0, 1)).unwrap();
+        bench.append(&lease, marker(producer, TransactionEnd::Abort)).unwrap();
+    }
+    advance(&lease, lease.view.log_end().0);
+    bench.tick(10_000);
+    assert_eq!(aborted(&lease), [(1, 32, 49), (2, 82, 99), (3, 132, 149)]);
+    bench
+}
+
+/// Everything that readers and producers learn from other files than the batches.
+fn derived_state(bench: &Bench) -> impl PartialEq + std::fmt::Debug + use<> {
+    let view = bench.lease().view;
+    let aborted = view.aborted_transactions(Offset(0), view.log_end());
+    // Without their timestamps, which a tick replaces with the broker's time.
+    let producers = view.producers().into_iter().map(|(id, entry)| {
+        let batches = entry.batches.iter().map(|batch| (batch.last_sequence, batch.last_offset));
+        (id, entry.epoch, batches.collect::<Vec<_>>())
+    });
+    let producers: Vec<_> = producers.collect();
+    (aborted, producers, view.open_transactions(), view.epochs_from(Offset(0)))
+}
+
+fn files_ending_with(disk: &Disk, suffix: &str) -> Vec<PathBuf> {
+    let dir = Path::new(DIR).join("t-0");
+    let names = disk.list(&dir).unwrap().into_iter().map(|entry| entry.name);
+    names.filter(|name| name.ends_with(suffix)).map(|name| dir.join(name)).collect()
+}
+
+#[test]
+fn missing_derived_files_are_rebuilt() {
+    let mut intact = segments_with_and_without_aborts();
+    intact.stop_and_start();
+    let expected = derived_state(&intact);
+    let mut cases = vec![vec!["index", ".snapshot", "-checkpoint"]];
+    let kinds = ["index", ".index", ".timeindex", ".txnindex", ".snapshot", "-checkpoint"];
+    cases.extend(kinds.map(|kind| vec![kind]));
+    for (suffixes, clean) in cases.iter().flat_map(|case| [(case, true), (case, false)]) {
+        let mut bench = segments_with_and_without_aborts();
+        let disk = Disk::Memory(bench.disk.clone());
+        let remove = |disk: &Disk| {
+            let paths = suffixes.iter().flat_map(|suffix| files_ending_with(disk, suffix));
+            paths.for_each(|path| disk.remove(&path).unwrap());
+        };
+        match clean {
+            true => bench.stop_and_change(remove),
+            false => bench.cut_power_after(|_| remove(&disk)),
+        }
+        assert_eq!(derived_state(&bench), expected, "{suffixes:?}, clean: {clean}");
+        bench.stop_and_cut_power();
+        assert_eq!(derived_state(&bench), expected, "{suffixes:?}, clean: {clean}, restarted");
+        let segments = files_ending_with(&disk, ".log").len();
+        assert_eq!(files_ending_with(&disk, "index").len(), 3 * segments, "{suffixes:?}");
+        assert!(!files_ending_with(&disk, "150.snapshot").is_empty(), "{suffixes:?}");
+    }
+}
+
+#[test]
+fn any_single_missing_transaction_index_is_rebuilt() {
+    let mut bench = segments_with_and_without_aborts();
+    bench.stop_and_start();
+    let expected = derived_state(&bench);
+    for path in files_ending_with(&Disk::Memory(bench.disk.clone()), ".txnindex") {
+        bench.stop_and_change(|disk| disk.remove(&path).unwrap());
+        assert_eq!(derived_state(&bench), expected, "{}", path.display());
+        // The rebuilt file must not come back empty.
+        bench.cut_power();
+        assert_eq!(derived_state(&bench), expected, "{} after a power cut", path.display());
+    }
 }

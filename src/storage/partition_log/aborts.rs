@@ -1,5 +1,9 @@
 //! Maintains a log's aborted transactions, per segment, in memory and in `.txnindex` files. Never
 //! decides that a transaction is aborted.
+//!
+//! Unlike in Kafka, a segment without aborts has an empty file once it is sealed or closed, so a
+//! missing file always means that the aborts are unknown. A file is removed rather than emptied:
+//! an empty one never had content that a power cut could bring back, and needs no sync.
 
 use std::path::Path;
 
@@ -46,13 +50,17 @@ impl PartitionLog {
         }
         self.aborts_durable = false;
         let path = SegmentFile::TransactionIndex.path(&self.dir, segment.base);
+        if kept == 0 {
+            self.names_durable = false;
+            return remove(&self.files, &path);
+        }
         let file =
             self.files.disk.create(&path).map_err(|error| Error::io("open", &path, &error))?;
         set_len(&file, u64::try_from(kept).expect("a length fits"), &path)
     }
 }
 
-/// Reads a segment's aborted transactions; `None` if the file is unusable.
+/// Reads a segment's aborted transactions; `None` if the file is missing or unusable.
 pub(super) fn read_aborted(
     files: &Files,
     dir: &Path,
@@ -61,7 +69,8 @@ pub(super) fn read_aborted(
 ) -> Result<Option<AbortedTransactions>, Error> {
     let path = SegmentFile::TransactionIndex.path(dir, base);
     let Some(bytes) = read_file(files, &path)? else {
-        return Ok(Some(AbortedTransactions::new()));
+        let is_empty = files.disk.size(&SegmentFile::Log.path(dir, base)).is_ok_and(|n| n == 0);
+        return Ok(is_empty.then(AbortedTransactions::new));
     };
     match AbortedTransactions::parse(&bytes, segment_end) {
         Ok(aborted) => Ok(Some(aborted)),
@@ -72,7 +81,8 @@ pub(super) fn read_aborted(
     }
 }
 
-/// Replaces a segment's transaction index with a rebuilt one.
+/// Replaces a segment's transaction index with a rebuilt one. It appears complete and durable,
+/// because the next start trusts it if the segment is below the recovery point.
 pub(super) fn replace_aborted(
     files: &Files,
     dir: &Path,
@@ -83,9 +93,6 @@ pub(super) fn replace_aborted(
     if aborted.entries().is_empty() {
         return remove(files, &path);
     }
-    let written = files.disk.create(&path).and_then(|file| {
-        file.set_len(0)?;
-        file.write_at(0, &aborted.to_bytes())
-    });
+    let written = files.disk.write_atomically(&path, &aborted.to_bytes());
     written.map_err(|error| Error::io("write", &path, &error))
 }

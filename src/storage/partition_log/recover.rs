@@ -100,12 +100,18 @@ impl RecoveredLog {
             Stop::Killed | Stop::Unclean => checkpoint.recovery_point.unwrap_or(first),
         };
         let from = suspect.map_or(known, |suspect| suspect.min(known));
+        if from < known.min(last) {
+            tracing::warn!(
+                dir = %dir.display(), %from,
+                "reading the log to rebuild its transaction indexes and leader epochs"
+            );
+        }
         let active = walk.check(bases, aborted, from)?;
         walk.finish(Some(active), false)
     }
 }
 
-/// Every segment's aborted transactions; `None` where the file is unusable.
+/// Every segment's aborted transactions; `None` where the file is missing or unusable.
 fn read_all_aborted(
     files: &Files,
     dir: &Path,
@@ -183,7 +189,10 @@ impl Walk<'_> {
         self.producers = load_snapshot(self.files, self.dir, bases[0], self.next_offset)?;
         let mut segments = self.segments.clone();
         segments.push(Arc::clone(&active.segment));
-        replay(self.files, &segments, self.next_offset, &mut self.producers)?;
+        if self.producers.end() < self.next_offset {
+            replay(self.files, &segments, self.next_offset, &mut self.producers)?;
+            write_snapshot(self.files, self.dir, self.next_offset, &self.producers)?;
+        }
         Ok(active)
     }
 
@@ -444,7 +453,12 @@ impl Walk<'_> {
         let bytes = self.size_of(base)?;
         self.next_offset = base;
         let mut active = match Indexes::load(self.files, self.dir, base, bytes)? {
-            None => self.rebuild_indexes(base, bytes)?,
+            None if bytes == 0 => self.rebuild_indexes(base, bytes)?,
+            None => {
+                let mut active = self.rebuild_indexes(base, bytes)?;
+                active.create_indexes(self.files, self.dir)?;
+                active
+            }
             Some(indexes) => {
                 let from = indexes.offsets.last().map_or(0, |entry| u64::from(entry.position));
                 let largest =
