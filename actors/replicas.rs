@@ -1,6 +1,7 @@
 //! Supervises this node's partitions, and the fetchers that keep its followers up to date. Turns
 //! image deltas into running actors and assignments; copies and answers nothing itself.
 
+pub mod internal_topics;
 pub mod isr_changes;
 pub mod replica_fetcher;
 
@@ -119,6 +120,8 @@ pub struct ReplicasState {
     caught_up: bool,
     myself: ActorRef<ReplicasMsg>,
     _isr_sender: AbortOnDrop,
+    /// Runs once caught up: an older image may lack replicas that were added since.
+    _replica_warning: Option<AbortOnDrop>,
 }
 
 impl Actor for Replicas {
@@ -154,6 +157,7 @@ impl Actor for Replicas {
             caught_up: false,
             myself,
             _isr_sender: sender,
+            _replica_warning: None,
         };
         state.start_if_caught_up();
         Ok(state)
@@ -197,6 +201,8 @@ impl ReplicasState {
             return;
         }
         self.caught_up = true;
+        let warning = internal_topics::warn_while_lacking(Arc::clone(&self.host));
+        self._replica_warning = Some(AbortOnDrop::new(self.host.runtimes.spawn_data(warning)));
         self.set_strays_aside(&image);
         self.start_everything();
     }

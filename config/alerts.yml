@@ -95,6 +95,14 @@ groups:
           summary: "{{ $labels.instance }} has truncated records that were committed"
           description: "A leader lacked them. The last copy may be in its *.truncated.log files."
 
+      - alert: InternalTopicLacksReplicas
+        expr: max by (job, topic) (heliograph_internal_partitions_lacking_replicas) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.topic }} has too few replicas in {{ $value }} partitions"
+          description: "The cluster has grown since it was created. Run 'heliograph rebalance'."
+
       - alert: ReplicaStaysDamaged
         expr: heliograph_damaged_partitions > 0
         for: 30m

@@ -182,6 +182,24 @@ tests:
               summary: "1 has truncated records that were committed"
               description: "A leader lacked them. The last copy may be in its *.truncated.log files."
 
+  - name: an internal topic alerts once for all brokers, until it has its replicas
+    interval: 1m
+    input_series:
+      - series: 'heliograph_internal_partitions_lacking_replicas{job="dr", instance="1", topic="__consumer_offsets"}'
+        values: 50x20 0x10
+      - series: 'heliograph_internal_partitions_lacking_replicas{job="dr", instance="2", topic="__consumer_offsets"}'
+        values: 50x20 0x10
+    alert_rule_test:
+      - {alertname: InternalTopicLacksReplicas, eval_time: 14m, exp_alerts: []}
+      - {alertname: InternalTopicLacksReplicas, eval_time: 22m, exp_alerts: []}
+      - alertname: InternalTopicLacksReplicas
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: dr, topic: __consumer_offsets}
+            exp_annotations:
+              summary: "__consumer_offsets has too few replicas in 50 partitions"
+              description: "The cluster has grown since it was created. Run 'heliograph rebalance'."
+
   - name: damage alerts only if it is not repaired
     interval: 1m
     input_series:

@@ -3,6 +3,7 @@
 use super::families::{Definition, Families};
 use crate::connection::broker::Broker;
 use crate::partition::min_isr::is_under_min_isr;
+use crate::replicas::internal_topics::lacking_replicas;
 
 const PARTITIONS: Definition =
     Definition { name: "heliograph_partitions", help: "Replicas on this node.", labels: &[] };
@@ -29,6 +30,12 @@ const UNDER_MIN_ISR: Definition = Definition {
     name: "heliograph_under_min_isr_partitions",
     help: "Partitions led here with too few replicas in sync for writes with acks=all.",
     labels: &[],
+};
+
+const LACKING_REPLICAS: Definition = Definition {
+    name: "heliograph_internal_partitions_lacking_replicas",
+    help: "Partitions of an internal topic with too few replicas for a cluster of this size.",
+    labels: &["topic"],
 };
 
 const DAMAGED_PARTITIONS: Definition = Definition {
@@ -157,6 +164,11 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
     families.add(&UNDER_REPLICATED, &[], f64::from(under_replicated));
     families.add(&REASSIGNING, &[], f64::from(reassigning));
     families.add(&UNDER_MIN_ISR, &[], f64::from(under_min_isr));
+    if host.config.roles.broker {
+        for (topic, partitions) in lacking_replicas(host, &image) {
+            families.add(&LACKING_REPLICAS, &[topic], partitions as f64);
+        }
+    }
     families.add(&DAMAGED_PARTITIONS, &[], f64::from(damaged));
     families.add(&RECORDS_SET_ASIDE, &[], host.records_set_aside.get() as f64);
     if let Ok(log_dir) = host.log_dir() {

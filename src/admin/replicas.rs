@@ -89,9 +89,14 @@ impl Admin {
     }
 
     /// Starts reassignments to these replicas, or with `None` cancels them. The controller refuses
-    /// a change of the replication factor, which could only come from outdated metadata.
+    /// a change of the replication factor, which could only come from outdated metadata, unless
+    /// `may_resize`.
     /// Partitions that were deleted, or have nothing left to cancel, are skipped.
-    pub async fn reassign(&self, targets: &[(&TopicPartition, Option<&[i32]>)]) -> Result<()> {
+    pub async fn reassign(
+        &self,
+        targets: &[(&TopicPartition, Option<&[i32]>)],
+        may_resize: bool,
+    ) -> Result<()> {
         let partitions = targets.iter().map(|(at, replicas)| {
             let replicas = replicas.map(<[i32]>::to_vec);
             (*at, ReassignablePartition { partition_index: at.partition.0, replicas })
@@ -100,7 +105,7 @@ impl Admin {
             by_topic(partitions).map(|(name, partitions)| ReassignableTopic { name, partitions });
         let request = AlterPartitionReassignmentsRequest {
             topics: topics.collect(),
-            allow_replication_factor_change: false,
+            allow_replication_factor_change: may_resize,
             ..AlterPartitionReassignmentsRequest::default()
         };
         // Safe to repeat: the same target changes nothing.

@@ -15,6 +15,8 @@ use super::{Admin, Result, check};
 
 /// The resource type of topics in DescribeConfigs.
 const TOPIC_RESOURCE: i8 = 2;
+/// That of brokers.
+const BROKER_RESOURCE: i8 = 4;
 /// The source of a setting that is set nowhere.
 const DEFAULT_SOURCE: i8 = 5;
 
@@ -110,6 +112,29 @@ impl Admin {
             topics.insert(result.resource_name, settings.collect());
         }
         Ok(topics)
+    }
+
+    /// The values of some of a broker's settings. Those that it does not know are left out.
+    pub async fn broker_settings(
+        &self,
+        broker: i32,
+        keys: &[&str],
+    ) -> Result<BTreeMap<String, String>> {
+        let resource = DescribeConfigsResource {
+            resource_type: BROKER_RESOURCE,
+            resource_name: broker.to_string(),
+            configuration_keys: Some(keys.iter().map(ToString::to_string).collect()),
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        let response: DescribeConfigsResponse =
+            self.retry(|| self.call(broker, request.clone())).await?;
+        let mut settings = BTreeMap::new();
+        for result in response.results {
+            check(format!("broker {broker}"), result.error_code, result.error_message.as_deref())?;
+            settings
+                .extend(result.configs.into_iter().filter_map(|it| Some((it.name, it.value?))));
+        }
+        Ok(settings)
     }
 
     async fn metadata(

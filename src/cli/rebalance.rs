@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use actors::replicas::internal_topics::{FACTOR_SETTINGS, wanted_replicas};
 use anyhow::{Context, Result, bail};
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -41,6 +42,10 @@ Examples:
 Each topic is spread over all running brokers, and each partition over as many
 racks as possible. The plan counts replicas, not bytes. --drain moves only the
 replicas of the brokers that it names, which may be down.
+
+Without --drain, internal topics such as __consumer_offsets also get the
+replicas that they lack since the cluster has grown: as many as the brokers'
+settings say, or 3 if those say 1.
 
 After Ctrl-C, started moves go on and stay throttled. Run the command again to
 finish, or with --cancel. Either way it removes the replication throttles.
@@ -104,6 +109,9 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let mut is_first = true;
     loop {
         let mut survey = with_spinner("reading the cluster", survey(&admin)).await?;
+        if drained.is_empty() {
+            survey.layout.factors = internal_factors(&admin, &survey.layout).await?;
+        }
         let planned = next_moves(&mut survey, &drained);
         if planned.is_err() && !is_first {
             throttle.remove().await?;
@@ -170,9 +178,13 @@ async fn carry_out(
     for (batch, is_running) in running.chain(new) {
         throttle.apply(batch).await?;
         if !is_running {
-            let targets: Vec<_> =
-                batch.iter().map(|it| (&it.partition, Some(it.to.as_slice()))).collect();
-            admin.reassign(&targets).await.context("cannot start a move")?;
+            for grows in [true, false] {
+                let moves = batch.iter().filter(|it| survey.layout.grows(it) == grows);
+                let targets: Vec<_> = moves.map(|it| (&it.partition, Some(&it.to[..]))).collect();
+                if !targets.is_empty() {
+                    admin.reassign(&targets, grows).await.context("cannot start a move")?;
+                }
+            }
         }
         watch.wait(batch).await?;
         elect_preferred_leaders(admin, batch).await?;
@@ -185,7 +197,7 @@ async fn cancel(admin: &Admin) -> Result<ExitCode> {
     let running = admin.reassignments().await?;
     for batch in running.chunks(BATCH_PARTITIONS) {
         let targets: Vec<_> = batch.iter().map(|it| (&it.partition, None)).collect();
-        admin.reassign(&targets).await.context("cannot cancel a move")?;
+        admin.reassign(&targets, false).await.context("cannot cancel a move")?;
     }
     say(&format!("Cancelled {}.\n", report::count(running.len(), "reassignment")));
     Throttle::new(admin, None).remove().await?;
@@ -220,7 +232,34 @@ async fn survey(admin: &Admin) -> Result<Survey> {
     replicas.extend(running.iter().map(|it| (it.partition.clone(), it.to.clone())));
     let hidden = sizes.keys().filter(|partition| !replicas.contains_key(partition));
     let hidden = hidden.map(|partition| partition.topic.to_string()).collect();
-    Ok(Survey { layout: Layout { racks, replicas }, running, leaderless, hidden, sizes })
+    let layout = Layout { racks, replicas, factors: BTreeMap::new() };
+    Ok(Survey { layout, running, leaderless, hidden, sizes })
+}
+
+/// How many replicas the internal topics should have. Each broker warns by its own settings, so
+/// the highest ones count.
+async fn internal_factors(admin: &Admin, layout: &Layout) -> Result<BTreeMap<String, usize>> {
+    let mut factors = BTreeMap::new();
+    let may_lack = |(at, replicas): (&TopicPartition, &Vec<i32>)| {
+        replicas.len() < layout.racks.len()
+            && FACTOR_SETTINGS.iter().any(|(topic, _)| at.topic.as_str() == *topic)
+    };
+    // The settings need a further right, so they are read only if they matter.
+    if !layout.replicas.iter().any(may_lack) {
+        return Ok(factors);
+    }
+    for broker in layout.racks.keys() {
+        let settings = admin.broker_settings(*broker, &FACTOR_SETTINGS.map(|(_, key)| key)).await;
+        let settings =
+            settings.context("cannot read the replication factors of internal topics")?;
+        for (topic, key) in FACTOR_SETTINGS {
+            if let Some(setting) = settings.get(key).and_then(|value| value.parse().ok()) {
+                let factor: &mut usize = factors.entry(topic.to_owned()).or_default();
+                *factor = wanted_replicas(setting, layout.racks.len()).max(*factor);
+            }
+        }
+    }
+    Ok(factors)
 }
 
 /// Hands each partition to its first replica. A failure leaves a working leader in place.
@@ -260,6 +299,7 @@ mod tests {
             layout: Layout {
                 racks: (1..=3).map(|id| (id, None)).collect(),
                 replicas: partitions.zip(replicas.iter().map(|it| it.to_vec())).collect(),
+                factors: BTreeMap::new(),
             },
             running: Vec::new(),
             leaderless: BTreeSet::new(),

@@ -11,9 +11,10 @@ import harness
 import load
 import pytest
 import servers
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource
 from test_cluster_guide import Ports, blocks
+from test_metrics import commit
 from test_rehearsal import Shell
 from workload import CLUSTER_SETTINGS, PARTITIONS, TIMEOUTS, Workload
 
@@ -139,6 +140,51 @@ def test_rebalance_plans_throttles_cancels_and_continues(tmp_path):
         assert {node for (topic, _), nodes in assignment(cluster).items() for node in nodes
                 if topic == "orders"} <= {1, 2}
         assert len(load.read_all(cluster.address(1), "orders", 8)) == 800
+
+
+def test_rebalance_raises_the_internal_topics_of_a_cluster_that_grew_from_one_node():
+    internal = ["__consumer_offsets", "__mirror_state", "__transaction_state"]
+    groups = [f"group-{index}" for index in range(6)]
+
+    def lacking(node):
+        found = re.findall(r'lacking_replicas\{topic="(\w+)"\} (\d+)',
+                           cluster.nodes[node].get("/metrics")[1])
+        return {topic: int(partitions) for topic, partitions in found}
+
+    def factors():
+        return {(topic, len(replicas)) for (topic, _), replicas in assignment(cluster).items()}
+
+    # As in the sample for one node, the files set the replication factors to 1.
+    with servers.Cluster([servers.CONTROLLER, servers.BROKER],
+                         overrides={"mirror.topic.num.partitions": 5}) as cluster:
+        harness.create_topic(cluster, "orders", 1)
+        for group in groups:
+            commit(cluster, group, "orders", [7])
+        Producer({"bootstrap.servers": cluster.bootstrap,
+                  "transactional.id": "billing"}).init_transactions(30)
+        cluster.mirrors().create("dr", "127.0.0.1:1")
+        assert lacking(2) == dict.fromkeys(internal, 0)
+        assert "too few replicas" not in cluster.processes[2].logged()
+
+        cluster.start(cluster.add_broker().id, cluster.add_broker().id)
+        harness.eventually(lambda: all(len(servers.metadata(cluster.address(node)).brokers) == 3
+                                       for node in (2, 3, 4)))
+        for node in (2, 3, 4):
+            assert lacking(node) == dict.fromkeys(internal, 5)
+            harness.eventually(
+                lambda: "run 'heliograph rebalance'" in cluster.processes[node].logged())
+        plan = rebalance(cluster, "--dry-run")
+        assert re.findall(r"Raises the replication factor of (\w+) to 3\.", plan) == internal
+        assert rebalance(cluster).endswith("The cluster is balanced.\n")
+        harness.eventually(lambda: factors() == {("orders", 1), *((it, 3) for it in internal)})
+        harness.eventually(lambda: all(lacking(node) == dict.fromkeys(internal, 0)
+                                       for node in (2, 3, 4)))
+
+        cluster.stop(2)
+        for group in groups:
+            settings = {"bootstrap.servers": cluster.address(3), "group.id": group}
+            with contextlib.closing(Consumer(settings)) as consumer:
+                assert consumer.committed([TopicPartition("orders", 0)], 30)[0].offset == 7
 
 
 def test_commands_of_the_guide_replace_a_machine_and_a_disk(tmp_path):

@@ -385,7 +385,8 @@ impl MirrorAdmin {
         Ok(fewest.filter(|count| *count < STATE_REPLICAS_MIN).map(|count| {
             format!(
                 "Warning: {STATE_TOPIC} has {count} replica(s), fewer than \
-                 {STATE_REPLICAS_MIN}: losing {count} node(s) loses the mirrors' state."
+                 {STATE_REPLICAS_MIN}: losing {count} node(s) loses the mirrors' state. If the \
+                 cluster has grown, run 'heliograph rebalance'."
             )
         }))
     }

@@ -1,8 +1,9 @@
 //! Decides where replicas go. Pure: the same layout always gives the same plan, and a plan that
 //! was carried out leaves nothing to do.
 //!
-//! In order of priority: drained brokers are emptied; each partition spans as many racks as it
-//! can; each topic is even over the brokers; so is the total; so are the preferred leaders.
+//! In order of priority: drained brokers are emptied; missing replicas are added; each partition
+//! spans as many racks as it can; each topic is even over the brokers; so is the total; so are the
+//! preferred leaders.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,15 @@ pub struct Layout {
     pub racks: BTreeMap<i32, Option<String>>,
     /// The replicas of each partition, the preferred leader first.
     pub replicas: BTreeMap<TopicPartition, Vec<i32>>,
+    /// How many replicas the partitions of some topics should have at least.
+    pub factors: BTreeMap<String, usize>,
+}
+
+impl Layout {
+    /// Whether a move raises its partition's replication factor.
+    pub fn grows(&self, planned: &Reassignment) -> bool {
+        self.replicas.get(&planned.partition).is_some_and(|now| now.len() < planned.to.len())
+    }
 }
 
 /// The moves that empty `drained` or, if there is no such broker, that even out the layout.
@@ -34,12 +44,14 @@ pub fn plan(layout: &Layout, drained: &BTreeSet<i32>) -> Result<Vec<Reassignment
     for partitions in names.chunk_by(|a, b| a.topic == b.topic) {
         let topic;
         (topic, rest) = rest.split_at_mut(partitions.len());
-        topics.push(Topic { counts: count(topic.iter().flatten()), partitions: topic });
+        let factor = layout.factors.get(partitions[0].topic.as_str()).copied().unwrap_or(0);
+        topics.push(Topic { counts: count(topic.iter().flatten()), partitions: topic, factor });
     }
     for topic in &mut topics {
         planner.evacuate(topic, drained);
     }
     if drained.is_empty() {
+        topics.iter_mut().for_each(|topic| planner.add_replicas(topic));
         topics.iter_mut().for_each(|topic| planner.spread_over_racks(topic));
         // With racks, a move for the sake of the total can make room within a topic.
         while planner.level_topics(&mut topics) | planner.level_total(&mut topics) {}
@@ -61,7 +73,7 @@ pub struct Counts(BTreeMap<i32, i64>);
 /// Counts how often each broker occurs.
 pub fn count<'a>(brokers: impl IntoIterator<Item = &'a i32>) -> Counts {
     let mut counts = Counts::default();
-    brokers.into_iter().for_each(|broker| *counts.0.entry(*broker).or_default() += 1);
+    brokers.into_iter().for_each(|broker| counts.add(*broker));
     counts
 }
 
@@ -75,9 +87,13 @@ impl Counts {
         self.of(from) - self.of(to)
     }
 
+    fn add(&mut self, broker: i32) {
+        *self.0.entry(broker).or_default() += 1;
+    }
+
     fn shift(&mut self, from: i32, to: i32) {
         *self.0.entry(from).or_default() -= 1;
-        *self.0.entry(to).or_default() += 1;
+        self.add(to);
     }
 
     /// The gaps to close, widest first, so that no broker receives what it must pass on later.
@@ -90,6 +106,8 @@ impl Counts {
 struct Topic<'a> {
     partitions: &'a mut [Vec<i32>],
     counts: Counts,
+    /// The least number of replicas.
+    factor: usize,
 }
 
 struct Planner<'a> {
@@ -160,6 +178,18 @@ impl<'a> Planner<'a> {
                 let to = self.receiver(&staying, staying.len(), &topic.counts);
                 let to = to.expect("there are at least as many receivers as replicas");
                 self.shift(&mut replicas[at], to, &mut topic.counts);
+            }
+        }
+    }
+
+    fn add_replicas(&mut self, topic: &mut Topic<'_>) {
+        for replicas in topic.partitions.iter_mut() {
+            while replicas.len() < topic.factor
+                && let Some(to) = self.receiver(replicas, replicas.len(), &topic.counts)
+            {
+                replicas.push(to);
+                topic.counts.add(to);
+                self.total.add(to);
             }
         }
     }
@@ -308,6 +338,22 @@ mod tests {
         layout.racks.remove(&2);
         assert_eq!(apply(&mut layout, &[1, 2]), 12);
         assert_eq!(per_broker(&layout, "a", 3), [0, 6, 6, 6]);
+    }
+
+    #[test]
+    fn missing_replicas_are_added_in_other_racks_and_none_is_removed() {
+        let topics: [(_, _, &[i32]); 3] =
+            [("few", 6, &[1]), ("many", 1, &[1, 2, 3, 4]), ("other", 6, &[1])];
+        let mut layout = layout("aabbcc", &topics);
+        layout.factors = ["few", "many"].map(|topic| (topic.to_owned(), 3)).into();
+        apply(&mut layout, &[]);
+        assert_eq!(per_broker(&layout, "few", 6), [3; 6]);
+        assert_eq!(per_broker(&layout, "other", 6), [1; 6]);
+        assert_eq!(layout.replicas[&TopicPartition::new("many", 0)].len(), 4);
+        for replicas in layout.replicas.values().take(6) {
+            assert_eq!(BTreeSet::from_iter(replicas.iter().map(|id| &layout.racks[id])).len(), 3);
+        }
+        assert_eq!(plan(&layout, &BTreeSet::new()).unwrap(), []);
     }
 
     #[test]

@@ -72,8 +72,12 @@ pub fn summary(survey: &Survey, moves: &[Reassignment]) -> String {
         0 => String::new(),
         running => format!(" ({running} in progress)"),
     };
+    let raised = moves.iter().filter(|it| layout.grows(it)).map(|it| {
+        format!("Raises the replication factor of {} to {}.\n", it.partition.topic, it.to.len())
+    });
+    let raised: String = BTreeSet::from_iter(raised).into_iter().collect();
     format!(
-        "{}\n{}{running}: {} to copy, about {}.\n",
+        "{}\n{raised}{}{running}: {} to copy, about {}.\n",
         columns(header, &rows, &[1], terminal_width()),
         count(all().count(), "reassignment"),
         count(all().map(|it| it.adding().count()).sum(), "replica"),
