@@ -34,6 +34,7 @@ pub mod find_coordinator;
 pub mod groups;
 pub mod init_producer_id;
 pub mod injection;
+pub mod leader_offsets;
 pub mod list_config_resources;
 pub mod list_offsets;
 pub mod locate_offsets;

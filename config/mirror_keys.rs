@@ -42,9 +42,10 @@ pub(crate) const MIRROR: &[Key] = &[
     dynamic(Key::new(
         "mirror.groups.sync.interval.ms",
         Int,
-        Some("5000"),
-        "How often the offsets of groups are copied. The brokers' \
-         mirror.metadata.refresh.interval.ms applies if it is shorter.",
+        Some("1000"),
+        "How often the offsets of groups are copied; less often if that would take more than a \
+         tenth of the time. The brokers' mirror.metadata.refresh.interval.ms applies if it is \
+         shorter.",
     ))
     .valid(Valid::Between(100, i32::MAX as i64)),
     dynamic(Key::new(

@@ -20,7 +20,7 @@ use crate::admission::LongWork;
 /// The end of what the client may read.
 pub const LATEST: i64 = -1;
 /// The log's first offset.
-const EARLIEST: i64 = -2;
+pub const EARLIEST: i64 = -2;
 /// The record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 /// The first offset on this broker's disk: the log start, as there is no tiered storage (KIP-405).

@@ -30,11 +30,15 @@ impl MirroredPartitions for CurrentImage {
         Some((lowest.offset, lowest.leader_epoch))
     }
 
+    fn is_mirrored(&self, id: TopicIdPartition) -> bool {
+        self.0.image().mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
+    }
+
     fn last_mirrored(&self, id: TopicIdPartition, now: TimestampMs) -> TimestampMs {
-        let image = self.0.image();
-        if image.mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only()) {
+        if self.is_mirrored(id) {
             return now;
         }
+        let image = self.0.image();
         image.topics.partition(id).map_or(TimestampMs::NONE, |found| found.history.stopped_at)
     }
 }

@@ -451,7 +451,7 @@ async fn stored_topics(node: &Broker, partition: PartitionIndex) -> Vec<String> 
         ..OffsetFetchRequestGroup::default()
     };
     match shard.call(GroupCommand::FetchOffsets(all), PATIENCE).await {
-        Ok(GroupResponse::FetchOffsets(stored)) => {
+        Ok(GroupResponse::FetchOffsets(stored, _)) => {
             stored.topics.into_iter().map(|topic| topic.name).collect()
         }
         other => panic!("no offsets: {:?}", other.err()),
@@ -479,7 +479,7 @@ async fn an_older_topics_offset_is_ignored_and_removed_after_a_load(
         let all = OffsetFetchRequestGroup { group_id: GROUP.to_owned(), ..Default::default() };
         let all = GroupCommand::FetchOffsets(OffsetFetchRequestGroup { topics: None, ..all });
         if let Some(shard) = shard()
-            && let Ok(GroupResponse::FetchOffsets(stored)) = shard.call(all, PATIENCE).await
+            && let Ok(GroupResponse::FetchOffsets(stored, _)) = shard.call(all, PATIENCE).await
             && stored.topics.iter().all(|stored| stored.name != topic)
         {
             assert_eq!(stored.topics.len(), 1, "the other topic's offset stays");

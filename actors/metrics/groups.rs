@@ -1,30 +1,27 @@
 //! The offsets and the lag of consumer groups. A group's coordinator reports them, and requests
 //! the ends of the partitions from their leaders at each scrape. What is unknown is left out.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use futures_util::future::join_all;
-use protocol::api::Response;
-use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::ListGroupsRequest;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
-use protocol::messages::{ListGroupsRequest, ListOffsetsRequest};
 use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::families::{Definition, Families};
 use crate::connection::broker::Broker;
-use crate::connection::list_offsets::{CONSUMER, LATEST};
+use crate::connection::leader_offsets;
+use crate::connection::list_offsets::LATEST;
 use crate::coordinators::{ShardKind, locate};
 use crate::error::Refusal;
-use crate::host::Host;
-use crate::leader_client;
 
-/// The time for all coordinators to respond, and then again for all leaders.
+/// The time for all coordinators to respond.
 const STEP_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Every series repeats the id, so groups with longer ones are left out.
@@ -72,7 +69,7 @@ pub async fn collect(broker: &Broker) -> Groups {
     let image = broker.host.image();
     let partitions = groups.iter().flat_map(offsets_of).map(|(id, _)| id).collect();
     // After the offsets, so that a consumer that keeps up does not seem to be ahead.
-    let ends = high_watermarks(&broker.host, &image, partitions).await;
+    let ends = leader_offsets::query(&broker.host, &image, &partitions, LATEST).await;
     Groups { groups, is_complete, ends, image }
 }
 
@@ -115,7 +112,7 @@ async fn add_shard(
         let all = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
         let left = end.saturating_duration_since(Instant::now());
         match shard.call(GroupCommand::FetchOffsets(all), left).await {
-            Ok(GroupResponse::FetchOffsets(offsets)) => groups.push(offsets),
+            Ok(GroupResponse::FetchOffsets(offsets, _)) => groups.push(offsets),
             Ok(_) | Err(_) => return false,
         }
     }
@@ -131,57 +128,4 @@ fn offsets_of(group: &OffsetFetchResponseGroup) -> impl Iterator<Item = (TopicId
         })
     });
     offsets.filter(|(_, offset)| *offset >= 0)
-}
-
-/// Sends one request to each leader.
-async fn high_watermarks(
-    host: &Host,
-    image: &MetadataImage,
-    partitions: BTreeSet<TopicIdPartition>,
-) -> BTreeMap<TopicIdPartition, i64> {
-    let mut by_leader: BTreeMap<NodeId, Vec<TopicIdPartition>> = BTreeMap::new();
-    for id in partitions {
-        if let Some(leader) = image.topics.partition(id).and_then(|partition| partition.leader) {
-            by_leader.entry(leader).or_default().push(id);
-        }
-    }
-    let calls = by_leader.iter().map(|(leader, led)| query_leader(host, image, *leader, led));
-    join_all(calls).await.into_iter().flatten().collect()
-}
-
-/// The high watermarks that `leader` reports for the sorted partitions `led`.
-async fn query_leader(
-    host: &Host,
-    image: &MetadataImage,
-    leader: NodeId,
-    led: &[TopicIdPartition],
-) -> Vec<(TopicIdPartition, i64)> {
-    let leads = |now: &MetadataImage| {
-        led.iter().any(|id| now.topics.partition(*id).is_some_and(|it| it.leader == Some(leader)))
-    };
-    let request = request_for(image, led).into();
-    let response = leader_client::call(host, leader, request, STEP_DEADLINE, leads).await;
-    let Ok(Response::ListOffsets(response)) = response else { return Vec::new() };
-    let mut ends = Vec::new();
-    for topic in response.topics {
-        let Some(topic_id) = image.topics.id_of(&topic.name) else { continue };
-        for found in topic.partitions.iter().filter(|found| found.error_code == 0) {
-            let partition = PartitionIndex(found.partition_index);
-            ends.push((TopicIdPartition { topic_id, partition }, found.offset));
-        }
-    }
-    ends
-}
-
-fn request_for(image: &MetadataImage, sorted: &[TopicIdPartition]) -> ListOffsetsRequest {
-    let latest = |id: &TopicIdPartition| ListOffsetsPartition {
-        partition_index: id.partition.0,
-        timestamp: LATEST,
-        ..ListOffsetsPartition::default()
-    };
-    let topics = sorted.chunk_by(|one, next| one.topic_id == next.topic_id).filter_map(|ids| {
-        let name = image.topics.name_of(ids.first()?.topic_id)?.to_string();
-        Some(ListOffsetsTopic { name, partitions: ids.iter().map(latest).collect() })
-    });
-    ListOffsetsRequest { replica_id: CONSUMER, topics: topics.collect(), ..Default::default() }
 }

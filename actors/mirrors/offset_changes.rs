@@ -29,6 +29,8 @@ struct PartitionOffsets {
     is_first: bool,
     /// The groups whose members kept a copy from rewinding them, and their offsets here then.
     deferred: BTreeMap<String, i64>,
+    /// The groups whose offsets were copied, and which the source has stopped reporting.
+    vanished: BTreeSet<String>,
 }
 
 impl OffsetChanges {
@@ -41,6 +43,7 @@ impl OffsetChanges {
                 groups: BTreeMap::new(),
                 is_first,
                 deferred: BTreeMap::new(),
+                vanished: BTreeSet::new(),
             };
             self.partitions.insert(id, new);
         }
@@ -104,6 +107,24 @@ impl OffsetChanges {
         }
     }
 
+    /// The groups that were copied earlier, and that a complete read of the source lacks.
+    pub(super) fn vanished(
+        &self,
+        id: TopicIdPartition,
+        is_at_source: impl Fn(&str) -> bool,
+    ) -> BTreeSet<String> {
+        let known = self.partitions.get(&id).into_iter();
+        let groups = known.flat_map(|known| known.groups.keys().chain(&known.vanished));
+        groups.filter(|group| !is_at_source(group)).cloned().collect()
+    }
+
+    /// Remembers these groups, also after their offsets at the source are forgotten.
+    pub(super) fn set_vanished(&mut self, id: TopicIdPartition, groups: BTreeSet<String>) {
+        if let Some(known) = self.partitions.get_mut(&id) {
+            known.vanished = groups;
+        }
+    }
+
     pub(super) fn retain_topics(&mut self, is_member: impl Fn(TopicId) -> bool) {
         self.partitions.retain(|id, _| is_member(id.topic_id));
     }
@@ -134,6 +155,17 @@ mod tests {
         assert!(changes.has_deferrals(ID));
         changes.complete(&BTreeSet::from([ID]), TimestampMs(2 + MEMORY_MS));
         assert!(!changes.has_deferrals(ID), "the source no longer has these groups");
+    }
+
+    #[test]
+    fn vanished_group_is_remembered_for_longer_than_its_offset() {
+        let mut changes = OffsetChanges::default();
+        changes.begin(ID, TimestampMs::NONE, false);
+        changes.note(ID, "g", 5, TimestampMs(1));
+        changes.set_vanished(ID, changes.vanished(ID, |_| false));
+        changes.complete(&BTreeSet::from([ID]), TimestampMs(1 + MEMORY_MS));
+        assert_eq!(Vec::from_iter(changes.vanished(ID, |_| false)), ["g"]);
+        assert!(changes.vanished(ID, |_| true).is_empty());
     }
 
     #[test]

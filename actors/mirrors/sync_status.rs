@@ -1,6 +1,7 @@
 //! The steps of a mirror's periodic sync, and their results so far.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
@@ -73,6 +74,8 @@ pub struct TopicStatus {
     /// The groups that the last copy left ahead of the source's, since they have consumed further
     /// here.
     pub groups_ahead: BTreeSet<String>,
+    /// The groups whose copied offsets are kept here, although the source no longer reports them.
+    pub groups_vanished: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
     pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
 }
@@ -92,6 +95,8 @@ pub struct SyncStatus {
     steps: Mutex<BTreeMap<Step, StepStatus>>,
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
+    /// How long the last periodic copy of offsets took.
+    last_offset_copy: Mutex<Duration>,
 }
 
 impl SyncStatus {
@@ -120,6 +125,12 @@ impl SyncStatus {
     pub(super) fn retain_topics(&self, is_member: impl Fn(TopicId) -> bool) {
         self.topics.lock().retain(|id, _| is_member(*id));
         self.offset_changes.lock().retain_topics(is_member);
+    }
+
+    /// The pause after a copy of offsets that keeps copying busy for a tenth of the time at most.
+    /// One slow copy, as during an election, does not count: the offsets would go stale.
+    pub(super) fn pause_after_offset_copy(&self, took: Duration) -> Duration {
+        std::mem::replace(&mut *self.last_offset_copy.lock(), took).min(took) * 9
     }
 
     /// The step has nothing to do, so it neither fails nor succeeds. What it last left out
@@ -172,6 +183,13 @@ impl SyncStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slow_offset_copies_lengthen_the_pause_but_a_single_one_does_not() {
+        let status = SyncStatus::default();
+        let pause = |ms| status.pause_after_offset_copy(Duration::from_millis(ms)).as_millis();
+        assert_eq!([10, 20_000, 10, 500, 500, 10].map(pause), [0, 90, 90, 90, 4_500, 90]);
+    }
 
     #[test]
     fn a_step_keeps_its_last_success_and_counts_its_errors() {

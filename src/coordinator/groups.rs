@@ -427,11 +427,11 @@ impl Machine for GroupMachine {
                 self.on_end_transaction(now, request, marker, guard)
             }
             GroupCommand::FetchOffsets(body) => {
-                let response = GroupResponse::FetchOffsets(self.fetch_offsets(&body));
+                let response = self.offsets_response(self.fetch_offsets(&body));
                 vec![Effect::Reply { to: request, response }]
             }
             GroupCommand::FetchStableOffsets(body) => {
-                let response = GroupResponse::FetchOffsets(self.fetch_stable_offsets(&body));
+                let response = self.offsets_response(self.fetch_stable_offsets(&body));
                 vec![Effect::Reply { to: request, response }]
             }
             GroupCommand::ListGroups(body) => {

@@ -3,14 +3,20 @@
 
 use actors::mirrors::sync_status::{NO_GROUPS, UncopiedOffsets};
 use actors::peers::LinkMode;
-use protocol::ids::NodeId;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{NodeId, Offset};
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use protocol::messages::leave_group_request::MemberIdentity;
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
 use protocol::messages::{
+    DeleteGroupsRequest, DeleteGroupsResponse, DeleteRecordsRequest, DeleteRecordsResponse,
     DescribeMirrorsRequest, DescribeMirrorsResponse, InitProducerIdRequest,
     InitProducerIdResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse,
+    LeaveGroupResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
 
 use crate::fixture::{Fixture, PATIENCE, eventually, over_local_links};
@@ -22,6 +28,9 @@ over_local_links! {
     start_after_a_drill_rewinds_groups_once,
     group_of_a_drill_is_rewound_once_its_members_are_gone,
     truncation_lowers_only_earlier_commits,
+    copied_offset_below_the_log_start_is_read_as_the_log_start,
+    consumer_retries_while_the_log_start_is_unknown,
+    offsets_that_vanish_at_the_source_are_kept_and_named,
     streams_groups_are_copied_and_other_group_types_are_reported,
 }
 
@@ -106,6 +115,48 @@ async fn write_ten(cluster: &Fixture) {
     for index in 0..10 {
         cluster.produce(cluster.id("t", 0), &format!("record-{index}")).await;
     }
+}
+
+async fn delete_records(cluster: &Fixture, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+    let topics = vec![DeleteRecordsTopic { name: "t".to_owned(), partitions }];
+    let response: DeleteRecordsResponse =
+        cluster.ask(1, DeleteRecordsRequest { topics, timeout_ms: 30_000 }).await;
+    assert_eq!(response.topics[0].partitions[0].error_code, 0, "{response:?}");
+}
+
+async fn delete_group(cluster: &Fixture, group: &str) {
+    let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
+    let response: DeleteGroupsResponse = cluster.ask(1, request).await;
+    assert_eq!(response.results[0].error_code, 0, "{response:?}");
+}
+
+/// The offset that a starting consumer gets from a node. Unlike tools, it names its partitions.
+async fn fetch_position(cluster: &Fixture, node: NodeId, group: &str) -> Result<i64, ErrorCode> {
+    let topic = OffsetFetchRequestTopics {
+        name: "t".to_owned(),
+        topic_id: cluster.id("t", 0).topic_id.0,
+        partition_indexes: vec![0],
+    };
+    let (group_id, topics) = (group.to_owned(), Some(vec![topic]));
+    let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
+    let request = OffsetFetchRequest { groups, require_stable: true, ..Default::default() };
+    let response: OffsetFetchResponse = cluster.ask(node.0, request).await;
+    match ErrorCode::from_code(response.groups[0].error_code) {
+        ErrorCode::None => Ok(response.groups[0].topics[0].partitions[0].committed_offset),
+        code => Err(code),
+    }
+}
+
+/// The first offset that a consumer gets when it retries errors.
+async fn position(cluster: &Fixture, node: NodeId, group: &str) -> i64 {
+    let mut fetched = Err(ErrorCode::None);
+    eventually("the coordinator responds", async || {
+        fetched = fetch_position(cluster, node, group).await;
+        fetched.is_ok()
+    })
+    .await;
+    fetched.unwrap()
 }
 
 /// Adds the static member `one` to a group.
@@ -216,6 +267,105 @@ async fn truncation_lowers_only_earlier_commits(links: LinkMode) {
     pair.standby.commit("later", "t", 15).await;
     pair.restart_standby().await;
     assert_eq!((pair.copied("earlier").await, pair.copied("later").await), (10, 15));
+    pair.stop().await;
+}
+
+async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkMode) {
+    let (mut pair, node) = (Pair::start(links, &[]).await, NodeId(1));
+    for (group, offset) in [("behind", 2), ("ahead", 7)] {
+        pair.source.commit(group, "t", offset).await;
+        assert_eq!(pair.copied(group).await, offset);
+    }
+    // To the standby, this is a group whose last commit at the source was not copied.
+    delete_records(&pair.source, 5).await;
+    let partition = pair.standby.any().partitions.get(&pair.standby.id("t", 0)).unwrap();
+    eventually("the log start follows the source's", async || {
+        partition.shared().view().is_some_and(|view| view.log_start() == Offset(5))
+    })
+    .await;
+    assert_eq!(position(&pair.standby, node, "behind").await, 5, "before the stop");
+    assert_eq!(pair.copied("behind").await, 5, "tools see the same");
+    let problems = pair.standby.described_topic("t").await.problems.concat();
+    assert!(!problems.contains("have read further"), "{problems}");
+
+    pair.fail_over().await;
+    pair.standby.commit("local", "t", 2).await;
+    pair.standby.cluster.crash_node(node).await;
+    pair.standby.cluster.start_node(node).await.unwrap();
+    pair.standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    pair.standby.reconnect().await;
+    for (group, offset) in [("behind", 5), ("ahead", 7), ("local", 2)] {
+        assert_eq!(position(&pair.standby, node, group).await, offset, "{group}");
+    }
+    pair.stop().await;
+}
+
+async fn consumer_retries_while_the_log_start_is_unknown(links: LinkMode) {
+    let mut source = Fixture::start("source", 1, links, &SETTINGS).await;
+    let settings = [&SETTINGS[..], &[("default.replication.factor", "1")]].concat();
+    let mut standby = Fixture::start("standby", 3, links, &settings).await;
+    source.create("t", 1, 1).await;
+    write_ten(&source).await;
+    source.commit("billing", "t", 3).await;
+    standby.create_mirror(&source.cluster.bootstrap()).await;
+    standby.start_mirroring("t").await;
+    eventually("the offset is copied", async || standby.committed("billing", "t").await.0 == 3)
+        .await;
+
+    let leader = standby.leader(standby.id("t", 0)).await;
+    let others: Vec<NodeId> = (1..=3).map(NodeId).filter(|node| *node != leader).collect();
+    standby.cluster.stop_node(leader).await;
+    // Tools still get what is stored.
+    let mut coordinator = leader;
+    eventually("a running node coordinates the group", async || {
+        for node in &others {
+            let group_id = "billing".to_owned();
+            let all = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
+            let request = OffsetFetchRequest { groups: vec![all], ..Default::default() };
+            let response: OffsetFetchResponse = standby.ask(node.0, request).await;
+            if let Some(topic) = response.groups[0].topics.first() {
+                assert_eq!(topic.partitions[0].committed_offset, 3);
+                coordinator = *node;
+            }
+        }
+        coordinator != leader
+    })
+    .await;
+    let refused = fetch_position(&standby, coordinator, "billing").await;
+    assert_eq!(refused, Err(ErrorCode::CoordinatorLoadInProgress));
+    standby.cluster.start_node(leader).await.unwrap();
+    assert_eq!(position(&standby, coordinator, "billing").await, 3);
+    standby.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
+async fn offsets_that_vanish_at_the_source_are_kept_and_named(links: LinkMode) {
+    let pair = Pair::start(links, &[]).await;
+    let Pair { source, standby } = &pair;
+    let groups = ["deleted", "excluded", "returned", "unwanted"];
+    for group in groups {
+        source.commit(group, "t", 3).await;
+        assert_eq!(pair.copied(group).await, 3);
+    }
+    for group in groups {
+        delete_group(source, group).await;
+    }
+    let wait_until_named = async |groups: &str| {
+        let expected = format!("which keep them here until they are deleted: {groups}");
+        eventually(&expected, async || {
+            let problems = standby.described_topic("t").await.problems;
+            problems.iter().any(|problem| problem.ends_with(&expected))
+        })
+        .await;
+    };
+    wait_until_named("deleted; excluded; returned; unwanted").await;
+    standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.exclude", Some("excluded")).await;
+    source.commit("returned", "t", 4).await;
+    delete_group(standby, "unwanted").await;
+    wait_until_named("deleted").await;
+    pair.fail_over().await;
+    wait_until_named("deleted").await;
+    assert_eq!(standby.committed("deleted", "t").await.0, 3);
     pair.stop().await;
 }
 

@@ -4,11 +4,13 @@
 //! From version 10 on both name topics by id. Missing topics and partitions get UNKNOWN_TOPIC_ID
 //! or UNKNOWN_TOPIC_OR_PARTITION here, and the rest of the request proceeds without them.
 
+use std::collections::BTreeSet;
+
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
 use futures_util::future::{join_all, ready};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, TopicId};
+use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
 use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -28,6 +30,8 @@ use uuid::Uuid;
 
 use super::{CALL_DEADLINE, call_coordinator};
 use crate::connection::context::RequestContext;
+use crate::connection::leader_offsets;
+use crate::connection::list_offsets::EARLIEST;
 use crate::connection::merging;
 
 /// First version of both that names topics by id.
@@ -176,7 +180,15 @@ async fn fetch_group(
     }
     let command = command(group.clone());
     let answer = match call_coordinator(context, &group.group_id, command, CALL_DEADLINE).await {
-        Ok(GroupResponse::FetchOffsets(answer)) => answer,
+        Ok(GroupResponse::FetchOffsets(mut answer, mirrored)) => {
+            // A consumer names its partitions, and must wait for their leaders. Tools need not.
+            match raise_to_log_starts(context, &mut answer, &mirrored).await {
+                false if group.topics.is_some() => {
+                    refused(&group, ErrorCode::CoordinatorLoadInProgress, context.version)
+                }
+                _ => answer,
+            }
+        }
         Ok(_) => refused(&group, ErrorCode::UnknownServerError, context.version),
         Err(code) => refused(&group, code, context.version),
     };
@@ -189,6 +201,35 @@ async fn fetch_group(
         topics.extend(failed);
     }
     OffsetFetchResponseGroup { group_id, topics, error_code }
+}
+
+/// Raises the offsets in `mirrored` partitions to the starts of their logs. The source may have
+/// deleted what a group read there after its offset was last copied. That offset is then out of
+/// range, and a consumer that resets to the latest one would skip all its unread records.
+///
+/// Returns false if a log's start is unknown.
+async fn raise_to_log_starts(
+    context: &RequestContext,
+    offsets: &mut OffsetFetchResponseGroup,
+    mirrored: &BTreeSet<TopicIdPartition>,
+) -> bool {
+    // The mirror's sync compares the source's offsets with the stored ones.
+    if mirrored.is_empty() || context.peer.is_some() || context.is_from_node() {
+        return true;
+    }
+    let host = &context.broker.host;
+    let starts = leader_offsets::query(host, &host.image(), mirrored, EARLIEST).await;
+    for topic in &mut offsets.topics {
+        for committed in &mut topic.partitions {
+            let partition = PartitionIndex(committed.partition_index);
+            let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
+            if let Some(start) = starts.get(&id).filter(|at| **at > committed.committed_offset) {
+                committed.committed_offset = *start;
+                committed.committed_leader_epoch = LeaderEpoch::NONE.0;
+            }
+        }
+    }
+    starts.len() == mirrored.len()
 }
 
 /// Drops offsets of deleted topics, even if the name is in use again.

@@ -47,6 +47,12 @@ impl TopicNotes {
                      here, reset their offsets or they will skip records: {groups}"
                 ));
             }
+            if let Err(groups) = join_errors(Vec::from_iter(status.groups_vanished)) {
+                problems.push(format!(
+                    "the source no longer reports the offsets of some groups, which keep them \
+                     here until they are deleted: {groups}"
+                ));
+            }
             match status.uncopied_settings {
                 Some(Ok(theirs)) => {
                     let explicit = image.configs.topic_settings(&topic.name);

@@ -9,6 +9,7 @@ use mirror::{SourceError, SourceEvent};
 use protocol::api::Response;
 use protocol::messages::RecordSourceClusterIdRequest;
 use ractor::RpcReplyPort;
+use tokio::time::Instant;
 
 use super::{HiddenSettings, MirrorMsg, MirrorState, hidden, new_client};
 use crate::controller_client;
@@ -211,7 +212,12 @@ impl MirrorState {
         {
             let context = self.sync_context();
             self.offset_copy = Some(self.spawn(async move {
+                let began_at = Instant::now();
                 drop(sync::copy_offsets(&context).await);
+                // No other copy starts at this interval until the task ends.
+                let pause = context.shared.syncs.pause_after_offset_copy(began_at.elapsed());
+                let sync_interval = context.host.config.mirror.metadata_refresh_interval;
+                tokio::time::sleep(pause.min(sync_interval)).await;
             }));
         }
     }

@@ -45,6 +45,8 @@ pub(super) struct SourceGroups {
     pub(super) streams: Vec<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
+    /// The patterns that selected them, unless the mirror copies no group.
+    pub(super) patterns: Option<TopicPatterns>,
 }
 
 /// Reads what the groups have committed in these topics.
@@ -92,6 +94,7 @@ pub(super) async fn read(
     groups.streams.retain(|name| groups.offsets.contains_key(name));
     groups.streams.sort_unstable();
     groups.skipped.sort_unstable();
+    groups.patterns = Some(patterns);
     Ok(groups)
 }
 

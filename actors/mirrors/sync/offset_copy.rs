@@ -49,6 +49,7 @@ async fn copy(
     let source = read(context, image).await?;
     let committed = offsets::commit(context, &source.offsets).await;
     if source.errors.is_empty() {
+        note_vanished(context, &source, &partitions).await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
@@ -109,6 +110,35 @@ async fn read(context: &SyncContext, image: &MetadataImage) -> Result<SourceGrou
     let topics: BTreeMap<&str, TopicId> =
         image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
     groups::read(&context.client, &config, &topics).await
+}
+
+/// Records the groups that have copied offsets here, but none at the source any more. They are
+/// kept, because Kafka reports deleted, expired, lost and forbidden groups alike.
+async fn note_vanished(
+    context: &SyncContext,
+    source: &SourceGroups,
+    partitions: &BTreeSet<TopicIdPartition>,
+) {
+    let syncs = &context.shared.syncs;
+    let missing = partitions.iter().map(|id| {
+        let is_at_source =
+            |group: &str| source.offsets.get(group).is_some_and(|it| it.contains_key(id));
+        let mut groups = syncs.offset_changes.lock().vanished(*id, is_at_source);
+        groups.retain(|group| source.patterns.as_ref().is_some_and(|it| it.matches(group)));
+        (*id, groups)
+    });
+    let missing: BTreeMap<_, _> = missing.collect();
+    let names = missing.values().flatten().cloned().collect();
+    let stored = offsets::stored(context, &names).await;
+    let mut topics: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
+    for (id, mut groups) in missing {
+        groups.retain(|group| stored.get(group).is_none_or(|offsets| offsets.contains_key(&id)));
+        topics.entry(id.topic_id).or_default().extend(groups.iter().cloned());
+        syncs.offset_changes.lock().set_vanished(id, groups);
+    }
+    for (id, groups) in topics {
+        syncs.edit_topic(id, |topic| topic.groups_vanished = groups);
+    }
 }
 
 /// Topics whose copy was incomplete keep their earlier time. Groups in use are listed beside it.

@@ -42,7 +42,7 @@ pub(super) struct SourceOffset {
 pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, SourceOffset>>;
 
 /// The offsets that groups have committed here.
-type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
+pub(super) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
 
 /// The result of the commits.
 #[derive(Default)]
@@ -164,7 +164,7 @@ async fn load_offsets(
     let until = Instant::now() + LOADING_PATIENCE;
     loop {
         let mut refused = Refused::default();
-        let known = known_offsets(context, groups, &mut refused).await;
+        let known = known_offsets(context, groups.keys(), &mut refused).await;
         if !refused.is_loading || Instant::now() >= until {
             errors.append(&mut refused.errors);
             return known;
@@ -186,15 +186,20 @@ struct Refused {
     is_loading: bool,
 }
 
+/// Like [`known_offsets`], without the reasons why groups are left out.
+pub(super) async fn stored(context: &SyncContext, groups: &BTreeSet<String>) -> LocalOffsets {
+    known_offsets(context, groups.iter(), &mut Refused::default()).await
+}
+
 /// What the groups have committed here. A group whose coordinator does not respond is left out.
 async fn known_offsets(
     context: &SyncContext,
-    groups: &GroupOffsets,
+    groups: impl Iterator<Item = &String>,
     refused: &mut Refused,
 ) -> LocalOffsets {
     let errors = &mut refused.errors;
     let mut coordinators: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-    for group in groups.keys() {
+    for group in groups {
         match coordinator(&context.host.image(), group) {
             Some(node) => coordinators.entry(node).or_default().push(group.clone()),
             None => errors.push(format!("group {group} has no coordinator here")),

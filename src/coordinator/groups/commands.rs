@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::control::EndTransactionMarker;
 use protocol::error_code::ErrorCode;
-use protocol::ids::TimestampMs;
+use protocol::ids::{TimestampMs, TopicIdPartition};
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
@@ -138,8 +138,9 @@ pub enum GroupResponse {
     CommitOffsets(OffsetCommitResponse),
     /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
     EndTransaction(ErrorCode),
-    /// To FetchOffsets.
-    FetchOffsets(OffsetFetchResponseGroup),
+    /// To FetchOffsets: the offsets, and the partitions among them that have been mirrored since
+    /// their commit.
+    FetchOffsets(OffsetFetchResponseGroup, BTreeSet<TopicIdPartition>),
     /// To ListGroups.
     ListGroups(ListGroupsResponse),
     /// To DescribeGroup.

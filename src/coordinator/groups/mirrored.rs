@@ -1,6 +1,7 @@
 //! What mirroring means for committed offsets. After a truncation other records take the place of
 //! the discarded ones, and a group that resumed above it would skip them. So each commit stores
-//! the number of its partition's last truncation, and later ones lower it when it is read.
+//! the number of its partition's last truncation, and later ones lower it when it is read. A
+//! stop counts as one, so the number also shows which commits were made before it.
 
 use std::fmt::Debug;
 
@@ -21,6 +22,9 @@ pub trait MirroredPartitions: Debug + Send {
         number: i32,
     ) -> Option<(Offset, LeaderEpoch)>;
 
+    /// Whether it is a mirror partition that has not been stopped.
+    fn is_mirrored(&self, partition: TopicIdPartition) -> bool;
+
     /// The last wall time at which it was mirrored: `now` until its stop, `NONE` if it never was.
     fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs;
 }
@@ -39,6 +43,17 @@ impl CommittedOffset {
             }
             Some(_) | None => self.clone(),
         }
+    }
+
+    /// Whether the partition has been mirrored since the commit, so that the group may have
+    /// continued at the source.
+    pub(super) fn may_be_outdated(
+        &self,
+        partition: i32,
+        mirrored: &dyn MirroredPartitions,
+    ) -> bool {
+        let id = partition_id(self.topic_id, partition);
+        mirrored.is_mirrored(id) || self.truncation < mirrored.last_truncation(id)
     }
 }
 
@@ -69,6 +84,10 @@ impl MirroredPartitions for FakeMirror {
         number: i32,
     ) -> Option<(Offset, LeaderEpoch)> {
         self.of(partition)?.truncations.iter().skip(number.try_into().unwrap()).min().copied()
+    }
+
+    fn is_mirrored(&self, _: TopicIdPartition) -> bool {
+        false
     }
 
     fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs {

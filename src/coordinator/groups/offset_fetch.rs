@@ -15,8 +15,9 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use uuid::Uuid;
 
+use super::mirrored::partition_id;
 use super::offset_store::CommittedOffset;
-use super::{GroupMachine, OffsetName, Pending};
+use super::{GroupMachine, GroupResponse, OffsetName, Pending};
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
@@ -133,6 +134,22 @@ fn partition_response(
 }
 
 impl GroupMachine {
+    /// Adds the partitions that have been mirrored since their offsets were committed.
+    pub(super) fn offsets_response(&self, offsets: OffsetFetchResponseGroup) -> GroupResponse {
+        let mut mirrored = BTreeSet::new();
+        for topic in &offsets.topics {
+            let mut place = (topic.name.clone(), 0);
+            for partition in topic.partitions.iter().filter(|it| it.committed_offset >= 0) {
+                place.1 = partition.partition_index;
+                let committed = self.offsets.get(&offsets.group_id, &place);
+                if committed.is_some_and(|it| it.may_be_outdated(place.1, &*self.mirrored)) {
+                    mirrored.insert(partition_id(topic.topic_id, place.1));
+                }
+            }
+        }
+        GroupResponse::FetchOffsets(offsets, mirrored)
+    }
+
     /// A commit that is still being appended counts as well: it has passed the check of its
     /// member, so it may take effect although its partition has a new owner.
     pub(super) fn fetch_stable_offsets(

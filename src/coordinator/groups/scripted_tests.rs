@@ -489,7 +489,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::ConsumerHeartbeat(beat) => consumer_groups::show_heartbeat(&beat),
         GroupResponse::ResolveRegex(regex) => format!("resolve {regex}"),
         GroupResponse::DescribeConsumerGroup(group) => consumer_groups::show_group(&group),
-        GroupResponse::FetchOffsets(fetch) => show_offsets(&fetch),
+        GroupResponse::FetchOffsets(fetch, _) => show_offsets(&fetch),
         GroupResponse::ListGroups(list) => {
             let groups: Vec<String> = list
                 .groups
