@@ -106,6 +106,12 @@ pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Durat
     raw.trim().parse().ok().map(Duration::from_millis)
 }
 
+/// `mirror.follow.truncation` in a mirror's validated settings.
+pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
+    let raw = settings.get("mirror.follow.truncation");
+    raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
+}
+
 /// All settings of a mirror, built or not.
 pub fn mirror_keys() -> &'static [Key] {
     MIRROR

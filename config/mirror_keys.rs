@@ -1,7 +1,7 @@
 //! The names, types, defaults and descriptions of a mirror's settings (config resource 64).
 //! Secrets are of type PASSWORD, so that they are never shown.
 
-use crate::schema::Kind::{Int, List, Password, String};
+use crate::schema::Kind::{Boolean, Int, List, Password, String};
 use crate::schema::{Key, Valid};
 
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
@@ -24,6 +24,13 @@ pub(crate) const MIRROR: &[Key] = &[
         List,
         Some(""),
         "ACLs to copy: *, or resourceType;resourceName;operation;permissionType;principal each.",
+    )),
+    dynamic(Key::new(
+        "mirror.follow.truncation",
+        Boolean,
+        Some("false"),
+        "Whether records that the source has lost are truncated here at once, even all of them. \
+         Otherwise their partition keeps them, and is FAILED until an operator decides.",
     )),
     dynamic(Key::new(
         "mirror.groups.exclude",

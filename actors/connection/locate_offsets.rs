@@ -9,7 +9,7 @@ use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use storage::{ReadView, ServingRole};
 
 use super::broker::Broker;
-use super::mirrors::describe;
+use super::mirrors::copies;
 
 /// Handles a LocateOffsets request. Partitions that are not led here, or not known to be copies of
 /// the source, have an error: there, the source's offsets mean nothing.
@@ -21,7 +21,7 @@ pub async fn locate_offsets(
         let partitions = topic.partitions.iter().map(async |asked| {
             let partition = PartitionIndex(asked.partition);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            let view = match describe::follows_source(broker, id).await {
+            let view = match copies::follows_source(broker, id).await {
                 true => broker.partitions.get(&id).and_then(|found| found.shared().view()),
                 false => None,
             };

@@ -4,6 +4,7 @@
 //!
 //! Codes 134 to 145 appear only in these responses: elsewhere they mean something else to Kafka.
 
+pub mod copies;
 pub mod describe;
 pub mod pause;
 pub mod retry;

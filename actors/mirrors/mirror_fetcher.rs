@@ -118,14 +118,14 @@ pub enum MirrorFetcherMsg {
     },
     /// An append is over.
     Appended(TopicIdPartition, Result<FollowerPosition, Error>),
-    /// The bounds of a partition's log at the source were looked up.
-    BoundsFound {
+    /// The start of a partition's log at the source was looked up.
+    LogStartFound {
         /// Which partition.
         partition: TopicIdPartition,
         /// The `valid_from` of the assignment it belongs to.
         valid_from: u64,
-        /// Start and end.
-        bounds: Result<(Offset, Offset), Failure>,
+        /// The first offset.
+        start: Result<Offset, Failure>,
     },
     /// A partition's log was compared with the source's.
     HistoryCompared {
@@ -133,8 +133,8 @@ pub enum MirrorFetcherMsg {
         partition: TopicIdPartition,
         /// The number of the query; the result of an earlier one is ignored.
         question: u64,
-        /// Whether the source has replaced records before they were copied.
-        outdated: Result<bool, Failure>,
+        /// Why the log cannot be continued, if it cannot.
+        obstacle: Result<Option<mirror::FetchEvent>, Failure>,
     },
     /// The pause after a request is over.
     BackoffTimeout(u64),
@@ -339,11 +339,11 @@ impl Actor for MirrorFetcher {
             MirrorFetcherMsg::Release(id, reply) => state.on_release(id, reply),
             MirrorFetcherMsg::Answered { number, outcome } => state.on_answered(number, outcome),
             MirrorFetcherMsg::Appended(id, result) => state.on_appended(id, result),
-            MirrorFetcherMsg::BoundsFound { partition, valid_from, bounds } => {
-                state.on_bounds_found(partition, valid_from, bounds);
+            MirrorFetcherMsg::LogStartFound { partition, valid_from, start } => {
+                state.on_log_start_found(partition, valid_from, start);
             }
-            MirrorFetcherMsg::HistoryCompared { partition, question, outdated } => {
-                state.on_history_compared(partition, question, outdated);
+            MirrorFetcherMsg::HistoryCompared { partition, question, obstacle } => {
+                state.on_history_compared(partition, question, obstacle);
             }
             MirrorFetcherMsg::BackoffTimeout(number) => state.on_backoff_timeout(number),
             MirrorFetcherMsg::PartitionTimeout(id, valid_from) => {

@@ -335,22 +335,21 @@ pub async fn sample(
     }
 }
 
-/// Start and end of a partition's log at its leader.
+/// The start of a partition's log at its leader.
 ///
 /// # Errors
 /// As [`epoch_end`].
-pub async fn log_bounds(
+pub async fn log_start(
     client: Client,
     partition: SourcePartition,
     leader: i32,
     deadline: Duration,
-) -> Result<(Offset, Offset), Failure> {
+) -> Result<Offset, Failure> {
     let start = list_offset(&client, &partition, leader, EARLIEST, deadline).await?;
-    let end = list_offset(&client, &partition, leader, LATEST, deadline).await?;
-    if start < Offset::ZERO || start > end {
-        return Err(Failure::other(format!("the source's log spans {start} to {end}")));
+    if start < Offset::ZERO {
+        return Err(Failure::other(format!("the source's log starts at offset {start}")));
     }
-    Ok((start, end))
+    Ok(start)
 }
 
 /// The high watermarks of partitions with this leader, without those that it refuses.

@@ -84,6 +84,8 @@ pub enum MirrorInput {
     MirrorRestarted,
     /// An operator requested the current desired state again: a FAILED partition retries at once.
     RetryNow,
+    /// An operator lets a partition that cannot follow its source discard the records in the way.
+    Discard,
     /// Request for a report on the partition.
     Describe(RpcReplyPort<MirrorReport>),
 }
@@ -283,8 +285,8 @@ impl MirrorRunner {
     fn note_failure(&mut self) {
         if !matches!(self.machine.state(), MirroringState::Stopping | MirroringState::Stopped) {
             let failed = self.machine.row().filter(|row| {
-                (row.state, row.previous) == (MirroringState::Failed, MirroringState::Mirroring)
-                    && row.attempt < 0
+                let was_copying = row.previous == MirroringState::Mirroring || row.has_diverged;
+                row.state == MirroringState::Failed && was_copying && row.attempt < 0
             });
             self.failure = failed.and_then(|row| row.reason.clone());
         }
@@ -367,6 +369,7 @@ impl MirrorRunner {
                 let (desired, record) = (self.desired, self.record);
                 self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
             }
+            MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
             MirrorInput::Describe(reply) => respond(reply, self.report()),
         }
     }

@@ -235,7 +235,7 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
     let leader = nodes.node(1).partitions.get(&id).unwrap();
     let view = leader.shared().view().unwrap();
     let happens = |event: MirrorEvent| {
-        leader.mirror(MirrorInput::Event { leader_epoch: LeaderEpoch(0), event });
+        leader.mirror(MirrorInput::Event { leader_epoch: view.serving().leader_epoch, event });
     };
     let fetched = |truncations: u64, log_end: i64| {
         let compared = ComparedLog { leader_epoch: view.serving().leader_epoch, truncations };
@@ -249,6 +249,8 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
         });
     };
     let copy = |range: std::ops::Range<i64>| {
+        // The row that ends the truncation, if the leader is storing it.
+        happens(StoreEvent::Written { transition: 3 }.into());
         let from = Offset(range.start);
         let batches = from_the_source(0, range);
         leader.mirror_append(view.serving().leader_epoch, from, batches, SOURCE, PATIENCE)
@@ -265,7 +267,21 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
     assert_eq!(committed().await, 5);
 
     // The source lost offsets 2 to 4 in an unclean election, and now has different records there.
-    happens(FetchEvent::Diverged { epoch: LeaderEpoch(0), end_offset: Offset(2) }.into());
+    happens(FetchEvent::Diverged.into());
+    leader.mirror(MirrorInput::Discard);
+    happens(StoreEvent::Written { transition: 2 }.into());
+    happens(::mirror::LogEvent::Facts(super::mirror::own_log::facts(&view)).into());
+    let facts = ::mirror::SourceFacts {
+        leader_epoch: LeaderEpoch::NONE,
+        last_mirror_epoch: LeaderEpoch::NONE,
+        mirroring_from_us: None,
+        last_stop: None,
+        has_copied_topic: false,
+        is_same_topic: true,
+    };
+    happens(::mirror::SourceEvent::Facts(facts).into());
+    let common = ::mirror::truncation::CommonPrefix { end: Offset(2), is_proven: true };
+    happens(::mirror::SourceEvent::Compared(common).into());
     permit_truncation(&mut nodes, id).await;
     eventually("the log is truncated", || view.log_end() == Offset(2)).await;
     // What was fetched above the truncation would leave a gap. And once the log is longer than

@@ -64,7 +64,8 @@ refused, and a topic that exists starts only with --discard-local-records.
 --start never discards a record unasked: if a topic has records that the source
 does not have, nothing is started. --export writes a line of JSON for each of
 them, with headers, key and value in base64; the topic takes no writes from then
-on, and no record is discarded before the file is complete.
+on, and no record is discarded before the file is complete. Both options also
+apply to a partition that is FAILED because its source has lost records.
 
 --stop works without the source. Afterwards it queries the source for a second
 at most. RECORDS-LOST is exact only if that succeeds and no write is seen;

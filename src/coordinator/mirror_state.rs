@@ -412,6 +412,7 @@ fn read_result(partition: i32, row: Option<&Row>) -> ReadMirrorStatePartitionRes
         aborted_producers: row.aborted_producers.clone(),
         incarnation: row.incarnation,
         truncation_offset: row.truncation_offset,
+        has_diverged: row.has_diverged,
         ..unknown
     }
 }

@@ -29,7 +29,12 @@
 //! had failovers can have written different records in epochs of the same number. So whoever finds
 //! an epoch in two logs also compares the last records they have in it ([`overlap`]). If those
 //! differ, the logs have nothing of that epoch in common, and the next lower one is compared.
-//! If that is found while mirroring, the partition becomes FAILED and keeps its records.
+//!
+//! **A source that lost records.** If the source's log diverges below our log end while mirroring,
+//! this may be the last copy of the records above. The logs are compared again in PREPARING, and
+//! the partition becomes FAILED rather than truncate any of the clients' records. No offsets or
+//! settings are copied for it meanwhile. Only a start that explicitly allows it truncates them,
+//! once, unless `mirror.follow.truncation` always does, as in KIP-1279.
 //!
 //! **Local records.** A log that was never mirrored, in either direction, is not truncated: its
 //! partition becomes FAILED, and the reason says how many records block the start. Records that
@@ -65,11 +70,10 @@
 //! **Failures.** A source that is unreachable for 30 s makes its partitions FAILED. It is probed
 //! without limit, and they resume by themselves. A missing permission is retried every minute;
 //! other errors back off from 1 s to 5 min, for 100 attempts by default. Two kinds need an
-//! operator: a topic that was deleted at the source, and a source that has lost all records of a
-//! partition, since following it would empty the last copy. Only a start retries them. But a
-//! source that has just restarted may not know its topics yet. If it has the topic again under the
-//! same id, the partition resumes. A new leader at the source is not a failure. STOPPING never
-//! fails but retries, because a failover must always be possible.
+//! operator: a topic that was deleted at the source, and a source that has lost records. Only a
+//! start retries them. But a source that has just restarted may not know its topics yet. If it has
+//! the topic again under the same id, the partition resumes. A new leader at the source is not a
+//! failure. STOPPING never fails but retries, because a failover must always be possible.
 //!
 //! **Periodic sync.** One broker per mirror, its coordinator, surveys the whole source every 30 s.
 //! New topics that match the patterns are started, unless the name is taken here. Partitions are

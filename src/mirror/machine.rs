@@ -8,8 +8,8 @@
 //! - PREPARING goes to MIRRORING once the log agrees with the source's and no follower holds more.
 //!   If the leader epoch is too low, it goes to EPOCH_FENCING first.
 //! - EPOCH_FENCING goes to MIRRORING once the leader epoch is far enough above the source's.
-//! - MIRRORING goes to EPOCH_FENCING when a batch's epoch is above the leader epoch, and to
-//!   PAUSING when the topic is paused.
+//! - MIRRORING goes to EPOCH_FENCING when a batch's epoch is above the leader epoch, to
+//!   PAUSING when the topic is paused, and to PREPARING when the source's log has diverged.
 //! - PAUSING goes to PAUSED once the fetcher is gone; PAUSED goes to MIRRORING on resume.
 //! - Every state except STOPPED goes to STOPPING when the topic is stopped; STOPPING only goes to
 //!   STOPPED.
@@ -29,6 +29,7 @@
 //! leaderships; late results within the current one are ignored here. There is one timer:
 //! `SetTimer` replaces it, and [`MirrorEvent::TimerFired`] reports that it fired.
 
+mod diverged;
 mod effects;
 mod events;
 mod failed;
@@ -113,6 +114,17 @@ pub struct Context {
     pub lead: Lead,
     /// The newest row known to be durable.
     pub row: StoredState,
+    /// Whether the records that a diverged source lacks may be truncated. It is not stored, and
+    /// holds for one comparison: consent must never cover a later loss.
+    may_discard: bool,
+    /// Whether the logs were compared because of a divergence, and no fetch has succeeded since.
+    was_compared_again: bool,
+}
+
+impl Context {
+    fn new(lead: Lead, row: StoredState) -> Box<Context> {
+        Box::new(Context { lead, row, may_discard: false, was_compared_again: false })
+    }
 }
 
 /// A row being written to the coordinator, and the work that follows once it is durable.
@@ -251,11 +263,11 @@ pub fn next(
 impl PartitionMirror {
     /// A partition in PREPARING, for previewing a start. Its effects only read, up to the first
     /// that would change something. With `keeps_local_records`, the machine first counts the
-    /// records that would be truncated.
+    /// records that would be truncated. `is_copy` is for a partition that was already mirroring.
     #[must_use]
-    pub fn preview(lead: Lead) -> Outcome {
+    pub fn preview(lead: Lead, is_copy: bool) -> Outcome {
         let row = StoredState::unknown().moved_to(MirroringState::Preparing);
-        preparing::enter(Box::new(Context { lead, row }))
+        preparing::enter(Context::new(lead, StoredState { has_diverged: is_copy, ..row }))
     }
 
     /// The newest durable state this node knows; UNKNOWN while it follows or loads.
@@ -345,8 +357,7 @@ impl PartitionMirror {
             return Some(own.max(*source_epoch));
         }
         let PartitionMirror::Mirroring { step, .. } = self else { return None };
-        matches!(step, MirroringStep::Truncating { .. } | MirroringStep::CopyingAgain)
-            .then_some(own)
+        (*step == MirroringStep::CopyingAgain).then_some(own)
     }
 
     /// Whether a MIRRORING partition is truncating its log, and must not grow until it fetches

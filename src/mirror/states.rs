@@ -139,7 +139,7 @@ impl MirroringState {
             }
             EpochFencing => matches!(next, EpochFencing | Mirroring | Stopping | Failed),
             Mirroring => {
-                matches!(next, Mirroring | EpochFencing | Pausing | Stopping | Failed)
+                matches!(next, Mirroring | Preparing | EpochFencing | Pausing | Stopping | Failed)
             }
             Pausing => matches!(next, Pausing | Paused | Stopping),
             Paused => matches!(next, Paused | Mirroring | Stopping),

@@ -47,6 +47,8 @@ pub struct StoredState {
     pub incarnation: MirrorIncarnation,
     /// Where the log was last truncated to agree with the source; `NONE` if it never was.
     pub truncation_offset: Offset,
+    /// Whether the source's log stopped continuing the copy, and the two do not agree again yet.
+    pub has_diverged: bool,
 }
 
 impl StoredState {
@@ -66,6 +68,7 @@ impl StoredState {
             aborted_producers: Vec::new(),
             incarnation: MirrorIncarnation::NONE,
             truncation_offset: Offset::NONE,
+            has_diverged: false,
         }
     }
 
@@ -92,6 +95,7 @@ impl StoredState {
     pub(crate) fn stops_uncompared(&self) -> bool {
         self.state == MirroringState::Stopping
             && matches!(self.previous, MirroringState::Unknown | MirroringState::Preparing)
+            && !self.has_diverged
     }
 
     /// The row as sent in WriteMirrorStates.
@@ -111,6 +115,7 @@ impl StoredState {
             aborted_producers: self.aborted_producers.iter().map(|id| id.0).collect(),
             incarnation: self.incarnation.0,
             truncation_offset: self.truncation_offset.0,
+            has_diverged: self.has_diverged,
         }
     }
 
@@ -132,6 +137,7 @@ impl StoredState {
             aborted_producers: row.aborted_producers.iter().copied().map(ProducerId).collect(),
             incarnation: MirrorIncarnation(row.incarnation),
             truncation_offset: Offset(row.truncation_offset),
+            has_diverged: row.has_diverged,
         }
     }
 }

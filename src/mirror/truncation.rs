@@ -91,6 +91,17 @@ pub fn limit(
     Some((CommonPrefix { end: end.min(log.end), is_proven }, epoch))
 }
 
+/// Like [`limit`], for a copy whose source has diverged: earlier stops say nothing about that.
+/// A source that was restored may not know the copy's newest epoch.
+#[must_use]
+pub fn limit_of_copy(log: &LogFacts, source: &SourceFacts) -> (CommonPrefix, LeaderEpoch) {
+    let epoch = match source.leader_epoch {
+        LeaderEpoch::NONE => log.newest_epoch,
+        known => log.newest_epoch.min(known),
+    };
+    (CommonPrefix { end: log.end, is_proven: false }, epoch)
+}
+
 /// The first offset to discard. It may lie below the log start: the log then begins again there.
 #[must_use]
 pub fn point(limit: CommonPrefix, compared: CommonPrefix) -> Offset {

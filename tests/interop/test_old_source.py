@@ -100,7 +100,7 @@ def test_unclean_election_at_an_old_source_truncates_the_copy(
     write(old, topic, 10, "on-the-first-alone")
     cli = destination.mirrors()
     mirror = unique("from-old")
-    cli.create(mirror, old.bootstrap)
+    cli.create(mirror, old.bootstrap, **{"mirror.follow.truncation": "true"})
     cli.start(mirror, topic)
     cli.wait_state(mirror, topic, "MIRRORING", partitions=1, lag=0)
 

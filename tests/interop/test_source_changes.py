@@ -1,6 +1,8 @@
 """A source of three nodes that restarts, whose leaders move, also uncleanly, whose topic grows,
 and whose address changes."""
 
+import json
+import os
 import shutil
 from contextlib import ExitStack
 
@@ -113,8 +115,8 @@ class Election:
 
 @pytest.mark.promise_mirrored_is_byte_equal
 def test_logs_converge_after_unclean_elections(source, destination, cli, unique):
-    """Records that the source loses go here too: while it is mirrored, and when a failed-over
-    topic is mirrored again."""
+    """Records that the source loses go here too once the operator agrees: while it is mirrored,
+    and when a failed-over topic is mirrored again."""
     topic = unique("unclean")
     placed = NewTopic(topic, 1, replica_assignment=[[1, 2]],
                       config={"unclean.leader.election.enable": "true"})
@@ -125,6 +127,10 @@ def test_logs_converge_after_unclean_elections(source, destination, cli, unique)
     with Election(source, topic, first=1, second=2):
         cli.wait_state("a-to-b", topic, "MIRRORING", lag=0)
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 20
+    row, = cli.wait_state("a-to-b", topic, "FAILED", timeout=60)
+    assert "at offset 10," in row["reason"] and " 10 record(s) exist only" in row["reason"], row
+    assert len(load.read_all(destination.bootstrap, topic, 1)) == 20
+    cli.start("a-to-b", topic, discard=True)
     wait_equal(source, destination, topic, 1)
     row, = cli.wait_state("a-to-b", topic, "MIRRORING", lag=0)
     assert row["recordsTruncated"] == 10, row
@@ -155,10 +161,48 @@ def test_wiped_source_does_not_empty_the_copy(destination, unique):
             checkpoint.unlink()
         lost.restart()
         row, = cli.wait_state(mirror, topic, "FAILED", timeout=60)
-        assert "has none of the records here any more" in row["reason"], row
+        assert " 100 record(s) exist only here" in row["reason"], row
         cli.stop(mirror, topic)
         cli.wait_state(mirror, topic, "STOPPED")
         assert len(load.read_all(destination.bootstrap, topic, 1)) == 100
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_records_that_the_source_lost_are_kept_until_they_are_exported(
+        destination, unique, tmp_path):
+    cli, mirror = destination.mirrors(), unique("power")
+    with harness.Kafka(nodes=1) as kafka:
+        topic = create_topic(kafka, unique("power"), 1)
+        write(kafka, topic, 1000, "acknowledged")
+        cli.create(mirror, kafka.bootstrap)
+        cli.start(mirror, topic)
+        cli.wait_state(mirror, topic, "MIRRORING", lag=0)
+        # A power loss: the end of the segment had not reached the disk.
+        kafka.kill()
+        folder = kafka.data() / f"{topic}-0"
+        segment, = folder.glob("*.log")
+        os.truncate(segment, sum(len(batch.raw) for batch in segments.read(folder)[:600]))
+        kafka.restart()
+        write(kafka, topic, 50, "later")
+
+        def is_decided():
+            row, = cli.rows(mirror, topic)
+            return (row["recordsTruncated"] or "exist only here" in (row["reason"] or "")) and row
+        row = harness.eventually(is_decided, 90, "the divergence")
+        assert (row["state"], row["recordsTruncated"]) == ("FAILED", 0), row
+        assert "at offset 600," in row["reason"] and " 400 record(s) " in row["reason"], row
+        start = ("--start", "--mirror", mirror, "--topics", topic)
+        refused = cli.run(*start)
+        assert refused.returncode == 1 and "has 400 record(s)" in refused.stderr, refused.stderr
+        assert len(load.read_all(destination.bootstrap, topic, 1)) == 1000
+
+        file = tmp_path / "lost.jsonl"
+        cli.must(*start, "--discard-local-records", "--export", file, timeout=120)
+        saved = [json.loads(line)["offset"] for line in file.read_text().splitlines()]
+        assert saved == list(range(600, 1000))
+        wait_equal(kafka, destination, topic, 1)
+        row, = cli.wait_state(mirror, topic, "MIRRORING", lag=0)
+        assert (row["destinationOffset"], row["recordsTruncated"]) == (650, 400), row
 
 
 # The topics of two mirrors.

@@ -7,10 +7,11 @@ use std::sync::Arc;
 use actors::peers::LinkMode;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, TimestampMs};
+use protocol::messages::{StartMirrorTopicsRequest, StartMirrorTopicsResponse};
 use storage::{Append, CompactionReach, Follows, Lease, LogDir, Origin, Reply};
 
 use crate::fixture::{Fixture, eventually};
-use crate::mirror_commands::TOPIC_CONFIG;
+use crate::mirror_commands::{MIRROR, TOPIC_CONFIG, start};
 
 const NODE: NodeId = NodeId(1);
 const SETTINGS: [(&str, &str); 2] =
@@ -150,6 +151,32 @@ async fn copy_missing_records_restored_at_the_source_starts_over() {
     source.cluster.stop().await;
 }
 
+/// The same election has also replaced the record at 15, which only the copy still has.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
+    let (mut source, mut copy) = begin("outdated-and-ahead").await;
+    let log = Log::take(&copy).await;
+    log.add(&[15], 1, 50).await;
+    log.give_back().await;
+    source.raise_leader_epoch(source.id("t", 0), LeaderEpoch(4)).await;
+    let log = Log::take(&source).await;
+    log.empty().await;
+    log.add(&[0, 3, 5, 7, 10], 1, 0).await;
+    log.begin_epoch(4).await;
+    log.add(&[60], 4, 0).await;
+    log.give_back().await;
+
+    assert_eq!(copy.resume("t").await, 0);
+    let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
+    assert!(row.reason.as_ref().unwrap().contains("at offset 11,"), "{row:?}");
+    copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
+    let request = StartMirrorTopicsRequest { discard_local_records: true, ..start(MIRROR, "t") };
+    let _: StartMirrorTopicsResponse = copy.ask(1, request).await;
+    copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 60])).await;
+    copy.cluster.stop().await;
+    source.cluster.stop().await;
+}
+
 /// The source has compacted the record at 7 away meanwhile: only a log that was kept still has it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_first_copy_continues_after_a_stop_and_a_start() {
@@ -185,13 +212,15 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         log.give_back().await;
         assert_eq!(copy.resume("t").await, 0);
         let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
-        assert!(row.reason.as_ref().unwrap().contains("restore from a backup"), "{row:?}");
+        let cause = "the source's log diverges at offset 6, as after a power loss, a restore or \
+                     an unclean election there, and 2 record(s) exist only here";
+        assert!(row.reason.as_ref().unwrap().starts_with(cause), "{row:?}");
         assert_eq!((row.attempt, row.records_truncated), (-1, 0));
         assert_eq!(copy.log(NODE, "t"), before);
         copy.stop_mirroring("t").await;
         let row = copy.wait_for_mirror_state("t", 0, "STOPPED").await;
         assert_eq!(row.attempt, -1, "{row:?}");
-        assert!(row.reason.unwrap().ends_with("restore from a backup"));
+        assert!(row.reason.unwrap().ends_with(cause));
         copy.cluster.stop().await;
         source.cluster.stop().await;
     }

@@ -222,7 +222,7 @@ async fn chained_copy_converges_after_its_source_was_replaced_during_a_pause(lin
     middle.wait_until_equal(&first).await;
 
     assert_eq!(last.resume("t").await, 0);
-    // No leader epoch explains the difference, so the operator decides.
+    // Only this copy still has the three records, so the operator decides.
     assert_eq!(last.wait_for_mirror_state("t", 0, "FAILED").await.records_truncated, 0);
     last.stop_mirroring("t").await;
     last.wait_for_mirror_state("t", 0, "STOPPED").await;

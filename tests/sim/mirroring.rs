@@ -5,8 +5,10 @@
 //! thousands of seeds, build with `--release`.
 
 mod clients;
+mod lost_tail;
 mod model;
 mod operator;
+mod pair;
 mod site;
 mod story;
 

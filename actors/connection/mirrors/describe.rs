@@ -255,32 +255,15 @@ fn throttle(host: &Host, mirror: &MirrorHandle, partition: &SourcePartition) -> 
     mirror.is_delayed_by_quota().then(|| "a quota at the source delays the copy".to_owned())
 }
 
-async fn ask(partition: &PartitionHandle) -> Option<MirrorReport> {
+/// The report of a partition's leader; `None` if it has none, or is too slow.
+pub(super) async fn ask(partition: &PartitionHandle) -> Option<MirrorReport> {
     let (sender, answer) = oneshot::channel();
     partition.mirror(MirrorInput::Describe(RpcReplyPort::from(sender)));
     tokio::time::timeout(REPORT_DEADLINE, answer).await.ok()?.ok()
 }
 
-/// Whether the log of a partition led here is known to have only what the source has: until that
-/// is compared, and after a failover, it may have records of its own.
-pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
-    report_of_copy(broker, at).await.is_some()
-}
-
-/// Like [`is_copy`], but false after a permanent failure: the source's log may be another one.
-pub async fn follows_source(broker: &Broker, at: TopicIdPartition) -> bool {
-    report_of_copy(broker, at).await.is_some_and(|report| {
-        report.state != MirroringState::Failed || report.row.is_some_and(|row| row.attempt >= 0)
-    })
-}
-
-async fn report_of_copy(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {
-    let report = ask(&broker.partitions.get(&at)?).await?;
-    (should_copy(report.state) && holds_copy(&report)).then_some(report)
-}
-
 /// Whether a log that is not stopped was compared with the source's.
-fn holds_copy(report: &MirrorReport) -> bool {
+pub(super) fn holds_copy(report: &MirrorReport) -> bool {
     let compared = |state| {
         matches!(
             state,

@@ -63,7 +63,7 @@ pub async fn resume(
     let requested = request.topics.iter().map(|topic| &topic.topic_name);
     let to_retry = retry::already_active(context, &mirror_name, requested);
     let answer: ResumeMirrorTopicsResponse = admin::forward(context, request).await;
-    retry::everywhere(context, to_retry).await;
+    retry::everywhere(context, to_retry, false).await;
     let response = ResumeMirrorTopicsResponse { mirror_name, ..answer };
     let done = response.topics.iter().filter(|topic| topic.error_code == 0);
     let resumed: Vec<&str> = done.map(|topic| topic.name.as_str()).collect();

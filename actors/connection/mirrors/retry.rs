@@ -32,8 +32,9 @@ pub(super) fn already_active<'a>(
     topics.filter(is_active).cloned().collect()
 }
 
-/// Makes the leaders of all the topics' partitions retry.
-pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>) {
+/// Makes the leaders of all the topics' partitions retry. With `discard`, those that cannot
+/// follow their source may drop the records in the way.
+pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>, discard: bool) {
     if topics.is_empty() {
         return;
     }
@@ -47,7 +48,7 @@ pub(super) async fn everywhere(context: &RequestContext, topics: Vec<String>) {
         .collect();
     let topics = &topics;
     let notifications = leaders.into_iter().map(|leader| {
-        let request = Request::from(RetryMirrorTopicsRequest { topics: topics.clone() });
+        let request = Request::from(RetryMirrorTopicsRequest { topics: topics.clone(), discard });
         async move {
             let leads = |image: &MetadataImage| leader_client::leads_any(image, leader, topics);
             let answer = leader_client::call(&broker.host, leader, request, DEADLINE, leads).await;
@@ -73,6 +74,9 @@ pub fn here(
         };
         for (at, _) in found.led_by(me) {
             if let Some(partition) = broker.partitions.get(&at) {
+                if request.discard {
+                    partition.mirror(MirrorInput::Discard);
+                }
                 partition.mirror(MirrorInput::RetryNow);
             }
         }

@@ -97,11 +97,12 @@ async fn run(
     request: StartMirrorTopicsRequest,
 ) -> Result<StartMirrorTopicsResponse, StartError> {
     let (mirror, validate_only) = (request.mirror_name.clone(), request.validate_only);
+    let discard = request.discard_local_records && !request.keep_local_records;
     let mut prepared = prepare(context, request).await?;
     prepared.refuse_invalid_states(context).await;
     prepared.refuse_loops(context).await;
     let requested = prepared.request.topics.iter().map(|topic| &topic.topic_name);
-    let to_retry = retry::already_active(context, &mirror, requested);
+    let mut to_retry = retry::already_active(context, &mirror, requested);
     let configs = std::mem::take(&mut prepared.settings.configs).into_iter();
     let mut configs: BTreeMap<String, TopicConfigs> =
         configs.map(|configs| (configs.topic.clone(), configs)).collect();
@@ -128,7 +129,7 @@ async fn run(
         return Ok(response);
     }
     let done = response.topics.iter().filter(|topic| topic.error_code == 0);
-    let started: Vec<String> = done.map(|topic| topic.name.clone()).collect();
+    let started: BTreeSet<String> = done.map(|topic| topic.name.clone()).collect();
     admin::wait_until_seen(&context.broker.host, |image| {
         started.iter().all(|name| {
             let held = image.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
@@ -136,7 +137,9 @@ async fn run(
         })
     })
     .await;
-    retry::everywhere(context, to_retry).await;
+    // The controller may have refused some, for lack of a right.
+    to_retry.retain(|name| started.contains(name));
+    retry::everywhere(context, to_retry, discard).await;
     response.topics.extend(prepared.refused);
     Ok(response)
 }
@@ -295,7 +298,7 @@ fn refusal_of(error: &SourceError) -> StartError {
         SourceError::TopicDeleted => ErrorCode::UnknownTopicOrPartition,
         SourceError::TopicRecreated { .. } => ErrorCode::InconsistentTopicId,
         SourceError::OldFormat => ErrorCode::UnsupportedForMessageFormat,
-        SourceError::Diverged | SourceError::Other { .. } => ErrorCode::InvalidRequest,
+        SourceError::Other { .. } => ErrorCode::InvalidRequest,
     };
     StartError::new(code, error.to_string())
 }

@@ -1,5 +1,5 @@
 //! Handles a source's Fetch response partition by partition: batches to append, a leader to
-//! follow, an error to report. The only request it sends is for a log's bounds.
+//! follow, an error to report. The only request it sends is for a log's start.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,8 +25,8 @@ use crate::runtimes::AbortOnDrop;
 /// Deadline for one append.
 const APPEND_DEADLINE: Duration = Duration::from_secs(30);
 
-/// Deadline for looking up a log's bounds.
-const BOUNDS_DEADLINE: Duration = Duration::from_secs(10);
+/// Deadline for looking up a log's start.
+const LOG_START_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How many appends in a row may miss the log end before that is reported.
 const FAILURES_MAX: u32 = 5;
@@ -107,10 +107,10 @@ impl MirrorFetcherState {
                     let reason = format!("the source answered epoch {epoch} up to {end_offset}");
                     return self.end(id, SourceEvent::Failed(SourceError::Other { reason }));
                 }
-                self.end(id, FetchEvent::Diverged { epoch, end_offset });
+                self.end(id, FetchEvent::Diverged);
             }
             ErrorCode::None => self.take_records(id, data),
-            ErrorCode::OffsetOutOfRange => self.ask_bounds(id),
+            ErrorCode::OffsetOutOfRange => self.find_log_start(id),
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::FencedLeaderEpoch
             | ErrorCode::UnknownLeaderEpoch
@@ -326,8 +326,8 @@ impl MirrorFetcherState {
         self.retry_after(id, doubled.min(APPEND_BACKOFF.1));
     }
 
-    /// Our log end is outside the source's log: looks up where that begins and ends.
-    fn ask_bounds(&mut self, id: TopicIdPartition) {
+    /// Our log end is outside the source's log: looks up where that begins.
+    fn find_log_start(&mut self, id: TopicIdPartition) {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
         };
@@ -337,30 +337,27 @@ impl MirrorFetcherState {
         let (client, broker, myself) = (self.client.clone(), self.id.broker, self.myself.clone());
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(async move {
-            let bounds = source::log_bounds(client, partition, broker, BOUNDS_DEADLINE).await;
-            let message = MirrorFetcherMsg::BoundsFound { partition: id, valid_from, bounds };
+            let start = source::log_start(client, partition, broker, LOG_START_DEADLINE).await;
+            let message = MirrorFetcherMsg::LogStartFound { partition: id, valid_from, start };
             if myself.cast(message).is_err() {
                 tracing::trace!("the fetcher is gone");
             }
         });
     }
 
-    pub(super) fn on_bounds_found(
+    pub(super) fn on_log_start_found(
         &mut self,
         id: TopicIdPartition,
         valid_from: u64,
-        bounds: Result<(Offset, Offset), Failure>,
+        start: Result<Offset, Failure>,
     ) {
         if self.partitions.get(&id).is_none_or(|assigned| assigned.valid_from != valid_from) {
             return;
         }
         let view = self.running.get(&id).and_then(|partition| partition.shared().view());
-        match (bounds, view) {
-            (Ok((source_start, source_end)), Some(view)) => {
-                let (log_start, log_end) = (view.log_start(), view.log_end());
-                let event =
-                    FetchEvent::OutOfRange { source_start, source_end, log_start, log_end };
-                self.end(id, event);
+        match (start, view) {
+            (Ok(source_start), Some(view)) => {
+                self.end(id, FetchEvent::OutOfRange { source_start, log_end: view.log_end() });
             }
             (Err(failure), _) => self.on_question_failed(id, failure),
             (Ok(_), None) => self.hold_back(id),

@@ -13,14 +13,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::SourceError;
-use protocol::ids::{Offset, TopicIdPartition};
+use mirror::FetchEvent;
+use protocol::ids::TopicIdPartition;
 use storage::{CompactionReach, ReadView};
 use tokio::time::Instant;
 
 use super::{MirrorFetcherMsg, MirrorFetcherState, SHORT_WAITS_FOR};
+use crate::mirrors::source::Failure;
 use crate::mirrors::source::common_epoch::SourceLog;
-use crate::mirrors::source::{self, Failure};
 
 /// Deadline for each query.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -64,12 +64,8 @@ impl MirrorFetcherState {
         let (view, myself) = (Arc::clone(view), self.myself.clone());
         while self.tasks.try_join_next().is_some() {}
         self.tasks.spawn(async move {
-            let outdated = match source.contradicts(&view).await {
-                Ok(false) => is_outdated(&source, &reaches, view.log_start()).await,
-                Ok(true) => Err(Failure::Source(SourceError::Diverged)),
-                Err(failure) => Err(failure),
-            };
-            let message = MirrorFetcherMsg::HistoryCompared { partition: id, question, outdated };
+            let obstacle = find_obstacle(&source, &view, &reaches).await;
+            let message = MirrorFetcherMsg::HistoryCompared { partition: id, question, obstacle };
             if myself.cast(message).is_err() {
                 tracing::trace!("the fetcher is gone");
             }
@@ -81,7 +77,7 @@ impl MirrorFetcherState {
         &mut self,
         id: TopicIdPartition,
         question: u64,
-        outdated: Result<bool, Failure>,
+        obstacle: Result<Option<FetchEvent>, Failure>,
     ) {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
@@ -89,34 +85,41 @@ impl MirrorFetcherState {
         if assigned.parked || assigned.history != HistoryCheck::Running(question) {
             return;
         }
-        match outdated {
-            Ok(false) => {
+        match obstacle {
+            Ok(None) => {
                 assigned.history = HistoryCheck::Done;
                 self.restart_partition(id);
                 self.short_until = Instant::now() + SHORT_WAITS_FOR;
                 self.check_contacts_soon();
                 self.wake();
             }
-            Ok(true) => self.end(id, mirror::FetchEvent::Outdated),
+            Ok(Some(event)) => self.end(id, event),
             Err(failure) => self.on_question_failed(id, failure),
         }
     }
 }
 
-/// Whether a newer epoch has replaced records that compaction had read. Not if the source has lost
-/// everything: the copy must not start over then, and the next fetch detects it.
-async fn is_outdated(
-    log: &SourceLog,
+/// Why our log cannot be continued, as far as the next fetch would not show it.
+async fn find_obstacle(
+    source: &SourceLog,
+    view: &Arc<ReadView>,
     reaches: &[CompactionReach],
-    log_start: Offset,
-) -> Result<bool, Failure> {
+) -> Result<Option<FetchEvent>, Failure> {
+    if source.contradicts(view).await? {
+        return Ok(Some(FetchEvent::Diverged));
+    }
     for reach in reaches {
-        let (client, partition) = (log.client.clone(), log.partition.clone());
-        let end = source::epoch_end(client, partition, log.leader, reach.epoch, DEADLINE).await?;
         // A leader that knows no epoch this new has replaced nothing.
-        if end.is_some_and(|end| end.end_offset > log_start && end.end_offset < reach.end) {
-            return Ok(true);
+        let end = source.epoch_end(reach.epoch).await?;
+        if end.is_some_and(|end| end.end_offset > view.log_start() && end.end_offset < reach.end) {
+            // Starting over is safe only if the source has not replaced any of our records.
+            let is_continued = source.continues(view).await?;
+            return Ok(Some(if is_continued {
+                FetchEvent::Outdated
+            } else {
+                FetchEvent::Diverged
+            }));
         }
     }
-    Ok(false)
+    Ok(None)
 }

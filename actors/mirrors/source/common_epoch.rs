@@ -63,9 +63,12 @@ impl SourceLog {
                 && let Some(offsets) =
                     same_epochs::offsets_of(log, EpochEnd { end_offset: end, ..ours })
             {
-                let differs = self.differs(log, offsets).await?;
+                let differs = self.differs(log, offsets.clone()).await?;
                 if differs != Some(true) {
                     return Ok(CommonPrefix { end, is_proven: differs.is_some() });
+                }
+                if let Some(end) = self.common_end(log, offsets).await? {
+                    return Ok(CommonPrefix { end, is_proven: true });
                 }
             }
             epoch = theirs.epoch.min(LeaderEpoch(ours.epoch.0 - 1));
@@ -73,7 +76,51 @@ impl SourceLog {
         Ok(CommonPrefix { end: Offset::ZERO, is_proven: true })
     }
 
-    async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, Failure> {
+    /// Where the logs part within an epoch whose last records differ, as after a restore of the
+    /// source. `None` if they are not seen to begin it alike.
+    async fn common_end(
+        &self,
+        log: &Arc<ReadView>,
+        mut offsets: Range<Offset>,
+    ) -> Result<Option<Offset>, Failure> {
+        // The first probe settles the usual case: two epochs that only share their number.
+        let (mut common_end, mut probe) = (None, offsets.start);
+        while !offsets.is_empty() {
+            let _permit = self.samples.acquire().await;
+            let next = Offset(probe.0 + 1);
+            match self.sample(probe).await? {
+                None => offsets.start = next,
+                Some(theirs) => {
+                    let found = same_epochs::compare(log, theirs, probe..offsets.end).await;
+                    match found.map_err(|error| Failure::other(error.to_string()))? {
+                        Overlap::Same => (offsets.start, common_end) = (next, Some(next)),
+                        Overlap::Different | Overlap::Nothing => offsets.end = probe,
+                    }
+                }
+            }
+            probe = Offset(offsets.start.0.midpoint(offsets.end.0));
+        }
+        Ok(common_end)
+    }
+
+    /// Whether the source's leader epochs say that it has all of `log`.
+    ///
+    /// # Errors
+    /// As [`SourceLog::common_prefix`].
+    pub async fn continues(&self, log: &ReadView) -> Result<bool, Failure> {
+        if log.log_start() == log.log_end() {
+            return Ok(true);
+        }
+        let (epoch, end) = (log.last_epoch(), log.log_end());
+        let theirs = self.epoch_end(epoch).await?;
+        Ok(theirs.is_some_and(|theirs| theirs.epoch == epoch && theirs.end_offset >= end))
+    }
+
+    /// Where an epoch ends at the source.
+    ///
+    /// # Errors
+    /// As [`SourceLog::common_prefix`].
+    pub async fn epoch_end(&self, epoch: LeaderEpoch) -> Result<Option<EpochEnd>, Failure> {
         let (client, partition) = (self.client.clone(), self.partition.clone());
         source::epoch_end(client, partition, self.leader, epoch, self.deadline).await
     }

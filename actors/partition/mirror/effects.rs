@@ -5,8 +5,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mirror::{LogEvent, MirrorEffect, MirrorEvent, MirroringState};
+use mirror::{LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent, MirroringState};
 use protocol::ids::{Offset, TimestampMs};
+use raft::ResourceKind;
 use storage::Follows;
 
 use super::{LogChange, MirrorInput, MirrorRunner, own_log};
@@ -26,13 +27,16 @@ impl MirrorRunner {
             MirrorEffect::ReadState => self.read_state(),
             MirrorEffect::WriteState(row) => self.write_state(row),
             MirrorEffect::Announce { from, to, reason } => self.announce(from, to, reason),
-            MirrorEffect::ReadLog => self.read_log(),
+            MirrorEffect::ReadLog => {
+                self.read_log();
+                // Every comparison begins here, also that of a new leader.
+                let image = self.host.image();
+                let settings = image.configs.settings(ResourceKind::Mirror, &self.mirror);
+                return config::follows_truncation(settings)
+                    .then(|| LeadershipEvent::DiscardAllowed.into());
+            }
             MirrorEffect::AskSource => self.ask_source(),
             MirrorEffect::CompareLogs { epoch } => self.compare_logs(epoch),
-            MirrorEffect::FindEpochEnd { epoch } => {
-                let end = own_log::epoch_end(&self.lease.view, epoch);
-                return Some(LogEvent::EpochEnd(end).into());
-            }
             MirrorEffect::CountLocalRecords { from } => self.count_local_records(from),
             MirrorEffect::Truncate { to } => return self.truncate(to),
             MirrorEffect::Reset { start } => self.change_log(LogChange::Reset(start)),

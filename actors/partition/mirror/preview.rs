@@ -35,6 +35,8 @@ pub struct PreviewedPartition {
     pub leader_epoch: LeaderEpoch,
     /// Its log.
     pub view: Arc<ReadView>,
+    /// Whether it is mirroring already, but cannot follow its source.
+    pub is_copy: bool,
 }
 
 /// Why it is not known what a start would truncate.
@@ -62,13 +64,13 @@ pub async fn preview(
     partition: PreviewedPartition,
     until: Instant,
 ) -> Result<Option<PreviewedTruncation>, Obstacle> {
-    let PreviewedPartition { source, role, leader_epoch, view } = partition;
+    let PreviewedPartition { source, role, leader_epoch, view, is_copy } = partition;
     let Some((mirror, desired, record)) = mirroring_of(host, &role) else {
         return Ok(None);
     };
     let retries = FailureRetries::default();
     let lead = Lead { leader_epoch, desired, record, jitter_seed: 0, retries };
-    let (mut machine, mut effects) = PartitionMirror::preview(lead);
+    let (mut machine, mut effects) = PartitionMirror::preview(lead, is_copy);
     let mut problem = None;
     loop {
         let answer = match first_question(&effects)? {

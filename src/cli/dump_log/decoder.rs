@@ -138,6 +138,7 @@ fn state(value: MirrorPartitionStateValue) -> Object {
         .field_if(!value.aborted_producers.is_empty(), "abortedProducers", value.aborted_producers)
         .field_if(value.incarnation != 0, "incarnation", value.incarnation)
         .field_if(value.truncation_offset != -1, "truncationOffset", value.truncation_offset)
+        .field_if(value.has_diverged, "hasDiverged", value.has_diverged)
 }
 
 fn epochs(value: LastMirrorEpochsValue) -> Object {

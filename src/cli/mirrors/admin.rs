@@ -203,6 +203,7 @@ impl MirrorAdmin {
     ) -> Result<Vec<TopicOutcome>> {
         let request = StartMirrorTopicsRequest {
             keep_local_records: policy == LocalRecordsPolicy::Keep,
+            discard_local_records: policy == LocalRecordsPolicy::Discard,
             ..start_request(request)
         };
         let answer = self.send::<StartMirrorTopicsResponse>(request.into()).await?;

@@ -93,8 +93,36 @@ pub async fn start(
             "{open} of them belong to open transactions, which may never have been committed."
         ));
     }
+    if diverges_earlier(admin, request, &before, &cuts).await? {
+        outcome.failures.push(
+            "Nothing was discarded: the source lost more records during the export.\n\
+             Export again, to another file."
+                .to_owned(),
+        );
+        return Ok(outcome);
+    }
     outcome.failures.extend(truncate(admin, mirror, &blocked).await?);
     Ok(outcome)
+}
+
+/// Whether a topic that was already blocked would now lose records that were not saved. Clients
+/// cannot add any, but a source that has lost records may lose more.
+async fn diverges_earlier(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    before: &Before,
+    cuts: &Truncations,
+) -> Result<bool> {
+    let blocked = before.rows.iter().filter(|row| is_blocked(row));
+    let blocked: BTreeSet<&String> = blocked.map(|row| &row.topic).collect();
+    if !cuts.keys().any(|topic| blocked.contains(topic)) {
+        return Ok(false);
+    }
+    let previews = admin.preview_start(request).await?;
+    Ok(previews.iter().filter(|now| blocked.contains(&now.outcome.topic)).any(|now| {
+        let saved_from = |partition| cuts.get(&now.outcome.topic)?.get(partition);
+        now.truncations.iter().any(|(at, offset)| saved_from(at).is_none_or(|from| offset < from))
+    }))
 }
 
 /// The cluster before the first start.

@@ -188,6 +188,27 @@ async fn records_are_exported_while_writes_and_truncation_are_blocked() {
 }
 
 #[tokio::test]
+async fn export_discards_nothing_if_the_source_loses_more_meanwhile() {
+    let topic = FailedOver::new(ErrorCode::None);
+    *topic.state.lock().unwrap() = "FAILED";
+    let previews = Mutex::new(0);
+    let cluster = FakeCluster::start(move |request| {
+        let mut response = topic.answer(request);
+        if let Response::StartMirrorTopics(started) = &mut response
+            && let Some(truncation) = started.topics[0].truncations.first_mut()
+        {
+            truncation.offset -= std::mem::replace(&mut *previews.lock().unwrap(), 1);
+        }
+        response
+    })
+    .await;
+    let folder = tempfile::tempdir().unwrap();
+    let outcome = exported(&cluster, &folder.path().join("orders.jsonl")).await.unwrap();
+    assert!(outcome.failures[0].starts_with("Nothing was discarded"), "{:?}", outcome.failures);
+    assert_eq!(orders(&cluster), ["validate", "keep", "validate"]);
+}
+
+#[tokio::test]
 async fn wait_ends_with_the_failure_reason() {
     let cluster = cluster(&FailedOver::new(ErrorCode::None)).await;
     let topics = TopicArguments::parse("orders");

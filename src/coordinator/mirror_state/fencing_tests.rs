@@ -239,6 +239,7 @@ fn new_coordinator_loads_the_same_rows() {
         previous_state: MIRRORING,
         records_truncated: 8,
         truncation_offset: 12,
+        has_diverged: true,
         aborted_producers: vec![4001, 4002],
         ..row(4, 1, STOPPING)
     };

@@ -99,6 +99,7 @@ pub(super) fn of_row(key: &RowKey, row: &Row, replaces_epoch: bool) -> Vec<Coord
         aborted_producers: row.aborted_producers.clone(),
         incarnation: row.incarnation,
         truncation_offset: row.truncation_offset,
+        has_diverged: row.has_diverged,
     };
     let state_value = Some(record_form::value(VALUE_VERSION, &state));
     let mut records = Vec::with_capacity(2);
@@ -215,6 +216,7 @@ fn replay_state(
         aborted_producers: value.aborted_producers,
         incarnation: value.incarnation,
         truncation_offset: value.truncation_offset,
+        has_diverged: value.has_diverged,
     };
 }
 

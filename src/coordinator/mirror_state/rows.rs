@@ -47,6 +47,8 @@ pub struct Row {
     pub incarnation: i64,
     /// Where the log was last truncated; −1 if it never was.
     pub truncation_offset: i64,
+    /// Whether the source's log stopped continuing the copy.
+    pub has_diverged: bool,
 }
 
 impl Row {
@@ -65,6 +67,7 @@ impl Row {
             aborted_producers: Vec::new(),
             incarnation: 0,
             truncation_offset: -1,
+            has_diverged: false,
         }
     }
 }
@@ -183,6 +186,7 @@ pub(super) fn merge(stored: Option<Row>, topic: &str, written: &WriteMirrorState
         row.reason.clone_from(&written.reason);
         row.records_truncated = written.records_truncated;
         row.truncation_offset = written.truncation_offset;
+        row.has_diverged = written.has_diverged;
         row.aborted_producers.clone_from(&written.aborted_producers);
     }
     let is_stop_point = (written.state, written.previous_state) == (STOPPING, STOPPING);

@@ -34,11 +34,6 @@ pub enum MirrorEffect {
         /// The newest epoch that they can have in common.
         epoch: LeaderEpoch,
     },
-    /// Find where an epoch ends in our own log. Answer: `LogEvent::EpochEnd`.
-    FindEpochEnd {
-        /// The requested epoch.
-        epoch: LeaderEpoch,
-    },
     /// Count the clients' records from an offset on: all but control records. Answer:
     /// `LogEvent::LocalRecords`.
     CountLocalRecords {
@@ -139,7 +134,6 @@ impl fmt::Display for MirrorEffect {
             MirrorEffect::CompareLogs { epoch } => {
                 write!(f, "compare-logs epoch={epoch}")
             }
-            MirrorEffect::FindEpochEnd { epoch } => write!(f, "find-epoch-end epoch={epoch}"),
             MirrorEffect::CountLocalRecords { from } => {
                 write!(f, "count-local-records from={from}")
             }
@@ -186,6 +180,9 @@ fn write_row(row: &StoredState, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     )?;
     if row.attempt != 0 {
         write!(f, " attempt={}", row.attempt)?;
+    }
+    if row.has_diverged {
+        f.write_str(" diverged")?;
     }
     if row.records_truncated != 0 {
         write!(f, " cut={} at={}", row.records_truncated, row.truncation_offset)?;

@@ -2,7 +2,6 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
-use crate::epochs::EpochEnd;
 use crate::retry::FailureRetries;
 use crate::states::DesiredState;
 use crate::stored::StoredState;
@@ -100,6 +99,9 @@ pub enum LeadershipEvent {
         /// The controller's new record.
         record: ControllerRecord,
     },
+    /// An operator, or `mirror.follow.truncation`, lets a partition whose source has diverged
+    /// truncate the records that only it has.
+    DiscardAllowed,
 }
 
 /// Results from the mirror coordinator.
@@ -131,9 +133,6 @@ pub enum StoreEvent {
 pub enum LogEvent {
     /// Answer to `ReadLog`.
     Facts(LogFacts),
-    /// Answer to `FindEpochEnd`: the largest epoch in our log that is not above the requested one,
-    /// and its end; `None` if our log starts above it.
-    EpochEnd(Option<EpochEnd>),
     /// Answer to `Truncate` and `Reset`.
     Truncated {
         /// The new log end.
@@ -227,13 +226,6 @@ pub enum SourceError {
         /// The id found.
         found: String,
     },
-    /// The source has other records at offsets that were copied, and no new leader epoch says so.
-    #[error(
-        "the source has other records than those copied from it, as after a restore from a \
-         backup; to keep the records here, use --stop; to follow the source, use --stop and then \
-         --start, which asks before it discards any, or delete the topic here and start it again"
-    )]
-    Diverged,
     /// The source holds batches of format v0 or v1.
     #[error("the source holds record batches of format v0 or v1; convert them there")]
     OldFormat,
@@ -273,13 +265,9 @@ pub enum FetchEvent {
         /// The batch's epoch.
         epoch: LeaderEpoch,
     },
-    /// The source returned a diverging epoch; the fetcher waits for a new `StartFetching`.
-    Diverged {
-        /// The source's largest epoch that is not above our last one.
-        epoch: LeaderEpoch,
-        /// Its end at the source.
-        end_offset: Offset,
-    },
+    /// The source returned a diverging epoch, or has other records at offsets that were copied.
+    /// The fetcher waits for a new `StartFetching`.
+    Diverged,
     /// The source has replaced records that its compaction had read before they were copied: our
     /// log may lack older ones of the same keys. The fetcher waits for a new `StartFetching`.
     Outdated,
@@ -287,10 +275,6 @@ pub enum FetchEvent {
     OutOfRange {
         /// The source's log start.
         source_start: Offset,
-        /// The source's log end.
-        source_end: Offset,
-        /// Our log start.
-        log_start: Offset,
         /// Our log end, which was the fetch offset.
         log_end: Offset,
     },
@@ -324,6 +308,7 @@ impl MirrorEvent {
                 LeadershipEvent::LostLeadership => "LostLeadership",
                 LeadershipEvent::LeaderEpochRaised { .. } => "LeaderEpochRaised",
                 LeadershipEvent::ControllerChanged { .. } => "ControllerChanged",
+                LeadershipEvent::DiscardAllowed => "DiscardAllowed",
             },
             MirrorEvent::Store(event) => match event {
                 StoreEvent::Read(_) => "StateRead",
@@ -334,7 +319,6 @@ impl MirrorEvent {
             },
             MirrorEvent::Log(event) => match event {
                 LogEvent::Facts(_) => "LogFacts",
-                LogEvent::EpochEnd(_) => "LogEpochEnd",
                 LogEvent::Truncated { .. } => "Truncated",
                 LogEvent::LocalRecords { .. } => "LocalRecords",
                 LogEvent::FollowersAligned => "FollowersAligned",
@@ -349,7 +333,7 @@ impl MirrorEvent {
                 FetchEvent::Succeeded => "FetchSucceeded",
                 FetchEvent::EpochSeen { .. } => "EpochSeen",
                 FetchEvent::EpochTooHigh { .. } => "EpochTooHigh",
-                FetchEvent::Diverged { .. } => "Diverged",
+                FetchEvent::Diverged => "Diverged",
                 FetchEvent::Outdated => "Outdated",
                 FetchEvent::OutOfRange { .. } => "OutOfRange",
             },

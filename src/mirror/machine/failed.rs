@@ -90,7 +90,7 @@ pub(super) fn judge(
             failure: Failure::TopicMissing { probes: 0 },
             row: row(context, TOPIC_MISSING, error.to_string()),
         },
-        SourceError::ClusterChanged { .. } | SourceError::Diverged | SourceError::OldFormat => {
+        SourceError::ClusterChanged { .. } | SourceError::OldFormat => {
             permanent(context, error.to_string())
         }
         SourceError::Other { reason } => counted(context, attempt, reason),
@@ -134,7 +134,8 @@ fn row(context: &Context, attempt: i16, reason: String) -> StoredState {
 }
 
 /// Starts the transition to FAILED, and stops a running fetcher immediately.
-pub(super) fn begin(context: Box<Context>, row: StoredState, failure: Failure) -> Outcome {
+pub(super) fn begin(mut context: Box<Context>, row: StoredState, failure: Failure) -> Outcome {
+    (context.may_discard, context.was_compared_again) = (false, false);
     let fetching = context.row.state == MirroringState::Mirroring;
     let (state, mut effects) = write(context, row, Then::Fail(failure));
     if fetching {

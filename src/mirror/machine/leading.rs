@@ -5,8 +5,8 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::{
     Context, Error, Failure, Lead, LeadershipEvent, MirrorEffect, Outcome, PartitionMirror,
-    StoppedStep, StoppingStep, StoreEvent, Then, Writing, failed, fencing, keep, mirroring,
-    pausing, preparing, stopping,
+    StoppedStep, StoppingStep, StoreEvent, Then, Writing, diverged, failed, fencing, keep,
+    mirroring, pausing, preparing, stopping,
 };
 use crate::retry::Backoff;
 use crate::states::{DesiredState, MirroringState};
@@ -37,6 +37,7 @@ pub(super) fn on_leadership(
         LeadershipEvent::ControllerChanged { desired, record } => {
             Ok(on_controller_changed(state, desired, record))
         }
+        LeadershipEvent::DiscardAllowed => Ok(diverged::on_discard_allowed(state)),
     }
 }
 
@@ -184,7 +185,7 @@ fn on_read(
                 // A newer leader has already written; this node's image will catch up.
                 return Ok(reload(lead, attempt + 1, now));
             }
-            Ok(claim(Box::new(Context { lead, row }), now))
+            Ok(claim(Context::new(lead, row), now))
         }
         PartitionMirror::Writing(_)
         | PartitionMirror::Preparing { .. }
@@ -253,7 +254,11 @@ fn begin(context: Box<Context>) -> Outcome {
 
 /// Starts the transition to PREPARING.
 pub(super) fn prepare(context: Box<Context>) -> Outcome {
-    let row = StoredState { attempt: 0, ..context.row.moved_to(MirroringState::Preparing) };
+    let row = StoredState {
+        attempt: 0,
+        has_diverged: false,
+        ..context.row.moved_to(MirroringState::Preparing)
+    };
     write(context, row, Then::Prepare)
 }
 
@@ -399,6 +404,8 @@ fn enter(context: Box<Context>, then: Then, now: TimestampMs) -> Outcome {
         Then::FinishStop if desired == DesiredState::Stopped => stopping::end(*context, now),
         Then::FinishStop => prepare(context),
         Then::Fail(_) if desired == DesiredState::Stopped => stop(context),
+        // The consent arrived while the failure was being stored.
+        Then::Fail(_) if context.may_discard => failed::retry(context),
         Then::Fail(failure) => failed::enter(context, failure, now),
     }
 }

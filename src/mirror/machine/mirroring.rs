@@ -1,18 +1,17 @@
-//! MIRRORING: fetches, and repairs the log when the source's differs. Decides how to react to each
-//! fetch result; the fetcher itself is an actor.
+//! MIRRORING: fetches, and empties the log when it cannot be continued. Decides how to react to
+//! each fetch result; the fetcher itself is an actor.
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::leading::write;
 use super::{
     Context, FetchEvent, LogEvent, MirrorEffect, Outcome, PartitionMirror, SourceError,
-    SourceEvent, Then, failed, keep,
+    SourceEvent, Then, diverged, failed, keep,
 };
-use crate::epochs::{self, EpochEnd};
+use crate::epochs;
 use crate::retry::UNREACHABLE_LIMIT_MS;
 use crate::states::MirroringState;
 use crate::stored::StoredState;
-use crate::truncation::{LogFacts, STARTS_OVER};
 
 /// What MIRRORING does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,23 +22,6 @@ pub enum MirroringStep {
         unreachable_since: Option<TimestampMs>,
         /// The MinLeaderEpoch of a bump that was requested but has not happened yet.
         requested_bump: Option<LeaderEpoch>,
-    },
-    /// The source's log diverged; the bounds of ours are being read.
-    ReadingLog {
-        /// The epoch and end that the source returned.
-        answer: EpochEnd,
-    },
-    /// Finding the end of that epoch in our log.
-    FindingEnd {
-        /// Our log.
-        log: LogFacts,
-        /// The epoch and end that the source returned.
-        answer: EpochEnd,
-    },
-    /// The log is being truncated.
-    Truncating {
-        /// The new log end.
-        to: Offset,
     },
     /// The log is being emptied, to restart at the source's log start.
     Resetting {
@@ -65,11 +47,6 @@ impl MirroringStep {
     fn effects(&self, leader_epoch: LeaderEpoch) -> Vec<MirrorEffect> {
         match self {
             MirroringStep::Fetching { .. } => vec![MirrorEffect::StartFetching { leader_epoch }],
-            MirroringStep::ReadingLog { .. } => vec![MirrorEffect::ReadLog],
-            MirroringStep::FindingEnd { answer, .. } => {
-                vec![MirrorEffect::FindEpochEnd { epoch: answer.epoch }]
-            }
-            MirroringStep::Truncating { to } => vec![MirrorEffect::Truncate { to: *to }],
             MirroringStep::Resetting { to, .. } => vec![MirrorEffect::Reset { start: *to }],
             MirroringStep::CopyingAgain => vec![MirrorEffect::CopyAgain],
             MirroringStep::AwaitingFollowers { end } => {
@@ -79,7 +56,8 @@ impl MirroringStep {
     }
 }
 
-pub(super) fn enter(context: Box<Context>) -> Outcome {
+pub(super) fn enter(mut context: Box<Context>) -> Outcome {
+    context.may_discard = false;
     let attempt = context.row.attempt;
     go(context, MirroringStep::FRESH, attempt)
 }
@@ -99,17 +77,14 @@ pub(super) fn on_raised(context: Box<Context>, step: MirroringStep, attempt: i16
             let step = MirroringStep::Fetching { unreachable_since, requested_bump: None };
             go(context, step, attempt)
         }
-        MirroringStep::ReadingLog { .. }
-        | MirroringStep::FindingEnd { .. }
-        | MirroringStep::Truncating { .. }
-        | MirroringStep::Resetting { .. }
+        MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
         | MirroringStep::AwaitingFollowers { .. } => go(context, step, attempt),
     }
 }
 
 pub(super) fn on_fetch(
-    context: Box<Context>,
+    mut context: Box<Context>,
     step: MirroringStep,
     attempt: i16,
     event: FetchEvent,
@@ -120,6 +95,7 @@ pub(super) fn on_fetch(
     };
     match event {
         FetchEvent::Succeeded => {
+            context.was_compared_again = false;
             let step = MirroringStep::Fetching { unreachable_since: None, requested_bump };
             (
                 PartitionMirror::Mirroring { context, step, attempt: 0 },
@@ -149,59 +125,17 @@ pub(super) fn on_fetch(
             effects.insert(0, MirrorEffect::StopFetching);
             (state, effects)
         }
-        FetchEvent::Diverged { epoch, end_offset } => go(
-            context,
-            MirroringStep::ReadingLog { answer: EpochEnd { epoch, end_offset } },
-            attempt,
-        ),
         FetchEvent::Outdated => go(context, MirroringStep::CopyingAgain, attempt),
-        FetchEvent::OutOfRange { source_start, source_end, log_start, log_end } => {
-            let source = (source_start, source_end);
-            on_out_of_range(context, attempt, source, (log_start, log_end))
+        FetchEvent::OutOfRange { source_start, log_end } if source_start > log_end => {
+            go(context, MirroringStep::Resetting { from: log_end, to: source_start }, attempt)
         }
+        // The source ends below our log end, or does not know the epoch of our last record.
+        FetchEvent::Diverged | FetchEvent::OutOfRange { .. } => diverged::begin(context, attempt),
     }
 }
 
 fn cancel_timer(unreachable_since: Option<TimestampMs>) -> Vec<MirrorEffect> {
     unreachable_since.map(|_| MirrorEffect::CancelTimer).into_iter().collect()
-}
-
-fn on_out_of_range(
-    context: Box<Context>,
-    attempt: i16,
-    (source_start, source_end): (Offset, Offset),
-    (log_start, log_end): (Offset, Offset),
-) -> Outcome {
-    if source_end < log_end && log_start < log_end {
-        truncate(context, attempt, source_end, log_start)
-    } else if source_end < log_start {
-        let reason = format!(
-            "the source ends at offset {source_end}, below the local log start {log_start}; \
-             delete the topic here and start it again"
-        );
-        failed::for_good(context, reason)
-    } else if source_start > log_end {
-        go(context, MirroringStep::Resetting { from: log_end, to: source_start }, attempt)
-    } else {
-        // Either the log moved between the fetch and the offset lookup, or the source does not
-        // know our newest epoch. Silent retries would then look like mirroring.
-        let reason = format!(
-            "the source refuses offset {log_end}, though its log spans {source_start} to \
-             {source_end}: it does not know the epoch of our last record"
-        );
-        failed::on_error(context, attempt, &reason)
-    }
-}
-
-/// Truncates what the source does not have any more, but never everything: a source that lost all
-/// its records, as with a new disk, must not empty their last copy.
-fn truncate(context: Box<Context>, attempt: i16, to: Offset, log_start: Offset) -> Outcome {
-    if to > log_start {
-        return go(context, MirroringStep::Truncating { to }, attempt);
-    }
-    let reason = "the source has none of the records here any more; --stop makes the topic \
-                  writable and keeps them, and a later --start asks before it discards them";
-    failed::for_good(context, reason.to_owned())
 }
 
 pub(super) fn on_log(
@@ -211,22 +145,6 @@ pub(super) fn on_log(
     event: LogEvent,
 ) -> Outcome {
     match (step, event) {
-        (MirroringStep::ReadingLog { answer }, LogEvent::Facts(log)) => {
-            go(context, MirroringStep::FindingEnd { log, answer }, attempt)
-        }
-        (MirroringStep::FindingEnd { log, answer }, LogEvent::EpochEnd(found)) => {
-            on_divergence(context, attempt, &log, answer, found)
-        }
-        (
-            MirroringStep::Truncating { to },
-            LogEvent::Truncated { log_end, records_truncated, starts_over },
-        ) => {
-            let cut = format!(
-                "{records_truncated} records truncated at offset {to}: the source diverged"
-            );
-            let reason = if starts_over { format!("{cut}; {STARTS_OVER}") } else { cut };
-            on_truncated(context, attempt, log_end, records_truncated, reason)
-        }
         (MirroringStep::CopyingAgain, LogEvent::Truncated { log_end, records_truncated, .. }) => {
             let reason = "copied again from the start: the source has replaced records because \
                           of which its compaction had removed older ones";
@@ -253,32 +171,11 @@ pub(super) fn on_log(
         (
             step,
             LogEvent::Facts(_)
-            | LogEvent::EpochEnd(_)
             | LogEvent::LocalRecords { .. }
             | LogEvent::Truncated { .. }
             | LogEvent::FollowersAligned,
         ) => stay(context, step, attempt),
     }
-}
-
-/// A diverging epoch truncates our log: the source's history is authoritative.
-fn on_divergence(
-    context: Box<Context>,
-    attempt: i16,
-    log: &LogFacts,
-    answer: EpochEnd,
-    found: Option<EpochEnd>,
-) -> Outcome {
-    // What is deleted here is deleted at the source too: the log may be emptied.
-    let end_offset = found.map_or(log.start, |own| own.end_offset).min(answer.end_offset);
-    if end_offset < log.end {
-        return truncate(context, attempt, end_offset, log.start);
-    }
-    let reason = format!(
-        "the source answered a diverging epoch {} ending at {}, which truncates nothing here",
-        answer.epoch, answer.end_offset
-    );
-    failed::on_error(context, attempt, &reason)
 }
 
 /// Describes a truncation in the next row, which is written once no follower holds more.
@@ -349,10 +246,7 @@ pub(super) fn on_timer_fired(
             on_source(context, step, attempt, error, now)
         }
         MirroringStep::Fetching { unreachable_since: None, .. } => stay(context, step, attempt),
-        MirroringStep::ReadingLog { .. }
-        | MirroringStep::FindingEnd { .. }
-        | MirroringStep::Truncating { .. }
-        | MirroringStep::Resetting { .. }
+        MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
         | MirroringStep::AwaitingFollowers { .. } => go(context, step, attempt),
     }
@@ -370,10 +264,7 @@ pub(super) fn on_step_failed(
             let step = MirroringStep::Fetching { unreachable_since, requested_bump: None };
             stay(context, step, attempt)
         }
-        MirroringStep::ReadingLog { .. }
-        | MirroringStep::FindingEnd { .. }
-        | MirroringStep::Truncating { .. }
-        | MirroringStep::Resetting { .. }
+        MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
         | MirroringStep::AwaitingFollowers { .. } => failed::on_error(context, attempt, reason),
     }

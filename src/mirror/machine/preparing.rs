@@ -6,7 +6,7 @@ use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 use super::leading::{stop, write};
 use super::{
     Context, LogEvent, MirrorEffect, Outcome, PartitionMirror, SourceEvent, SourceFacts, Then,
-    failed, keep,
+    diverged, failed, keep,
 };
 use crate::epochs;
 use crate::states::{DesiredState, MirroringState};
@@ -125,8 +125,11 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             LogEvent::LocalRecords { records, is_minimum },
         ) => {
             // The operator may have accepted the loss meanwhile.
-            if records == 0 || !context.lead.record.keeps_local_records {
+            if records == 0 || !context.keeps_records() {
                 return go(context, PreparingStep::Truncating { to, source_epoch });
+            }
+            if context.row.has_diverged {
+                return failed::for_good(context, diverged::refusal(to, records, is_minimum));
             }
             failed::for_good(context, refusal(records, is_minimum, has_open_transaction))
         }
@@ -150,7 +153,6 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
         (
             step,
             LogEvent::Facts(_)
-            | LogEvent::EpochEnd(_)
             | LogEvent::LocalRecords { .. }
             | LogEvent::Truncated { .. }
             | LogEvent::FollowersAligned,
@@ -219,7 +221,11 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         return failed::on_error(context, attempt, &reason);
     }
     let source_epoch = facts.leader_epoch;
-    match truncation::limit(&log, &context.lead.record, &facts) {
+    let limit = match context.row.has_diverged {
+        true => Some(truncation::limit_of_copy(&log, &facts)),
+        false => truncation::limit(&log, &context.lead.record, &facts),
+    };
+    match limit {
         Some((limit, LeaderEpoch::NONE)) => {
             truncate_to(context, &log, source_epoch, truncation::point(limit, limit))
         }
@@ -243,11 +249,11 @@ fn truncate_to(
     source_epoch: LeaderEpoch,
     to: Offset,
 ) -> Outcome {
-    let record = &context.lead.record;
+    let was_writable = context.lead.record.was_writable() && !context.row.has_diverged;
     // Its commit may be acknowledged, and no marker gets here any more. The source has aborted it.
-    let has_open_transaction = record.was_writable() && !log.open_transactions.is_empty();
+    let has_open_transaction = was_writable && !log.open_transactions.is_empty();
     let may_lose_records = has_open_transaction || (to < log.end && !log.is_empty());
-    let step = if record.keeps_local_records && may_lose_records {
+    let step = if context.keeps_records() && may_lose_records {
         PreparingStep::CountingLocalRecords { to, source_epoch, has_open_transaction }
     } else if to >= log.end {
         PreparingStep::AwaitingFollowers {
@@ -278,7 +284,7 @@ fn finish(
         (records > 0).then(|| format!("{records} records truncated to agree with the source"));
     let reasons = counted.into_iter().chain(starts_over.then(|| STARTS_OVER.to_owned()));
     let reason = Some(reasons.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty());
-    let mut row = StoredState { reason, ..context.row.moved_to(state) };
+    let mut row = StoredState { reason, has_diverged: false, ..context.row.moved_to(state) };
     row.note_truncation(end, records);
     write(context, row, then)
 }

@@ -34,7 +34,7 @@ fn preview_of_a_log_that_was_never_mirrored_fails_with_the_reason() {
     let (leader_epoch, desired) = (LeaderEpoch(3), DesiredState::Active);
     let retries = FailureRetries::default();
     let lead = Lead { leader_epoch, desired, record, jitter_seed: 0, retries };
-    let (machine, _) = PartitionMirror::preview(lead);
+    let (machine, _) = PartitionMirror::preview(lead, false);
     let (machine, _) = next(&machine, LogEvent::Facts(log).into(), TimestampMs(0)).unwrap();
     let answer = SourceEvent::Facts(facts).into();
     let (machine, _) = next(&machine, answer, TimestampMs(0)).unwrap();

@@ -10,7 +10,6 @@ use proptest::test_runner::TestRunner;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use super::*;
-use crate::epochs::EpochEnd;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 fn epoch() -> impl Strategy<Value = LeaderEpoch> {
@@ -19,12 +18,6 @@ fn epoch() -> impl Strategy<Value = LeaderEpoch> {
 
 fn offset() -> impl Strategy<Value = Offset> {
     (0..60_i64).prop_map(Offset)
-}
-
-fn end() -> impl Strategy<Value = Option<EpochEnd>> {
-    proptest::option::of(
-        (epoch(), offset()).prop_map(|(epoch, end_offset)| EpochEnd { epoch, end_offset }),
-    )
 }
 
 fn log() -> impl Strategy<Value = LogFacts> {
@@ -79,6 +72,7 @@ fn leadership() -> impl Strategy<Value = LeadershipEvent> {
             }
         ),
         1 => Just(LeadershipEvent::LostLeadership),
+        1 => Just(LeadershipEvent::DiscardAllowed),
         1 => epoch().prop_map(|leader_epoch| LeadershipEvent::LeaderEpochRaised { leader_epoch }),
         5 => (desired(), record())
             .prop_map(|(desired, record)| LeadershipEvent::ControllerChanged { desired, record }),
@@ -120,7 +114,6 @@ fn source() -> impl Strategy<Value = SourceEvent> {
 fn logs() -> impl Strategy<Value = LogEvent> {
     prop_oneof![
         log().prop_map(LogEvent::Facts),
-        end().prop_map(LogEvent::EpochEnd),
         (offset(), 0..9_i64, any::<bool>()).prop_map(
             |(log_end, records_truncated, starts_over)| {
                 LogEvent::Truncated { log_end, records_truncated, starts_over }
@@ -138,14 +131,9 @@ fn fetch() -> impl Strategy<Value = FetchEvent> {
         epoch().prop_map(|epoch| FetchEvent::EpochSeen { epoch }),
         epoch().prop_map(|epoch| FetchEvent::EpochTooHigh { epoch }),
         Just(FetchEvent::Outdated),
-        (epoch(), offset())
-            .prop_map(|(epoch, end_offset)| FetchEvent::Diverged { epoch, end_offset }),
-        (offset(), offset(), offset(), offset()).prop_map(|(a, b, c, d)| FetchEvent::OutOfRange {
-            source_start: a,
-            source_end: b,
-            log_start: c,
-            log_end: d
-        }),
+        Just(FetchEvent::Diverged),
+        (offset(), offset())
+            .prop_map(|(source_start, log_end)| FetchEvent::OutOfRange { source_start, log_end }),
     ]
 }
 
@@ -239,7 +227,6 @@ fn fit(
     epoch: LeaderEpoch,
     log: LogFacts,
 ) -> MirrorEvent {
-    let end = Some(EpochEnd { epoch, end_offset: log.end });
     let facts = SourceFacts {
         leader_epoch: epoch,
         last_mirror_epoch: log.newest_epoch,
@@ -278,11 +265,7 @@ fn fit(
                 FetchEvent::EpochTooHigh { epoch }.into()
             }
             MirroringStep::Fetching { .. } => FetchEvent::EpochSeen { epoch }.into(),
-            MirroringStep::ReadingLog { .. } => LogEvent::Facts(log).into(),
-            MirroringStep::FindingEnd { .. } => LogEvent::EpochEnd(end).into(),
-            MirroringStep::Truncating { .. }
-            | MirroringStep::Resetting { .. }
-            | MirroringStep::CopyingAgain => truncated.into(),
+            MirroringStep::Resetting { .. } | MirroringStep::CopyingAgain => truncated.into(),
             MirroringStep::AwaitingFollowers { .. } => LogEvent::FollowersAligned.into(),
         },
         PartitionMirror::Pausing { .. } => StopEvent::FetchingStopped.into(),
@@ -484,14 +467,8 @@ fn stop_cancels_a_pending_truncation() {
         panic!("another event: {leadership:?}");
     };
     let (desired, record) = (DesiredState::Stopped, *record);
-    let own_end = EpochEnd { epoch: LeaderEpoch(2), end_offset: Offset(8) };
-    let events: [MirrorEvent; 5] = [
-        leadership.into(),
-        StoreEvent::Read(Some(row)).into(),
-        FetchEvent::Diverged { epoch: LeaderEpoch(2), end_offset: Offset(6) }.into(),
-        LogEvent::Facts(log).into(),
-        LogEvent::EpochEnd(Some(own_end)).into(),
-    ];
+    let events: [MirrorEvent; 3] =
+        [leadership.into(), StoreEvent::Read(Some(row)).into(), FetchEvent::Outdated.into()];
     let mut machine = PartitionMirror::Following;
     for event in events {
         (machine, _) = next(&machine, event, TimestampMs(0)).unwrap();

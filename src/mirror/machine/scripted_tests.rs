@@ -8,7 +8,6 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use super::*;
 use crate::GOLDEN;
-use crate::epochs::EpochEnd;
 use crate::retry::Backoff;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
@@ -94,11 +93,6 @@ impl<'a> Words<'a> {
                 .map(|id| ProducerId(id.parse().expect("a producer id")))
                 .collect(),
         }
-    }
-
-    fn end(&self) -> Option<EpochEnd> {
-        (!self.has("none"))
-            .then(|| EpochEnd { epoch: self.epoch("epoch"), end_offset: self.offset("end") })
     }
 
     fn source_error(&self) -> SourceError {
@@ -202,6 +196,7 @@ impl Script {
                 record: words.record(),
             }
             .into(),
+            "discard-allowed" => LeadershipEvent::DiscardAllowed.into(),
             "read" => StoreEvent::Read(self.durable.clone()).into(),
             "read-failed" => StoreEvent::ReadFailed.into(),
             "written" => StoreEvent::Written { transition }.into(),
@@ -217,7 +212,6 @@ impl Script {
 fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
     match name {
         "log" => LogEvent::Facts(words.log()).into(),
-        "epoch-end" => LogEvent::EpochEnd(words.end()).into(),
         "truncated" => LogEvent::Truncated {
             log_end: words.offset("end"),
             records_truncated: words.number("cut", 0),
@@ -252,15 +246,10 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
         "fetched" => FetchEvent::Succeeded.into(),
         "epoch-seen" => FetchEvent::EpochSeen { epoch: words.epoch("epoch") }.into(),
         "epoch-too-high" => FetchEvent::EpochTooHigh { epoch: words.epoch("epoch") }.into(),
-        "diverged" => {
-            FetchEvent::Diverged { epoch: words.epoch("epoch"), end_offset: words.offset("end") }
-                .into()
-        }
+        "diverged" => FetchEvent::Diverged.into(),
         "outdated" => FetchEvent::Outdated.into(),
         "out-of-range" => FetchEvent::OutOfRange {
             source_start: words.offset("source-start"),
-            source_end: words.offset("source-end"),
-            log_start: words.offset("start"),
             log_end: words.offset("end"),
         }
         .into(),

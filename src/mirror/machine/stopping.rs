@@ -233,7 +233,7 @@ pub(super) fn on_timer_fired(
 
 /// STOPPED is durable at the coordinator. The controller's log comes next, then client writes.
 pub(super) fn end(context: Context, now: TimestampMs) -> Outcome {
-    let Context { lead, row } = context;
+    let Context { lead, row, .. } = context;
     if lead.record.stopped {
         return writable(lead);
     }

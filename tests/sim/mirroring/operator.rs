@@ -7,22 +7,30 @@ use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{DescribedMirrorPartition, SourceStatus};
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
 use protocol::messages::resume_mirror_topics_request::ResumeMirrorTopic;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, DeleteRecordsRequest, DeleteRecordsResponse,
-    DescribeMirrorsRequest, DescribeMirrorsResponse, PauseMirrorTopicsRequest,
-    PauseMirrorTopicsResponse, ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse,
-    StartMirrorTopicsRequest, StartMirrorTopicsResponse, StopMirrorTopicsRequest,
-    StopMirrorTopicsResponse,
+    DescribeMirrorsRequest, DescribeMirrorsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse, PauseMirrorTopicsRequest, PauseMirrorTopicsResponse,
+    ResumeMirrorTopicsRequest, ResumeMirrorTopicsResponse, StartMirrorTopicsRequest,
+    StartMirrorTopicsResponse, StopMirrorTopicsRequest, StopMirrorTopicsResponse,
 };
 
 use super::clients::GROUP;
 use super::site::{Site, TOPIC, accepted, retry};
 
-const MIRROR: &str = "m";
+/// The name of each site's mirror.
+pub const MIRROR: &str = "m";
+
+/// Kafka's numbers for resources that have settings.
+pub const TOPIC_RESOURCE: i8 = 2;
+pub const MIRROR_RESOURCE: i8 = 64;
 
 /// What a start may do to records that the source lacks.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -33,6 +41,8 @@ pub enum Start {
     Keep,
     /// Truncates them.
     Discard,
+    /// Does not say, like the tools of KIP-1279.
+    Untagged,
 }
 
 impl Site {
@@ -68,7 +78,8 @@ impl Site {
             mirror_name: MIRROR.to_owned(),
             topics: vec![StartMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
             validate_only: how == Start::DryRun,
-            keep_local_records: how != Start::Discard,
+            keep_local_records: matches!(how, Start::DryRun | Start::Keep),
+            discard_local_records: how == Start::Discard,
             ..Default::default()
         };
         retry("a start", async || {
@@ -153,6 +164,20 @@ impl Site {
         let response: DescribeMirrorsResponse =
             retry("a check", async || self.call_any(request.clone()).await).await;
         response.source
+    }
+
+    /// Sets a key of a topic or a mirror.
+    pub async fn set(&self, resource_type: i8, resource: &str, key: &str, value: &str) {
+        let (name, value) = (key.to_owned(), Some(value.to_owned()));
+        let configs = vec![AlterableConfig { name, config_operation: 0, value }];
+        let resource_name = resource.to_owned();
+        let resources = vec![AlterConfigsResource { resource_type, resource_name, configs }];
+        let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+        retry("a change of settings", async || {
+            let response: IncrementalAlterConfigsResponse = self.call_any(request.clone()).await?;
+            accepted(response.responses[0].error_code)
+        })
+        .await;
     }
 
     /// Deletes the records below `offset`.

@@ -31,7 +31,8 @@ const RETENTION_MS: i64 = 1_800_000;
 /// The longest that a response of the source is under way.
 const TRANSIT: Duration = Duration::from_millis(100);
 
-const SETTINGS: [(&str, &str); 6] = [
+/// The settings of both clusters.
+pub const SETTINGS: [(&str, &str); 6] = [
     ("mirror.topic.num.partitions", "1"),
     ("offsets.topic.num.partitions", "1"),
     ("mirror.metadata.refresh.interval.ms", "1000"),

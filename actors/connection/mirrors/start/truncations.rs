@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::connection::broker::Broker;
 use crate::connection::context::RequestContext;
-use crate::connection::mirrors::describe;
+use crate::connection::mirrors::copies;
 use crate::leader_client;
 use crate::mirrors::services::NodeMirrorServices;
 use crate::partition::mirror::own_log;
@@ -179,11 +179,13 @@ async fn of_partition(
 ) -> (PartitionIndex, Result<Option<PreviewedTruncation>, Obstacle>) {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let partition = &topic.partitions[&index];
-    // A start does not change a log that is already a copy, and compares an active topic only if
+    let is_copy = topic.is_active_in(mirror) && copies::is_blocked_copy(broker, id).await;
+    // A start does not change a log that follows its source, and compares an active topic only if
     // that has not happened yet.
     if topic.is_active_in(mirror)
+        && !is_copy
         && (topic.mirror.as_ref().is_some_and(|held| !held.keeps_local_records)
-            || describe::is_copy(broker, id).await)
+            || copies::is_copy(broker, id).await)
     {
         return (index, Ok(None));
     }
@@ -200,6 +202,7 @@ async fn of_partition(
         role: topic.role_after_start(mirror, partition),
         leader_epoch: partition.leader_epoch,
         view,
+        is_copy,
     };
     (index, preview(&services, &broker.host, previewed, until).await)
 }

@@ -1,0 +1,81 @@
+//! A source whose log no longer continues the copy, as after a power loss, a restore or an unclean
+//! election. The records above the divergence may exist only here, so they are kept until an
+//! operator decides.
+//!
+//! Whatever showed the divergence, the partition returns to PREPARING with
+//! [`StoredState::has_diverged`] set. The logs are then compared and truncated as at a start, with
+//! two differences: no stop limits what they have in common, and consent is needed anew.
+
+use protocol::ids::Offset;
+
+use super::leading::write;
+use super::{Context, MirrorEffect, Outcome, PartitionMirror, Then, failed, keep};
+use crate::states::{DesiredState, MirroringState};
+use crate::stored::StoredState;
+
+/// Leaves MIRRORING to compare the logs.
+pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> Outcome {
+    if context.was_compared_again {
+        // A source that contradicts itself must not cause a loop without a pause.
+        let reason =
+            "the source refuses to continue this log, although the two were just compared";
+        return failed::on_error(context, attempt, reason);
+    }
+    context.was_compared_again = true;
+    let row = context.row.moved_to(MirroringState::Preparing);
+    let row = StoredState { attempt, has_diverged: true, ..row };
+    let (state, mut effects) = write(context, row, Then::Prepare);
+    effects.insert(0, MirrorEffect::StopFetching);
+    (state, effects)
+}
+
+/// Takes the consent, if the partition has diverged. It is not kept for later.
+pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> Outcome {
+    match &mut state {
+        PartitionMirror::Preparing { context, .. } => {
+            context.may_discard = context.row.has_diverged;
+        }
+        PartitionMirror::Writing(writing) => {
+            writing.context.may_discard = writing.row.has_diverged
+        }
+        PartitionMirror::Failed { context, .. }
+            if context.row.has_diverged && context.lead.desired == DesiredState::Active =>
+        {
+            context.may_discard = true;
+            return failed::retry(context.clone());
+        }
+        PartitionMirror::Following
+        | PartitionMirror::Loading { .. }
+        | PartitionMirror::EpochFencing { .. }
+        | PartitionMirror::Mirroring { .. }
+        | PartitionMirror::Pausing { .. }
+        | PartitionMirror::Paused { .. }
+        | PartitionMirror::Stopping { .. }
+        | PartitionMirror::Stopped { .. }
+        | PartitionMirror::Failed { .. } => {}
+    }
+    keep(state)
+}
+
+impl Context {
+    /// Whether PREPARING fails rather than lose records. What a start allowed does not extend to
+    /// a divergence after it.
+    pub(super) fn keeps_records(&self) -> bool {
+        if self.row.has_diverged {
+            !self.may_discard
+        } else {
+            self.lead.record.keeps_local_records
+        }
+    }
+}
+
+/// The reason of the failure. Its cause ends at the first semicolon: a stop repeats that part.
+pub(super) fn refusal(offset: Offset, records: i64, is_minimum: bool) -> String {
+    let at_least = if is_minimum { "at least " } else { "" };
+    format!(
+        "the source's log diverges at offset {offset}, as after a power loss, a restore or an \
+         unclean election there, and {at_least}{records} record(s) exist only here; --stop keeps \
+         them and makes the topic writable, --start --discard-local-records discards them and \
+         follows the source (add --export FILE to save them first)"
+    )
+}

@@ -1,0 +1,112 @@
+//! The source loses acknowledged records in a power cut, before anybody fails over. The standby
+//! has their last copy, and keeps it until an operator decides.
+
+use std::time::Duration;
+
+use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use super::pair::{self, Pair, restart};
+use super::site::{Records, TOPIC, retry};
+use crate::simulation::{Crash, seeds};
+
+/// Long enough for several syncs and retries.
+const QUIET: Duration = Duration::from_secs(3);
+
+/// Cuts the source's power until it has lost records that the standby has. Returns what the
+/// standby held, and the first offset that was lost.
+async fn lose_tail(pair: &mut Pair) -> (Records, i64) {
+    loop {
+        pair.write(3 + pair.below(6)).await;
+        let held = pair.converge().await;
+        let is_paused = pair.below(3) == 0;
+        if is_paused {
+            pair.standby.pause().await;
+        } else if pair.below(2) == 0 {
+            pair.standby.cluster.to_source.cut();
+        }
+        restart(&mut pair.source, Crash::PowerCut).await;
+        let end = pair.source.leader(0).await.1.log_end().0;
+        // The source may be shorter than the copy, or longer, when the standby next sees it.
+        pair.write(pair.below(2) * pair.below(12)).await;
+        pair.standby.cluster.to_source.heal();
+        if is_paused {
+            pair.standby.resume().await;
+        }
+        if held.range(end..).next().is_some() {
+            return (held, end);
+        }
+    }
+}
+
+async fn assert_kept(pair: &Pair, held: &Records, from: i64) {
+    tokio::time::sleep(QUIET).await;
+    pair.standby_holds(held).expect("the standby dropped the last copy");
+    let row = pair.row("FAILED", |row| row.state == "FAILED" && row.attempt < 0).await;
+    let (reason, lost) = (row.reason.unwrap(), held.range(from..).count());
+    let has_figures = reason.contains(&format!("at offset {from},"))
+        && reason.contains(&format!(" {lost} record(s) exist only here"));
+    assert!(has_figures, "{lost} records from offset {from} on: {reason}");
+}
+
+/// Nothing but consent makes the standby follow the source.
+async fn keep_last_copy(pair: &mut Pair, round: i64) -> Records {
+    let (held, from) = lose_tail(pair).await;
+    assert_kept(pair, &held, from).await;
+    let offset = pair.standby.committed(0).await;
+    pair.source.commit(0, offset.unwrap_or(0) + 1).await;
+    let retention = (1_000_000 + round).to_string();
+    pair.source.set(TOPIC_RESOURCE, TOPIC, "retention.ms", &retention).await;
+    match pair.below(4) {
+        0 => drop(pair.standby.start(Start::Keep).await),
+        1 => drop(pair.standby.start(Start::Untagged).await),
+        2 => pair.standby.resume().await,
+        _ => restart(&mut pair.standby, Crash::Kill).await,
+    }
+    assert_kept(pair, &held, from).await;
+    assert_eq!(pair.standby.committed(0).await, offset, "an offset was copied");
+    assert_ne!(pair.copied_setting("retention.ms"), Some(retention), "a setting was copied");
+    let lost = i64::try_from(held.range(from..).count()).unwrap();
+    assert_eq!(pair.standby.start(Start::DryRun).await, lost);
+    held
+}
+
+async fn discard_then_fail_over(pair: &mut Pair) {
+    keep_last_copy(pair, 0).await;
+    pair.standby.start(Start::Discard).await;
+    pair.converge().await;
+    retry("the setting", async || pair.copied_setting("retention.ms").ok_or(String::new())).await;
+
+    // That consent is used up. This time the source gets its records back.
+    let held = keep_last_copy(pair, 1).await;
+    pair.standby.stop().await;
+    pair.row("STOPPED", |row| row.state == "STOPPED").await;
+    std::mem::swap(&mut pair.source, &mut pair.standby);
+    pair.standby.start(Start::Discard).await;
+    pair.write(2).await;
+    let copied = pair.converge().await;
+    assert!(held.iter().all(|(offset, value)| copied.get(offset) == Some(value)), "{copied:?}");
+}
+
+#[test]
+fn standby_keeps_the_records_that_its_source_lost() {
+    seeds(6).for_each(|seed| pair::run(seed, discard_then_fail_over));
+}
+
+#[test]
+#[ignore = "long: many seeds"]
+fn many_seeds_of_sources_that_lose_records() {
+    seeds(200).for_each(|seed| pair::run(seed, discard_then_fail_over));
+}
+
+#[test]
+fn standby_that_follows_truncations_needs_no_operator() {
+    for seed in seeds(3) {
+        pair::run(seed, async |pair| {
+            pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
+            for _ in 0..2 {
+                let (_, from) = lose_tail(pair).await;
+                pair.converge().await;
+                pair.row("the truncation", |row| row.truncation_offset == from).await;
+            }
+        });
+    }
+}
