@@ -63,8 +63,9 @@ pub use host_port::HostPort;
 pub use listener::{ListenerConfig, ListenerKind};
 pub use listener_prefix::listener_of_store_key;
 pub use mirror::{
-    MirrorConfig, check_mirror_change, client_security, describe_mirror, follows_truncation,
-    groups_sync_interval, loggable, mirror_keys, needs_reconnect, throttled_by_mirror,
+    MirrorConfig, check_mirror_change, client_security, deletion_delay_ms, describe_mirror,
+    follows_truncation, groups_sync_interval, loggable, mirror_keys, needs_reconnect,
+    throttled_by_mirror,
 };
 pub use principal_rules::PrincipalRules;
 pub use properties::{Properties, parse_properties};

@@ -106,6 +106,11 @@ pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Durat
     raw.trim().parse().ok().map(Duration::from_millis)
 }
 
+/// `mirror.deletion.delay.ms` in a mirror's validated settings.
+pub fn deletion_delay_ms(settings: &BTreeMap<String, String>) -> i64 {
+    settings.get("mirror.deletion.delay.ms").and_then(|raw| raw.trim().parse().ok()).unwrap_or(0)
+}
+
 /// `mirror.follow.truncation` in a mirror's validated settings.
 pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
     let raw = settings.get("mirror.follow.truncation");

@@ -1,7 +1,7 @@
 //! The names, types, defaults and descriptions of a mirror's settings (config resource 64).
 //! Secrets are of type PASSWORD, so that they are never shown.
 
-use crate::schema::Kind::{Boolean, Int, List, Password, String};
+use crate::schema::Kind::{Boolean, Int, List, Long, Password, String};
 use crate::schema::{Key, Valid};
 
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
@@ -25,6 +25,14 @@ pub(crate) const MIRROR: &[Key] = &[
         Some(""),
         "ACLs to copy: *, or resourceType;resourceName;operation;permissionType;principal each.",
     )),
+    dynamic(Key::new(
+        "mirror.deletion.delay.ms",
+        Long,
+        Some("0"),
+        "How long deletions at the source wait before they apply here: moves of its log start, \
+         and settings that keep less. A pause or a stop within that time keeps the records.",
+    ))
+    .valid(Valid::Between(0, i64::MAX)),
     dynamic(Key::new(
         "mirror.follow.truncation",
         Boolean,

@@ -51,8 +51,9 @@ pub enum Error {
     TopicIdInUse { topic_id: TopicId, used_by: TopicName },
     /// The name exists here under another id.
     #[error(
-        "Topic '{topic}' exists here with id {here}, but the source's has id {source_id}. Delete \
-         the topic here, or mirror it to another cluster."
+        "Topic '{topic}' exists here with id {here}, but the source's has id {source_id}. The \
+         records here may be their last copy. To keep them, mirror it to another cluster; \
+         otherwise save those you need, then delete the topic here."
     )]
     InconsistentTopicId { topic: String, here: TopicId, source_id: TopicId },
     /// A name that no topic can have.

@@ -2,6 +2,7 @@
 //! source to positions in the logs led here. It commits nothing.
 
 use futures_util::future::join_all;
+use mirror::MirroringState;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_response::{LocatedOffset, LocatedPartition, LocatedTopic};
@@ -21,20 +22,19 @@ pub async fn locate_offsets(
         let partitions = topic.partitions.iter().map(async |asked| {
             let partition = PartitionIndex(asked.partition);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            let view = match copies::follows_source(broker, id).await {
-                true => broker.partitions.get(&id).and_then(|found| found.shared().view()),
-                false => None,
-            };
+            let state = copies::state_if_following(broker, id).await;
+            let view = state.and_then(|_| broker.partitions.get(&id)?.shared().view());
             match view.filter(|view| view.serving().role == ServingRole::Leader) {
                 Some(view) => LocatedPartition {
                     partition: asked.partition,
                     error_code: 0,
+                    is_mirroring: state == Some(MirroringState::Mirroring),
                     offsets: asked.offsets.iter().map(|offset| locate(&view, *offset)).collect(),
                 },
                 None => LocatedPartition {
                     partition: asked.partition,
                     error_code: ErrorCode::NotLeaderOrFollower.code(),
-                    offsets: Vec::new(),
+                    ..LocatedPartition::default()
                 },
             }
         });

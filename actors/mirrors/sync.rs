@@ -6,6 +6,7 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 mod acls;
+pub mod delayed_settings;
 mod epochs;
 pub(super) mod groups;
 mod locate;
@@ -75,7 +76,10 @@ pub async fn run(context: SyncContext) {
     record(Step::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
     Box::pin(acls::sync(&context, Ok(()))).await;
     let copied = locate::copied_topics(&context).await;
-    record(Step::Partitions, partitions::sync(&context, &survey, &copied).await.map(|()| None));
+    record(
+        Step::Partitions,
+        partitions::sync(&context, &survey, &copied.all).await.map(|()| None),
+    );
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
     drop(copy_offsets(&context).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));

@@ -8,6 +8,7 @@ use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::ExplicitSettings;
 
 use super::offset_changes::OffsetChanges;
+use super::sync::delayed_settings::DelayedSettings;
 
 /// Stands for the time of a topic's last copy of offsets if that found no group to copy.
 pub const NO_GROUPS: TimestampMs = TimestampMs(-2);
@@ -78,6 +79,8 @@ pub struct TopicStatus {
     pub groups_vanished: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
     pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
+    /// The source's settings that wait for the mirror's deletion delay.
+    pub delayed_settings: DelayedSettings,
 }
 
 /// The source's offsets that a copy could not commit here, although nothing failed.

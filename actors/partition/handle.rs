@@ -2,6 +2,7 @@
 //! survives the actor's restarts. Callers see deadlines and typed errors, never the mailbox.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -51,6 +52,9 @@ pub struct PartitionShared {
     pub waiters: Arc<Waiters>,
     /// What mirroring has done here.
     pub mirror_totals: MirrorTotals,
+    /// Whether deletions of its source are waiting, so that its leader needs every log start that
+    /// the source reports, also one that has moved back.
+    pub delays_deletion: AtomicBool,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,
     view: ArcSwapOption<ReadView>,
@@ -73,6 +77,7 @@ impl PartitionShared {
             incarnation,
             waiters,
             mirror_totals: MirrorTotals::default(),
+            delays_deletion: AtomicBool::new(false),
             follower_ranges: FollowerRanges::default(),
             view: ArcSwapOption::empty(),
             truncating: Arc::default(),

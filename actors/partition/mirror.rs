@@ -24,6 +24,7 @@ use mirror::{
     PartitionMirror, StopEvent, StoredState, WriteAccess,
 };
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, TimestampMs};
+use protocol::messages::describe_mirrors_response::DelayedDeletion;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 use storage::Lease;
@@ -80,6 +81,11 @@ pub enum MirrorInput {
         /// The high watermark, which was below it.
         high_watermark: Offset,
     },
+    /// A delayed deletion may be due.
+    DeletionTimeout {
+        /// The leadership.
+        generation: u64,
+    },
     /// The mirror's actor was restarted and fetches nothing yet.
     MirrorRestarted,
     /// An operator requested the current desired state again: a FAILED partition retries at once.
@@ -121,6 +127,8 @@ pub struct MirrorReport {
     pub high_watermark: Offset,
     /// Why copying failed permanently. The leader remembers it beyond a stop.
     pub failure: Option<String>,
+    /// What the source has deleted, and the mirror's deletion delay keeps.
+    pub delayed_deletion: DelayedDeletion,
 }
 
 /// Conditions in its own partition that the machine waits for, checked whenever something moves.
@@ -249,6 +257,7 @@ impl MirrorRunner {
             state: self.machine.state(),
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
+            delayed_deletion: self.delayed_deletion(),
             high_watermark: self.lease.view.high_watermark(),
             log_end: self.lease.view.log_end(),
         }
@@ -266,6 +275,7 @@ impl MirrorRunner {
                     if self.machine.truncation_epoch().is_none() {
                         self.truncation = None;
                     }
+                    self.suspend_deletions();
                     self.time_failover();
                     self.note_failure();
                     for effect in effects {
@@ -358,6 +368,11 @@ impl MirrorRunner {
                     self.on_log_start_refused(wanted, high_watermark);
                 }
             }
+            MirrorInput::DeletionTimeout { generation } => {
+                if generation == self.generation {
+                    self.on_deletion_timeout();
+                }
+            }
             MirrorInput::MirrorRestarted => {
                 if self.machine.state() == MirroringState::Mirroring
                     && !self.machine.is_repairing()
@@ -369,7 +384,10 @@ impl MirrorRunner {
                 let (desired, record) = (self.desired, self.record);
                 self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
             }
-            MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
+            MirrorInput::Discard => match self.allow_reset() {
+                true => self.feed(partition, MirrorEvent::TimerFired),
+                false => self.feed(partition, LeadershipEvent::DiscardAllowed),
+            },
             MirrorInput::Describe(reply) => respond(reply, self.report()),
         }
     }

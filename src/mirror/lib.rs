@@ -84,7 +84,8 @@
 //!
 //! **Log start.** A copy has no retention of its own. Its log start follows the source's, up to
 //! the high watermark, so that both logs hold the same offsets. Records that the source deletes
-//! before they are copied are reported as a gap, except on the first copy.
+//! before they are copied are reported as a gap, except on the first copy. A mirror can
+//! delay both, and settings that keep less ([`deletion`]).
 //!
 //! **Other commands.** Until a partition is STOPPED, only its source changes it: Produce and
 //! CreatePartitions fail with POLICY_VIOLATION. While a new leader does not know the state yet,
@@ -97,6 +98,7 @@
 //! queries the source about partitions that are paused or rarely fetched. The lag of a stopped one
 //! is what the source had at the stop and the copy had not.
 
+pub mod deletion;
 pub mod describe;
 pub mod epochs;
 #[cfg(test)]

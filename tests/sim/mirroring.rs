@@ -5,6 +5,7 @@
 //! thousands of seeds, build with `--release`.
 
 mod clients;
+mod delayed_deletion;
 mod lost_tail;
 mod model;
 mod operator;

@@ -16,15 +16,16 @@ pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
 /// Whether a partition led here was mirroring, and has to discard records to go on.
 pub async fn is_blocked_copy(broker: &Broker, at: TopicIdPartition) -> bool {
     let Some(partition) = broker.partitions.get(&at) else { return false };
-    let row = ask(&partition).await.and_then(|report| report.row);
-    row.is_some_and(|row| should_copy(row.state) && row.has_diverged)
+    ask(&partition).await.is_some_and(|report| {
+        report.delayed_deletion.blocks_copy
+            || report.row.is_some_and(|row| should_copy(row.state) && row.has_diverged)
+    })
 }
 
-/// Like [`is_copy`], but false after a permanent failure: the source's log may be another one.
-pub async fn follows_source(broker: &Broker, at: TopicIdPartition) -> bool {
-    report_of_copy(broker, at).await.is_some_and(|report| {
-        report.state != MirroringState::Failed || report.row.is_some_and(|row| row.attempt >= 0)
-    })
+/// The state of a copy, but `None` after a permanent failure: the source's log may be another one.
+pub async fn state_if_following(broker: &Broker, at: TopicIdPartition) -> Option<MirroringState> {
+    let MirrorReport { state, row, .. } = report_of_copy(broker, at).await?;
+    (state != MirroringState::Failed || row.is_some_and(|row| row.attempt >= 0)).then_some(state)
 }
 
 async fn report_of_copy(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {

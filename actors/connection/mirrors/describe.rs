@@ -160,9 +160,10 @@ async fn report(
     };
     let report = ask(&partition).await?;
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
-    let MirrorReport { state, row, high_watermark, failure, .. } = report;
+    let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
     described.high_watermark = high_watermark.0;
+    described.delayed_deletion = delayed_deletion;
     described.log_start_offset = partition.shared().view().map_or(-1, |view| view.log_start().0);
     if let Some(failure) = failure.filter(|_| state == MirroringState::Stopped) {
         // The advice that follows the cause no longer applies.

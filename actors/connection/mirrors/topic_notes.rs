@@ -3,12 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use chrono::{DateTime, SecondsFormat};
 use protocol::ids::TimestampMs;
 use protocol::messages::describe_mirrors_response::DescribedMirrorTopic;
-use raft::{ExplicitSettings, MetadataImage, TopicImage};
+use raft::{ExplicitSettings, MetadataImage, ResourceKind, TopicImage};
 
 use crate::host::Host;
 use crate::mirrors::shared::MirrorShared;
+use crate::mirrors::sync::delayed_settings::DelayedSettings;
 use crate::mirrors::sync::join_errors;
 use crate::mirrors::sync::settings::{differences, effective};
 
@@ -59,7 +61,7 @@ impl TopicNotes {
                     let ours = values
                         .entry(explicit)
                         .or_insert_with(|| effective(explicit, settings.broker()));
-                    let found = differences(ours, &theirs).join("; ");
+                    let found = differences(ours, &theirs, topic.is_read_only()).join("; ");
                     if !found.is_empty() {
                         problems.push(format!("some settings are not copied: {found}"));
                     }
@@ -69,6 +71,7 @@ impl TopicNotes {
                 }
                 None => {}
             }
+            problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
             let config = settings.topic(&topic.name);
             if topic.partitions.values().any(|partition| partition.history.may_lack_tombstones) {
                 problems.push(OUT_OF_TOUCH.to_owned());
@@ -109,6 +112,28 @@ impl TopicNotes {
     pub(super) fn into_topics(self) -> Vec<DescribedMirrorTopic> {
         self.0.into_values().collect()
     }
+}
+
+/// A sentence on the source's settings that the deletion delay holds back.
+fn delayed(
+    host: &Host,
+    image: &MetadataImage,
+    mirror: &MirrorShared,
+    topic: &TopicImage,
+    settings: &DelayedSettings,
+) -> Option<String> {
+    if settings.is_empty() {
+        return None;
+    }
+    let ours = effective(image.configs.topic_settings(&topic.name), host.settings().broker());
+    let delay_ms =
+        config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, &mirror.name));
+    settings.describe(topic, &ours, |seen_at| {
+        let due =
+            (host.clock.wall_time().0 - host.clock.now().0 + seen_at.0).saturating_add(delay_ms);
+        let due = DateTime::from_timestamp_millis(due).unwrap_or(DateTime::<chrono::Utc>::MAX_UTC);
+        due.to_rfc3339_opts(SecondsFormat::Secs, true)
+    })
 }
 
 /// For how long some partition of a compacted topic has not been fetched, until now or its stop.

@@ -2,6 +2,7 @@
 //! follow, an error to report. The only request it sends is for a log's start.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -192,11 +193,11 @@ impl MirrorFetcherState {
         if seen.halt.is_some() {
             self.park(id);
         }
-        let start_moved = self
-            .running
-            .get(&id)
-            .and_then(|partition| partition.shared().view())
-            .is_some_and(|view| source_start > view.log_start());
+        let start_moved = self.running.get(&id).is_some_and(|partition| {
+            let shared = partition.shared();
+            shared.delays_deletion.load(Ordering::Relaxed)
+                || shared.view().is_some_and(|view| source_start > view.log_start())
+        });
         if seen.append.is_empty() && !start_moved {
             self.succeeded(id, high_watermark, None, LeaderEpoch::NONE);
             self.halt(id, seen.halt);

@@ -21,22 +21,33 @@ use crate::leader_client;
 pub(super) struct Located {
     /// Where their logs have the source's offsets.
     pub(super) offsets: BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
-    /// The partitions that are copies of the source's.
-    copies: BTreeSet<TopicIdPartition>,
+    /// The partitions that are copies of the source's, and whether they are MIRRORING.
+    copies: BTreeMap<TopicIdPartition, bool>,
     /// Why nodes did not respond.
     pub(super) errors: Vec<String>,
 }
 
+/// Active topics, by what is true of all their partitions.
+pub(super) struct CopiedTopics {
+    /// They are copies.
+    pub(super) all: BTreeSet<TopicId>,
+    /// They are also MIRRORING.
+    pub(super) mirroring: BTreeSet<TopicId>,
+}
+
 /// The active topics all of whose partitions are copies. Others may have records of their own,
 /// which settings from the source could delete.
-pub(super) async fn copied_topics(context: &SyncContext) -> BTreeSet<TopicId> {
+pub(super) async fn copied_topics(context: &SyncContext) -> CopiedTopics {
     let image = context.host.image();
     let topics: BTreeMap<TopicId, Vec<TopicIdPartition>> =
         image.active_topics(context.mirror()).map(|topic| (topic.id, ids(topic))).collect();
     let wanted = topics.values().flatten().map(|id| (*id, Vec::new())).collect();
     let copies = locate_offsets(context, wanted).await.copies;
-    let copied = topics.into_iter().filter(|(_, ids)| ids.iter().all(|id| copies.contains(id)));
-    copied.map(|(topic, _)| topic).collect()
+    let having = |holds: fn(Option<&bool>) -> bool| {
+        let found = topics.iter().filter(|(_, ids)| ids.iter().all(|id| holds(copies.get(id))));
+        found.map(|(topic, _)| *topic).collect()
+    };
+    CopiedTopics { all: having(|it| it.is_some()), mirroring: having(|it| it == Some(&true)) }
 }
 
 fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
@@ -92,7 +103,7 @@ pub(super) async fn locate_offsets(
                 let at = PartitionIndex(partition.partition);
                 let id = TopicIdPartition { topic_id, partition: at };
                 if answered.error_code == 0 {
-                    located.copies.insert(id);
+                    located.copies.insert(id, answered.is_mirroring);
                 }
                 let offsets = partition.offsets.into_iter().zip(answered.offsets);
                 located.offsets.extend(offsets.map(|(offset, found)| ((id, offset), found)));

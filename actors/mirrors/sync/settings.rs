@@ -5,13 +5,15 @@ use std::collections::BTreeSet;
 
 use config::{DynamicConfig, MirrorConfig};
 use mirror::patterns::PatternSet;
-use protocol::ids::{TopicId, TopicName};
+use protocol::ids::TopicName;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use raft::{ExplicitSettings, ResourceKind};
 
+use super::delayed_settings::{Delay, DelayedSettings};
+use super::locate::CopiedTopics;
 use super::{SOURCE_DEADLINE, SyncContext, explain, join_errors, refusal, send_to_controller};
 use crate::mirrors::source::{self, SourceSettings};
 
@@ -38,7 +40,7 @@ const DECISIVE: [&str; 7] = [
 pub(super) async fn sync(
     context: &SyncContext,
     config: &MirrorConfig,
-    copied: &BTreeSet<TopicId>,
+    copied: &CopiedTopics,
 ) -> Result<(), String> {
     let excluded =
         PatternSet::new(&config.topic_properties_exclude).map_err(|error| error.to_string())?;
@@ -52,8 +54,11 @@ pub(super) async fn sync(
     let (mut resources, mut errors) = (Vec::new(), Vec::new());
     let found = found.map_err(explain).inspect_err(|error| note_unread(context, error))?;
     let defaults = effective(&ExplicitSettings::new(), context.host.settings().broker());
+    let delay_ms =
+        config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, context.mirror()));
     for (name, theirs) in found {
-        let Some(id) = image.topics.id_of(&name) else { continue };
+        let Some(topic) = image.topics.by_name(&name) else { continue };
+        let id = topic.id;
         let theirs = theirs.map_err(|error| error.to_string());
         let left_out =
             theirs.as_ref().map(|theirs| not_copied(theirs, &excluded)).map_err(String::clone);
@@ -65,8 +70,23 @@ pub(super) async fn sync(
                 continue;
             }
         };
-        let configs = changes(image.configs.topic_settings(&name), &wanted, &excluded);
-        if !configs.is_empty() && copied.contains(&id) {
+        let explicit = image.configs.topic_settings(&name);
+        let mut configs = changes(explicit, &wanted, &excluded);
+        context.shared.syncs.edit_topic(id, |status| {
+            if delay_ms == 0 || configs.is_empty() {
+                status.delayed_settings = DelayedSettings::default();
+                return;
+            }
+            let delay = Delay {
+                ours: &effective(explicit, context.host.settings().broker()),
+                defaults: &defaults,
+                delay_ms,
+                now: context.host.clock.now(),
+                is_mirroring: copied.mirroring.contains(&id),
+            };
+            status.delayed_settings.hold_back(topic, &mut configs, &delay);
+        });
+        if !configs.is_empty() && copied.all.contains(&id) {
             resources.push(AlterConfigsResource {
                 resource_type: ResourceKind::Topic.code(),
                 resource_name: name.to_string(),
@@ -140,11 +160,25 @@ pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSet
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()
 }
 
-/// A phrase for each of the source's values that differs from ours.
-pub fn differences(ours: &ExplicitSettings, theirs: &ExplicitSettings) -> Vec<String> {
+/// A phrase for each of the source's values that differs from ours. While the topic
+/// `is_copy`, its own retention is not in force.
+pub fn differences(
+    ours: &ExplicitSettings,
+    theirs: &ExplicitSettings,
+    is_copy: bool,
+) -> Vec<String> {
     let pairs = theirs.iter().filter_map(|(name, there)| Some((name, there, ours.get(name)?)));
     let differing = pairs.filter(|(_, there, here)| differs(there, here));
-    differing.map(|(name, there, here)| format!("{name} is {here} here, {there} there")).collect()
+    let phrase = |(name, there, here): (&String, &String, &String)| match is_copy
+        && name.starts_with("retention.")
+    {
+        true => format!(
+            "{name} is {there} there, and this copy deletes what the source deletes ({here} \
+                 applies only after a stop)"
+        ),
+        false => format!("{name} is {here} here, {there} there"),
+    };
+    differing.map(phrase).collect()
 }
 
 /// Compares values, ignoring the order of a list.
@@ -185,7 +219,10 @@ mod tests {
             ("retention.ms", "2"),
             ("retention.bytes", "3"),
         ]);
-        assert_eq!(differences(&ours, &theirs), ["retention.ms is 1 here, 2 there"]);
+        assert_eq!(differences(&ours, &theirs, false), ["retention.ms is 1 here, 2 there"]);
+        let of_copy = "retention.ms is 2 there, and this copy deletes what the source deletes (1 \
+                       applies only after a stop)";
+        assert_eq!(differences(&ours, &theirs, true), [of_copy]);
     }
 
     #[test]

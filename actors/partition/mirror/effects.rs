@@ -39,7 +39,7 @@ impl MirrorRunner {
             MirrorEffect::CompareLogs { epoch } => self.compare_logs(epoch),
             MirrorEffect::CountLocalRecords { from } => self.count_local_records(from),
             MirrorEffect::Truncate { to } => return self.truncate(to),
-            MirrorEffect::Reset { start } => self.change_log(LogChange::Reset(start)),
+            MirrorEffect::Reset { start } => return self.reset(start),
             MirrorEffect::CopyAgain => self.copy_again(),
             MirrorEffect::ReportGap { from, to } => self.report_gap(from, to),
             MirrorEffect::AwaitFollowers { end } => {

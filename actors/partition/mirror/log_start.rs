@@ -1,47 +1,177 @@
 //! Raises the log start of a mirror partition along with the source's until it is STOPPED: a copy
-//! has no retention of its own. Keeps a log start that cannot be applied yet. It notifies no
-//! follower: they learn the log start from their fetches.
+//! has no retention of its own. Keeps a log start that cannot be applied yet, because of the
+//! mirror's deletion delay or the high watermark. It notifies no follower: they learn the log start
+//! from their fetches.
 
-use mirror::MirroringState;
-use protocol::ids::Offset;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
-use super::{MirrorInput, MirrorRunner};
+use mirror::deletion::DelayedStarts;
+use mirror::{DesiredState, LogEvent, MirrorEvent, MirroringState};
+use protocol::ids::{Offset, TimestampMs};
+use protocol::messages::describe_mirrors_response::DelayedDeletion;
+use raft::ResourceKind;
+
+use super::{LogChange, MirrorInput, MirrorRunner};
+use crate::mailbox::send_after;
 use crate::partition::PartitionMsg;
 use crate::partition::leader::tell;
+
+/// The longest that a waiting deletion goes unchecked: the delay may have been changed.
+const CHECK_INTERVAL_MS: i64 = 10_000;
 
 /// The source's log start, until the log here begins there, too.
 #[derive(Debug, Default)]
 pub(super) struct SourceStart {
+    /// Its moves during the deletion delay.
+    delayed: DelayedStarts,
     /// Still to be applied: the high watermark has to reach it first.
     wanted: Option<Offset>,
     /// The last one that was logged as waiting.
     logged: Option<Offset>,
+    /// Whether the source has reported it since copying last resumed.
+    is_confirmed: bool,
+    /// Whether a [`MirrorInput::DeletionTimeout`] is on its way.
+    has_timer: bool,
 }
 
 impl MirrorRunner {
     /// Handles the source's log start from a fetch response.
     pub fn on_source_start(&mut self, start: Offset) {
-        if start > self.lease.view.log_start() {
-            self.source_start.wanted = Some(start);
+        let log_start = self.lease.view.log_start();
+        if start < Offset::ZERO || !self.is_copying() {
+            return;
+        }
+        let is_waiting = self.source_start.wanted.is_some()
+            || self.shared.delays_deletion.load(Ordering::Relaxed);
+        if start > log_start || is_waiting {
+            let (now, delay_ms) = (self.host.clock.now(), self.deletion_delay_ms());
+            let source = &mut self.source_start;
+            source.wanted = source.wanted.map(|wanted| wanted.min(start));
+            let applied = source.wanted.unwrap_or(log_start).max(log_start);
+            source.delayed.observe(start, applied, now, delay_ms);
+            source.is_confirmed = true;
+            self.apply_delay();
         }
         self.follow_source_start();
     }
 
-    /// Raises the log start to the source's once that is not above the high watermark.
-    pub(super) fn follow_source_start(&mut self) {
-        let Some(wanted) = self.source_start.wanted else {
-            return;
-        };
-        // The next fetch reports it again, and a stopped topic keeps what it has.
-        if self.machine.state() != MirroringState::Mirroring {
-            self.source_start.wanted = None;
+    /// Keeps the waiting deletions in step with the machine's state.
+    pub(super) fn suspend_deletions(&mut self) {
+        if self.is_copying() {
             return;
         }
+        let source = &mut self.source_start;
+        // The next fetch reports it again.
+        (source.wanted, source.is_confirmed) = (None, false);
+        // A stopped topic keeps what it has, and after a truncation the offsets are other records.
+        if matches!(self.machine.state(), MirroringState::Preparing | MirroringState::Stopping) {
+            source.delayed = DelayedStarts::default();
+        }
+    }
+
+    /// Empties the log because the source's begins above its end, unless the delay forbids that.
+    pub(super) fn reset(&mut self, start: Offset) -> Option<MirrorEvent> {
+        if self.deletion_delay_ms() > 0 {
+            self.on_source_start(start);
+            if self.is_reset_delayed() {
+                return Some(LogEvent::ResetDelayed { until: self.next_check() }.into());
+            }
+        }
+        (self.source_start.delayed, self.source_start.wanted) = (DelayedStarts::default(), None);
+        self.change_log(LogChange::Reset(start));
+        None
+    }
+
+    /// Ends the delay if it keeps the partition from copying. Returns whether it did.
+    pub(super) fn allow_reset(&mut self) -> bool {
+        let is_delayed = self.is_reset_delayed();
+        if is_delayed {
+            self.source_start.wanted = std::mem::take(&mut self.source_start.delayed).newest();
+        }
+        is_delayed
+    }
+
+    pub(super) fn on_deletion_timeout(&mut self) {
+        self.source_start.has_timer = false;
+        if self.source_start.is_confirmed {
+            self.apply_delay();
+            self.follow_source_start();
+        }
+    }
+
+    /// What the delay keeps, for describe.
+    pub(super) fn delayed_deletion(&self) -> DelayedDeletion {
+        let (view, delayed) = (&self.lease.view, &self.source_start.delayed);
+        let Some(start) = delayed.newest() else { return DelayedDeletion::default() };
+        let records = start.min(view.log_end()).0 - view.log_start().0;
+        let due = delayed.due_times(view.log_end(), self.deletion_delay_ms());
+        let Some((first, last)) = due.filter(|_| records > 0) else {
+            return DelayedDeletion::default();
+        };
+        let to_wall_time = self.host.clock.wall_time().0 - self.host.clock.now().0;
+        DelayedDeletion {
+            records,
+            first_due_ms: first.0.saturating_add(to_wall_time),
+            last_due_ms: last.0.saturating_add(to_wall_time),
+            blocks_copy: self.is_reset_delayed(),
+        }
+    }
+
+    fn is_copying(&self) -> bool {
+        self.machine.state() == MirroringState::Mirroring && self.desired == DesiredState::Active
+    }
+
+    fn deletion_delay_ms(&self) -> i64 {
+        let image = self.host.image();
+        config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, &self.mirror))
+    }
+
+    /// Whether the source's log begins above the end of ours, whose records are not due yet.
+    fn is_reset_delayed(&self) -> bool {
+        let (source, end) = (&self.source_start, self.lease.view.log_end());
+        self.is_copying()
+            && source.delayed.newest().is_some_and(|start| start > end)
+            && source.wanted.unwrap_or(Offset::ZERO).max(self.lease.view.log_start()) < end
+    }
+
+    fn next_check(&self) -> TimestampMs {
+        let latest = TimestampMs(self.host.clock.now().0 + CHECK_INTERVAL_MS);
+        let due = self.source_start.delayed.due_times(Offset::ZERO, self.deletion_delay_ms());
+        due.map_or(latest, |(first, _)| first.min(latest))
+    }
+
+    /// Releases the moves whose delay is over, and sets a timer for the others.
+    fn apply_delay(&mut self) {
+        let (now, delay_ms) = (self.host.clock.now(), self.deletion_delay_ms());
+        let source = &mut self.source_start;
+        source.wanted = source.delayed.take_due(now, delay_ms).or(source.wanted);
+        let is_waiting = source.delayed.newest().is_some();
+        self.shared.delays_deletion.store(is_waiting, Ordering::Relaxed);
+        if is_waiting && !std::mem::replace(&mut source.has_timer, true) {
+            let wait = u64::try_from(self.next_check().0 - now.0).unwrap_or(0);
+            let timeout = MirrorInput::DeletionTimeout { generation: self.generation };
+            send_after(
+                &self.partition,
+                Duration::from_millis(wait),
+                PartitionMsg::Mirror(timeout),
+            );
+        }
+    }
+
+    /// Raises the log start to the source's once that is not above the high watermark.
+    pub(super) fn follow_source_start(&mut self) {
+        let Some(wanted) = self.source_start.wanted.filter(|_| self.is_copying()) else {
+            return;
+        };
         let high_watermark = self.lease.view.high_watermark();
         if wanted > high_watermark {
             return self.wait_for(wanted, high_watermark);
         }
         self.source_start.wanted = None;
+        if wanted <= self.lease.view.log_start() {
+            return;
+        }
         let Ok(log_dir) = self.host.log_dir() else {
             return;
         };
@@ -67,6 +197,9 @@ impl MirrorRunner {
 
     /// The log refused the source's log start: try again when the high watermark moves.
     pub(super) fn on_log_start_refused(&mut self, wanted: Offset, high_watermark: Offset) {
+        if !self.is_copying() {
+            return;
+        }
         // The source may have reported another one meanwhile.
         self.source_start.wanted.get_or_insert(wanted);
         self.wait_for(wanted, high_watermark);

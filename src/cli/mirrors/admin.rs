@@ -23,7 +23,7 @@ use protocol::messages::{
 
 use super::plan::TopicArguments;
 use super::problems::MirrorProblems;
-use super::render::{ListRow, PartitionRow};
+use super::render::{DelayedDeletion, ListRow, PartitionRow};
 use super::syncs::{MirrorSyncs, SyncRow};
 use crate::admin::failure_text;
 use crate::cli::cluster;
@@ -489,6 +489,14 @@ fn partition_row(
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,
         source_heard_ms: partition.source_heard_ms,
+        delayed_deletion: Some(partition.delayed_deletion).filter(|it| it.records > 0).map(|it| {
+            DelayedDeletion {
+                records: it.records,
+                first_due_ms: it.first_due_ms,
+                last_due_ms: it.last_due_ms,
+                blocks_copy: it.blocks_copy,
+            }
+        }),
         ..PartitionRow::default()
     }
 }

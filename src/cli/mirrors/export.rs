@@ -234,9 +234,9 @@ async fn blocked(
     }
 }
 
-/// Permanently FAILED, like a partition that is not allowed to truncate.
+/// Permanently FAILED, like a partition that is not allowed to truncate, or waiting to be emptied.
 fn is_blocked(row: &PartitionRow) -> bool {
-    row.is(MirroringState::Failed) && row.attempt < 0
+    row.is(MirroringState::Failed) && row.attempt < 0 || row.awaits_reset()
 }
 
 /// Whether a transaction is open in a partition that has a leader.
@@ -316,7 +316,7 @@ async fn truncate(
             let line = |row: &PartitionRow| {
                 let reason = row.reason.as_deref().unwrap_or("no reason is given");
                 format!(
-                    "{}-{} is still FAILED, with all its records: {reason}. --stop makes it \
+                    "{}-{} is still blocked, with all its records: {reason}. --stop makes it \
                      writable again.",
                     row.topic, row.partition
                 )

@@ -29,6 +29,7 @@ pub fn all(description: &Description) -> Vec<String> {
     for rows in description.rows.chunk_by(|a, b| a.mirror == b.mirror) {
         let mirror = &rows[0].mirror;
         lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
+        lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
         let stale: Vec<&PartitionRow> = stale.collect();
         if !stale.is_empty() {
@@ -46,7 +47,9 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     });
     let mut silent: BTreeMap<&str, i64> = BTreeMap::new();
     // Nobody fetches a paused partition: only its mirror can have a problem.
-    let is_silent = |row: &PartitionRow| row.is_silent() && !row.is(MirroringState::Paused);
+    let is_silent = |row: &PartitionRow| {
+        row.is_silent() && !row.is(MirroringState::Paused) && !row.awaits_reset()
+    };
     for row in rows.iter().filter(|row| is_silent(row)) {
         let age = silent.entry(&row.mirror).or_insert(i64::MAX);
         *age = (*age).min(row.source_offset_age_ms / 1_000);
@@ -70,6 +73,37 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
         .iter()
         .map(|((mirror, text), topics)| format!("Mirror {mirror}, {}: {text}", places(topics)));
     of_mirrors.chain(of_partitions).collect()
+}
+
+/// Sentences on the records of one mirror that wait for their deletion: for the partitions that
+/// go on copying, and for those that cannot.
+fn delayed_deletions(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
+    [false, true].into_iter().filter_map(|blocks_copy| {
+        let waiting = |row: &&PartitionRow| {
+            row.delayed_deletion.is_some_and(|deletion| deletion.blocks_copy == blocks_copy)
+        };
+        let rows: Vec<&PartitionRow> = rows.iter().filter(waiting).collect();
+        let deletions = || rows.iter().filter_map(|row| row.delayed_deletion);
+        let first = utc(deletions().map(|deletion| deletion.first_due_ms).min()?);
+        let last = utc(deletions().map(|deletion| deletion.last_due_ms).max()?);
+        let when = match first == last {
+            true => format!("until {last}"),
+            false => format!("until between {first} and {last}"),
+        };
+        let records: i64 = deletions().map(|deletion| deletion.records).sum();
+        let blocked = match blocks_copy {
+            true => {
+                "; nothing is copied meanwhile, because the source has deleted past their end: \
+                     --start --discard-local-records deletes them now"
+            }
+            false => "",
+        };
+        Some(format!(
+            "{}: {records} record(s) that the source has deleted are kept {when}, or longer if \
+             the topic is paused or stopped{blocked}",
+            places_of(&rows)
+        ))
+    })
 }
 
 /// Whether a failure is retried without `--start`.
@@ -166,7 +200,7 @@ pub fn last_heard(rows: &[&PartitionRow]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::mirrors::render::row;
+    use crate::cli::mirrors::render::{DelayedDeletion, row};
 
     #[test]
     fn stop_names_every_stopped_topic_with_a_problem() {
@@ -202,6 +236,27 @@ mod tests {
         );
         let for_good = PartitionRow { attempt: -1, ..failed("a", 0) };
         assert!(lines(&[for_good], &BTreeMap::new())[0].ends_with("(not retried automatically)"));
+    }
+
+    #[test]
+    fn delayed_deletions_are_added_up_and_those_that_block_the_copy_named() {
+        let waiting = |partition, last_due_ms, blocks_copy| PartitionRow {
+            delayed_deletion: Some(DelayedDeletion {
+                records: 10,
+                first_due_ms: 0,
+                last_due_ms,
+                blocks_copy,
+            }),
+            ..row("a", partition, 0)
+        };
+        let rows = [waiting(0, 0, false), waiting(1, 9_000, false), waiting(2, 0, true)];
+        let [copying, blocked] = &Vec::from_iter(delayed_deletions(&rows))[..] else { panic!() };
+        let expected = "a 0-1: 20 record(s) that the source has deleted are kept until between \
+                        1970-01-01T00:00:00Z and 1970-01-01T00:00:09Z, or longer if the topic is \
+                        paused or stopped";
+        assert_eq!(copying, expected);
+        assert!(blocked.starts_with("a 2: 10 ") && blocked.ends_with("deletes them now"));
+        assert_eq!(delayed_deletions(&[row("a", 0, 0)]).count(), 0);
     }
 
     #[test]

@@ -52,6 +52,21 @@ pub struct PartitionRow {
     pub problems: Vec<String>,
     /// The mirror's periodic syncs, repeated in each of its rows.
     pub syncs: Vec<SyncRow>,
+    /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delayed_deletion: Option<DelayedDeletion>,
+}
+
+/// Records that wait for their deletion. Times are in ms since 1970.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DelayedDeletion {
+    /// Counted by their offsets.
+    pub records: i64,
+    pub first_due_ms: i64,
+    pub last_due_ms: i64,
+    /// Whether the source's log begins above them, so that nothing is copied until they go.
+    pub blocks_copy: bool,
 }
 
 impl PartitionRow {
@@ -71,6 +86,11 @@ impl PartitionRow {
             false => -1,
         };
         (missing >= 0).then_some(missing)
+    }
+
+    /// Whether nothing is copied until a delayed deletion has emptied the log.
+    pub fn awaits_reset(&self) -> bool {
+        self.delayed_deletion.is_some_and(|deletion| deletion.blocks_copy)
     }
 
     /// Whether a stop has ended the queries of the source, which may have grown since.
@@ -200,6 +220,7 @@ pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
         topic_problems: Vec::new(),
         problems: Vec::new(),
         syncs: Vec::new(),
+        delayed_deletion: None,
     }
 }
 

@@ -46,7 +46,8 @@ pub enum MirrorEffect {
         /// The first offset to remove.
         to: Offset,
     },
-    /// Empty the log and restart it at another offset. Answer: `LogEvent::Truncated`.
+    /// Empty the log and restart it at another offset. Answer: `LogEvent::Truncated` or
+    /// `ResetDelayed`.
     Reset {
         /// The new log start and end.
         start: Offset,

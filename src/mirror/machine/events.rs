@@ -143,6 +143,11 @@ pub enum LogEvent {
         /// records above the truncation point.
         starts_over: bool,
     },
+    /// Answer to `Reset` while the mirror's deletion delay keeps the records.
+    ResetDelayed {
+        /// When to fetch again: the source may have been restored by then.
+        until: TimestampMs,
+    },
     /// Answer to `CountLocalRecords`.
     LocalRecords {
         /// The number of records that are not control records.
@@ -208,8 +213,10 @@ pub enum SourceError {
     TopicDeleted,
     /// The topic exists, but with another id.
     #[error(
-        "the topic was deleted and created again at the source, its id is now {found}; delete the \
-         topic here and start it again"
+        "the topic was deleted and created again at the source, its id is now {found}; this may \
+         be the last copy of the old records: --stop keeps them and makes the topic writable; to \
+         mirror the new topic, save the records that you need, and only then delete the topic \
+         here and start it again"
     )]
     TopicRecreated {
         /// Its id at the source.
@@ -320,6 +327,7 @@ impl MirrorEvent {
             MirrorEvent::Log(event) => match event {
                 LogEvent::Facts(_) => "LogFacts",
                 LogEvent::Truncated { .. } => "Truncated",
+                LogEvent::ResetDelayed { .. } => "ResetDelayed",
                 LogEvent::LocalRecords { .. } => "LocalRecords",
                 LogEvent::FollowersAligned => "FollowersAligned",
             },

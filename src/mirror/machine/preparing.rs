@@ -155,6 +155,7 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             LogEvent::Facts(_)
             | LogEvent::LocalRecords { .. }
             | LogEvent::Truncated { .. }
+            | LogEvent::ResetDelayed { .. }
             | LogEvent::FollowersAligned,
         ) => stay(context, step),
     }

@@ -122,6 +122,7 @@ fn logs() -> impl Strategy<Value = LogEvent> {
         (0_i64..3, any::<bool>())
             .prop_map(|(records, is_minimum)| LogEvent::LocalRecords { records, is_minimum }),
         Just(LogEvent::FollowersAligned),
+        Just(LogEvent::ResetDelayed { until: TimestampMs(0) }),
     ]
 }
 
@@ -266,6 +267,7 @@ fn fit(
             }
             MirroringStep::Fetching { .. } => FetchEvent::EpochSeen { epoch }.into(),
             MirroringStep::Resetting { .. } | MirroringStep::CopyingAgain => truncated.into(),
+            MirroringStep::AwaitingReset => MirrorEvent::TimerFired,
             MirroringStep::AwaitingFollowers { .. } => LogEvent::FollowersAligned.into(),
         },
         PartitionMirror::Pausing { .. } => StopEvent::FetchingStopped.into(),

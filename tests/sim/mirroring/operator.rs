@@ -150,6 +150,14 @@ impl Site {
         .await
     }
 
+    /// What describe says about the topic as a whole.
+    pub async fn topic_problems(&self) -> Result<String, String> {
+        let request = DescribeMirrorsRequest { whole_cluster: true, ..Default::default() };
+        let response: DescribeMirrorsResponse = self.call_any(request).await?;
+        let topics = response.mirrors.into_iter().flat_map(|mirror| mirror.topics);
+        Ok(topics.flat_map(|topic| topic.problems).collect())
+    }
+
     /// Queries the source's end offsets, as the summary of a stop does.
     pub async fn check_source(&self) -> SourceStatus {
         let request = DescribeMirrorsRequest {

@@ -73,7 +73,7 @@ impl StartSettings {
             match theirs {
                 Ok(theirs) => {
                     let ours = effective(ours, settings.broker());
-                    let differences = differences(&ours, &not_copied(&theirs, &excluded));
+                    let differences = differences(&ours, &not_copied(&theirs, &excluded), true);
                     read.add(&name, is_new, to_copy(&theirs, &defaults), &differences);
                 }
                 Err(error) if is_new => {

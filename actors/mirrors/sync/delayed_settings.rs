@@ -1,0 +1,90 @@
+//! Holds back the source's settings that keep less, for the mirror's deletion delay.
+
+use std::collections::BTreeMap;
+
+use mirror::deletion::keeps_less;
+use protocol::ids::TimestampMs;
+use protocol::messages::incremental_alter_configs_request::AlterableConfig;
+use raft::{ExplicitSettings, TopicImage};
+
+/// The changes of one topic's settings that are waiting.
+#[derive(Debug, Clone, Default)]
+pub struct DelayedSettings {
+    /// The new value of each key, and when it was first seen.
+    waiting: BTreeMap<String, (String, TimestampMs)>,
+    /// The topic's last stop at that time. A later one drops them.
+    stopped_at: Option<TimestampMs>,
+}
+
+/// What decides whether a change waits.
+pub(super) struct Delay<'a> {
+    /// The values in force for the topic.
+    pub(super) ours: &'a ExplicitSettings,
+    /// The values of keys that are unset.
+    pub(super) defaults: &'a ExplicitSettings,
+    pub(super) delay_ms: i64,
+    /// Monotonic time.
+    pub(super) now: TimestampMs,
+    /// Whether all partitions are MIRRORING.
+    pub(super) is_mirroring: bool,
+}
+
+impl DelayedSettings {
+    /// Removes from `changes` what has to wait. A value that the source no longer has is forgotten.
+    pub(super) fn hold_back(
+        &mut self,
+        topic: &TopicImage,
+        changes: &mut Vec<AlterableConfig>,
+        delay: &Delay<'_>,
+    ) {
+        let mut earlier = std::mem::take(&mut self.waiting);
+        if std::mem::replace(&mut self.stopped_at, last_stop(topic)) != self.stopped_at {
+            earlier.clear();
+        }
+        changes.retain(|AlterableConfig { name, value, .. }| {
+            let new = value.as_ref().or(delay.defaults.get(name));
+            let (Some(old), Some(new)) = (delay.ours.get(name), new) else { return true };
+            if !keeps_less(name, old, new) {
+                return true;
+            }
+            let seen = earlier.get(name).filter(|(value, _)| value == new);
+            let seen_at = seen.map_or(delay.now, |(_, at)| *at);
+            // Also if it is due: a change that the controller refuses must not wait again.
+            self.waiting.insert(name.clone(), (new.clone(), seen_at));
+            delay.is_mirroring && delay.now.0 - seen_at.0 >= delay.delay_ms
+        });
+    }
+
+    /// A sentence on the changes that are not in force, if there are any.
+    pub fn describe(
+        &self,
+        topic: &TopicImage,
+        ours: &ExplicitSettings,
+        due_time: impl Fn(TimestampMs) -> String,
+    ) -> Option<String> {
+        let waiting = self.waiting.iter().filter(|(key, (new, _))| ours.get(*key) != Some(new));
+        let is_dropped = last_stop(topic) != self.stopped_at;
+        let phrase = |(key, (value, seen_at)): (&String, &(String, TimestampMs))| match is_dropped
+        {
+            true => format!("{key}={value}"),
+            false => format!("{key}={value} until {}", due_time(*seen_at)),
+        };
+        let list = waiting.map(phrase).collect::<Vec<_>>().join(", ");
+        let text = match is_dropped {
+            true => format!("the stop dropped settings of the source that keep less: {list}"),
+            false => format!(
+                "settings of the source that keep less are waiting, and a stop drops them: {list}"
+            ),
+        };
+        (!list.is_empty()).then_some(text)
+    }
+
+    /// Whether nothing is waiting.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+}
+
+fn last_stop(topic: &TopicImage) -> Option<TimestampMs> {
+    topic.partitions.values().map(|partition| partition.history.stopped_at).max()
+}
