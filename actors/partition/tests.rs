@@ -270,8 +270,8 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
     happens(FetchEvent::Diverged.into());
     leader.mirror(MirrorInput::Discard);
     happens(StoreEvent::Written { transition: 2 }.into());
-    happens(::mirror::LogEvent::Facts(super::mirror::own_log::facts(&view)).into());
-    let facts = ::mirror::SourceFacts {
+    happens(LogEvent::Facts(super::mirror::own_log::facts(&view)).into());
+    let facts = SourceFacts {
         leader_epoch: LeaderEpoch::NONE,
         last_mirror_epoch: LeaderEpoch::NONE,
         mirroring_from_us: None,
@@ -279,9 +279,9 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
         has_copied_topic: false,
         is_same_topic: true,
     };
-    happens(::mirror::SourceEvent::Facts(facts).into());
-    let common = ::mirror::truncation::CommonPrefix { end: Offset(2), is_proven: true };
-    happens(::mirror::SourceEvent::Compared(common).into());
+    happens(SourceEvent::Facts(facts).into());
+    let common = CommonPrefix { end: Offset(2), is_proven: true };
+    happens(SourceEvent::Compared(common).into());
     permit_truncation(&mut nodes, id).await;
     eventually("the log is truncated", || view.log_end() == Offset(2)).await;
     // What was fetched above the truncation would leave a gap. And once the log is longer than

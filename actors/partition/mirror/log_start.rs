@@ -77,8 +77,10 @@ impl MirrorRunner {
             if self.is_reset_delayed() {
                 return Some(LogEvent::ResetDelayed { until: self.next_check() }.into());
             }
+            // If the effect is repeated, it must not wait again.
+            self.source_start.wanted = Some(start);
         }
-        (self.source_start.delayed, self.source_start.wanted) = (DelayedStarts::default(), None);
+        self.source_start.delayed = DelayedStarts::default();
         self.change_log(LogChange::Reset(start));
         None
     }

@@ -56,8 +56,8 @@ async fn keep_last_copy(pair: &mut Pair, round: i64) -> Records {
     let retention = (1_000_000 + round).to_string();
     pair.source.set(TOPIC_RESOURCE, TOPIC, "retention.ms", &retention).await;
     match pair.below(4) {
-        0 => drop(pair.standby.start(Start::Keep).await),
-        1 => drop(pair.standby.start(Start::Untagged).await),
+        0 => _ = pair.standby.start(Start::Keep).await,
+        1 => _ = pair.standby.start(Start::Untagged).await,
         2 => pair.standby.resume().await,
         _ => restart(&mut pair.standby, Crash::Kill).await,
     }
