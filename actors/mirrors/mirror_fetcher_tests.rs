@@ -113,8 +113,9 @@ impl Fetcher {
 
     /// Delivers the result of a query about the partition's history.
     fn compared(&self, question: u64, outdated: bool) {
-        let (partition, outdated) = (self.partition.id(), Ok(outdated));
-        let message = MirrorFetcherMsg::HistoryCompared { partition, question, outdated };
+        let (partition, obstacle) =
+            (self.partition.id(), Ok(outdated.then_some(FetchEvent::Outdated)));
+        let message = MirrorFetcherMsg::HistoryCompared { partition, question, obstacle };
         self.actor.cast(message).unwrap();
     }
 

@@ -21,7 +21,8 @@ pub enum MirroringState {
     /// The leader copies the source's batches byte for byte.
     ///
     /// Writes: the mirror fetcher. Fetches: the leader from the source, followers from the leader.
-    /// Next: EPOCH_FENCING when a batch's epoch is above the leader's, PAUSING, STOPPING, FAILED.
+    /// Next: EPOCH_FENCING when a batch's epoch is above the leader's, PREPARING when the source's
+    /// log has diverged, PAUSING, STOPPING, FAILED.
     Mirroring,
     /// The fetcher is being removed for a pause.
     ///

@@ -78,7 +78,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
 /// Sentences on the records of one mirror that wait for their deletion: for the partitions that
 /// go on copying, and for those that cannot.
 fn delayed_deletions(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
-    [false, true].into_iter().filter_map(|blocks_copy| {
+    [false, true].into_iter().filter_map(move |blocks_copy| {
         let waiting = |row: &&PartitionRow| {
             row.delayed_deletion.is_some_and(|deletion| deletion.blocks_copy == blocks_copy)
         };
