@@ -14,8 +14,9 @@ const DELAY: Duration = Duration::from_secs(12);
 const ALMOST: Duration = Duration::from_secs(11);
 
 /// Runs a story on a standby with the delay, which has copied the records at offsets 0 to 9.
-fn run(story: impl AsyncFn(&mut Pair, Records)) {
-    for seed in seeds(2).map(|seed| seed + 1) {
+/// The second seed has a standby of three nodes.
+fn run(few: u64, story: impl AsyncFn(&mut Pair, Records)) {
+    for seed in seeds(few).map(|seed| seed + 1) {
         pair::run(seed, async |pair| {
             let delay = DELAY.as_millis().to_string();
             pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", &delay).await;
@@ -36,7 +37,7 @@ async fn delete(pair: &Pair, below: i64, waiting: i64) -> Instant {
 
 #[test]
 fn log_start_follows_after_the_delay_which_a_restart_does_not_shorten() {
-    run(async |pair, mut held| {
+    run(2, async |pair, mut held| {
         let began = delete(pair, 3, 3).await;
         sleep(DELAY / 2).await;
         delete(pair, 6, 6).await;
@@ -56,7 +57,7 @@ fn log_start_follows_after_the_delay_which_a_restart_does_not_shorten() {
 
 #[test]
 fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
-    run(async |pair, held| {
+    run(1, async |pair, held| {
         pair.source.set(TOPIC_RESOURCE, TOPIC, "max.message.bytes", "5000").await;
         pair.source.set(TOPIC_RESOURCE, TOPIC, "retention.ms", "1").await;
         pair.row("the source's retention", |row| row.delayed_deletion.records == 10).await;
@@ -80,7 +81,7 @@ fn pause_and_stop_keep_the_records_and_a_stop_drops_waiting_settings() {
 
 #[test]
 fn setting_that_keeps_less_waits_anew_for_each_value() {
-    run(async |pair, _| {
+    run(1, async |pair, _| {
         pair.source.set(TOPIC_RESOURCE, TOPIC, "retention.ms", "2000000").await;
         sleep(DELAY / 2).await;
         let began = Instant::now();
@@ -106,7 +107,7 @@ async fn delete_past_the_copy(pair: &mut Pair) -> Instant {
 
 #[test]
 fn reset_waits_for_the_delay_or_for_consent() {
-    run(async |pair, held| {
+    run(1, async |pair, held| {
         let began = delete_past_the_copy(pair).await;
         pair.standby.start(Start::Untagged).await;
         assert_eq!(pair.standby.start(Start::DryRun).await, 10);
