@@ -1,7 +1,7 @@
 //! Raises the log start of a mirror partition along with the source's until it is STOPPED: a copy
 //! has no retention of its own. Keeps a log start that cannot be applied yet, because of the
-//! mirror's deletion delay or the high watermark. It notifies no follower: they learn the log start
-//! from their fetches.
+//! mirror's deletion delay or the high watermark. It notifies no follower: they learn the log
+//! start from their fetches.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
