@@ -30,7 +30,7 @@ pub(super) struct Delay<'a> {
 }
 
 impl DelayedSettings {
-    /// Removes from `changes` what has to wait. A value that the source no longer has is forgotten.
+    /// Removes from `changes` what has to wait. Forgets values that the source no longer has.
     pub(super) fn hold_back(
         &mut self,
         topic: &TopicImage,
