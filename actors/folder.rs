@@ -1,5 +1,5 @@
-//! `meta.properties`: which node and cluster a log directory belongs to. Written at the first
-//! start, bound to a cluster once the node has found one, and checked at every start. A foreign
+//! `meta.properties`: which node and cluster a log directory belongs to. Written when that is
+//! formatted, bound to a cluster once the node has found one, and checked at every start. A foreign
 //! directory is refused before anything in it changes.
 //!
 //! The keys are Kafka's plus `written.by`, which marks directories as ours: Apache Kafka's logs
@@ -146,6 +146,25 @@ pub enum Error {
 /// The directory that identifies a node: that of its logs or, if it has none, of its metadata.
 pub fn path_of(config: &BrokerConfig) -> &Path {
     if config.roles.broker { &config.log_dir } else { &config.metadata_log_dir }
+}
+
+/// The directory that [`Folder::open`] would format. Nothing tells a new one from the mount point
+/// of a missing disk, so a server formats only if its operator says so. Changes nothing.
+///
+/// # Errors
+/// See [`MetaProperties::for_start`].
+pub fn unformatted<'a>(
+    disk: &Disk,
+    config: &'a BrokerConfig,
+    cluster_id: Option<&str>,
+) -> Result<Option<&'a Path>, Error> {
+    let Some(found) = MetaProperties::for_start(disk, config, cluster_id)? else {
+        return Ok(Some(path_of(config)));
+    };
+    // A separate metadata directory gets its file at the first start.
+    let has_run = config.roles.controller && found.instance_id.is_some();
+    let is_lost = has_run && read(disk, &config.metadata_log_dir, config.node_id)?.is_none();
+    Ok(is_lost.then_some(&config.metadata_log_dir))
 }
 
 /// An id for a new cluster, in Kafka's form. It never looks like an option on a command line.

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use actors::folder::{self, MetaProperties};
+use actors::folder;
 use actors::process::ProcessHandle;
 use actors::server::{Server, check_stores};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -21,14 +21,15 @@ use super::{container, node_settings, say};
 
 const EXAMPLES: &str = "\
 Examples:
+  heliograph server server.properties --format
   heliograph server server.properties
   heliograph server server.properties --check --strict
   heliograph server controller.properties broker.properties
   heliograph server server.properties --override http.listener=:9404
   KAFKA_NUM_PARTITIONS=3 heliograph server --container --check
 
-The first start formats the storage. 'heliograph guide cluster' shows how to
-run a cluster on three machines.
+The first start needs --format, unless 'heliograph kafka-storage format' has
+run. 'heliograph guide cluster' shows how to run a cluster on three machines.
 
 Environment:
   CLUSTER_ID  the id of a new cluster, the same on every node; default: random
@@ -53,6 +54,10 @@ pub struct Arguments {
     /// Setting that overrides those of every file; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
     overrides: Vec<(String, String)>,
+    /// Format directories that are empty. Leave it out after the first start: a disk that is not
+    /// mounted looks empty too
+    #[arg(long)]
+    format: bool,
     /// Refuse settings that would be ignored, instead of naming them in a warning
     #[arg(long)]
     strict: bool,
@@ -96,7 +101,18 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
     let runtime = super::main_runtime()?;
     for (file, config) in arguments.sources().into_iter().zip(&configs) {
         runtime.block_on(check_stores(config)).with_context(|| file.display().to_string())?;
-        MetaProperties::for_start(&Disk::os(), config, cluster_id.as_deref())?;
+        let unformatted = folder::unformatted(&Disk::os(), config, cluster_id.as_deref())?;
+        if let Some(directory) = unformatted.filter(|_| !arguments.format) {
+            let directory = std::path::absolute(directory)?;
+            let (file, directory) = (file.display(), directory.display());
+            ensure!(
+                arguments.check,
+                "{directory} is not formatted. If this node has run before, check that its disk is \
+                 mounted, and the directories in {file}. If the node or its disk is new, start it \
+                 once with --format"
+            );
+            say(&format!("{directory} is not formatted: the first start needs --format\n"));
+        }
     }
     if arguments.check {
         for (file, config) in arguments.sources().into_iter().zip(&configs) {

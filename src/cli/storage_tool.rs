@@ -1,5 +1,5 @@
 //! `heliograph kafka-storage`: formats and describes a node's directory, for scripts that were
-//! written for Kafka's tool. `server` formats an empty directory by itself.
+//! written for Kafka's tool. `server --format` formats an empty directory too.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -22,7 +22,7 @@ Examples:
   heliograph kafka-storage format -t \"$id\" -c server.properties --standalone
   heliograph kafka-storage info -c server.properties
 
-Formatting is optional: 'heliograph server' does it at the first start. It is
+'heliograph server --format' formats an empty directory too. This tool is
 needed for the first controllers of a cluster without static voters, and
 for a new 'log.dirs' beside an existing 'metadata.log.dir'.
 
@@ -186,7 +186,7 @@ fn info(file: &Path) -> Result<String> {
     let config = node_settings::read(file, &Properties::new())?;
     let path = folder::path_of(&config).display();
     let Some(found) = MetaProperties::of_node(&Disk::os(), &config, None)? else {
-        bail!("{path} is not formatted: 'heliograph server' formats it at the first start");
+        bail!("{path} is not formatted: use 'format', or start 'heliograph server' with --format");
     };
     let entries: Vec<String> =
         found.entries().iter().map(|(key, value)| format!("{key}={value}")).collect();

@@ -61,7 +61,8 @@ class OurBroker(Broker):
         file = self.folder / "server.properties"
         file.write_text(self._settings(1))
         self.processes[1] = harness.Process(
-            [str(harness.heliograph_binary()), "server", str(file)], self.folder / "server.log")
+            [str(harness.heliograph_binary()), "server", "--format", str(file)],
+            self.folder / "server.log")
         self.wait_ready()
         return self
 

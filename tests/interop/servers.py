@@ -115,12 +115,12 @@ class Node:
 
 
 class Server(harness.Process):
-    """One run of `heliograph server`. Its output and its ready file are named after `stem`."""
+    """One run of `heliograph server --format`. Its output and ready file are named after `stem`."""
 
     def __init__(self, arguments, stem, environment=None, launcher=(), binary=None):
         self.ready_file, self.stdout = stem.with_suffix(".json"), stem.with_suffix(".out")
         command = [*launcher, binary or harness.heliograph_binary(), "server", *arguments,
-                   "--ready-file", self.ready_file]
+                   "--format", "--ready-file", self.ready_file]
         with open(self.stdout, "wb") as stdout:
             super().__init__([str(part) for part in command], stem.with_suffix(".log"),
                              environment_with(environment), stdout)

@@ -5,6 +5,7 @@ import configparser
 import contextlib
 import re
 import shlex
+import subprocess
 
 import batches
 import harness
@@ -153,6 +154,11 @@ def test_command_of_the_systemd_unit_starts_the_sample_and_stops_cleanly(tmp_pat
     sample = (CONFIG / "server.properties").read_text()
     (tmp_path / "server.properties").write_text(Ports().replace(sample))
     command = [installed.get(word, word) for word in shlex.split(unit["Service"]["ExecStart"])]
+    options = {"cwd": tmp_path, "capture_output": True, "text": True, "timeout": 20}
+    assert "is not formatted" in subprocess.run(command, **options).stderr
+    (formatting,) = re.findall(r"`heliograph (kafka-storage format -t ID .*?)`", GUIDE)
+    formatting = [installed.get(word, word) for word in formatting.split()]
+    subprocess.run([command[0], *formatting], check=True, **options)
     process = harness.Process(["env", "-C", tmp_path, *command], tmp_path / "journal")
     try:
         harness.eventually(lambda: "Ready:" in process.log.read_text())

@@ -63,7 +63,7 @@ def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
 
 @pytest.mark.parametrize("entry", WITH_JAAS_FILE)
 def test_broker_whose_users_are_in_a_jaas_file_is_refused(entry, tmp_path):
-    done = servers.run("server", properties_file(entry, tmp_path))
+    done = servers.run("server", properties_file(entry, tmp_path), "--format")
     assert done.returncode == 1 and "JAAS files are not read" in done.stderr, done
     assert not (tmp_path / "data").exists()
 

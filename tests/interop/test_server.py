@@ -112,7 +112,25 @@ def test_check_neither_creates_a_directory_nor_binds_a_port(node):
     with socket.create_server(("127.0.0.1", node.port)):
         succeeds("server", node.file(), "--check", "--strict")
         assert not node.data.exists()
-        assert str(node.port) in refusal("server", node.file())
+        assert str(node.port) in refusal("server", node.file(), "--format")
+
+
+@pytest.mark.promise_acknowledged_is_kept
+@pytest.mark.parametrize("disk", ["log.dirs", "metadata.log.dir"])
+def test_disk_that_is_not_mounted_is_not_formatted(cluster, node, disk):
+    mount_point = node.settings[disk] = node.folder / "mount"
+    assert "needs --format" in succeeds("server", node.file(), "--check").stdout
+    produce(cluster.start(), harness.create_topic(cluster, "kept", 1), 10)
+    cluster.stop()
+    unmounted = mount_point.rename(node.folder / "disk")
+    mount_point.mkdir()
+    message = refusal("server", node.file(), timeout=20)
+    for expected in (f"{mount_point} is not formatted", "is mounted", "--format"):
+        assert expected in message
+    assert not list(mount_point.iterdir())
+    unmounted.rename(mount_point)
+    assert "--format" not in succeeds("server", node.file(), "--check").stdout
+    assert len(load.read_all(cluster.start().bootstrap, "kept", 1)) == 10
 
 
 def test_check_names_the_file_and_every_invalid_setting(node):
@@ -156,7 +174,7 @@ def test_cluster_id_comes_from_the_environment_and_cannot_change(cluster, node, 
 def test_broker_with_another_cluster_id_does_not_join():
     with Cluster([COMBINED], environment={"CLUSTER_ID": CLUSTER_ID}) as cluster:
         stranger = cluster.add_broker().file()
-        message = refusal("server", stranger, environment={"CLUSTER_ID": "different"})
+        message = refusal("server", stranger, "--format", environment={"CLUSTER_ID": "different"})
         assert CLUSTER_ID in message and "different" in message
         assert list(servers.metadata(cluster.address(1)).brokers) == [1]
 
@@ -207,7 +225,8 @@ def test_node_that_lost_its_metadata_directory_touches_no_old_log(cluster, node)
     cluster.stop()
     before = contents(node.data, "old-0/*")
     shutil.rmtree(node.folder / "metadata")
-    assert str(node.folder) in refusal("server", node.file(), environment=cluster.environment)
+    message = refusal("server", node.file(), "--format", environment=cluster.environment)
+    assert str(node.folder) in message
     assert contents(node.data, "old-0/*") == before
 
 

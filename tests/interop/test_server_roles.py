@@ -170,7 +170,8 @@ def test_voter_with_two_disks_survives_the_loss_of_either():
             cluster.stop(3)
             shutil.rmtree(disk)
             if disk == node.data:
-                assert "its disk is mounted" in servers.run("server", node.file()).stderr
+                refused = servers.run("server", node.file(), "--format")
+                assert "its disk is mounted" in refused.stderr
                 done = servers.run("kafka-storage", "format", "-t", cluster_id, "-c", node.file())
                 assert done.returncode == 0, done
             cluster.start(3).wait_in_sync()

@@ -63,7 +63,7 @@ final class ServerProcess {
     void start() {
         Path file = folder.resolve("server.properties");
         ProcessBuilder command = new ProcessBuilder(
-            BINARY, "server", file.toString(), "--ready-file", readyFile.toString());
+            BINARY, "server", file.toString(), "--format", "--ready-file", readyFile.toString());
         command.environment().put("CLUSTER_ID", clusterId);
         try {
             Files.createDirectories(folder);
