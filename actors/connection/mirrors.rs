@@ -15,6 +15,7 @@ mod source_check;
 mod source_ends;
 mod states;
 mod topic_notes;
+mod write_gaps;
 
 use std::time::Duration;
 

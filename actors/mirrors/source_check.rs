@@ -3,6 +3,7 @@
 //! Offsets and groups are never taken from an earlier response.
 
 mod groups;
+mod min_isr;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,9 +33,19 @@ use crate::host::Host;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
-/// The isolation levels at which a log ends at its high watermark, and its last stable offset.
-const READ_UNCOMMITTED: i8 = 0;
-const READ_COMMITTED: i8 = 1;
+/// Whom ListOffsets answers, which decides where a log seems to end.
+#[derive(Clone, Copy)]
+struct Reader {
+    replica_id: i32,
+    isolation_level: i8,
+}
+
+/// Consumers see a log up to its high watermark, or up to its last stable offset.
+const READ_UNCOMMITTED: Reader = Reader { replica_id: -1, isolation_level: 0 };
+const READ_COMMITTED: Reader = Reader { replica_id: -1, isolation_level: 1 };
+
+/// Kafka shows tools that inspect a replica the log end, and asks for no other right.
+const INSPECTOR: Reader = Reader { replica_id: -2, isolation_level: 0 };
 
 /// The topics to check, with their ids here.
 type Topics = BTreeMap<TopicName, TopicId>;
@@ -84,7 +95,7 @@ impl SourceChecker<'_> {
         status.heard_ms = began.0;
         let listing = Survey::new(metadata.clone()).listing();
         status.unmirrored_topics = self.unmirrored(&listing, &patterns);
-        self.add_ends(&metadata, &topics, status).await;
+        self.add_ends(&metadata, &topics, check.only_below_min_isr, status).await;
         if check.include_groups {
             status.groups = self.groups(&metadata, &topics).await?;
         }
@@ -126,27 +137,38 @@ impl SourceChecker<'_> {
             .collect()
     }
 
-    /// Adds every partition that the source has of the topics.
+    /// Adds the partitions that the source has of the topics.
     async fn add_ends(
         &self,
         metadata: &MetadataResponse,
         topics: &Topics,
+        only_below_min_isr: bool,
         status: &mut SourceStatus,
     ) {
-        let mut by_leader: BTreeMap<i32, Vec<SourcePartitionStatus>> = BTreeMap::new();
-        for topic in &metadata.topics {
-            let name = topic.name.as_deref().unwrap_or_default();
+        let found = metadata.topics.iter().filter_map(|topic| {
+            let name = TopicName::from(topic.name.as_deref()?);
             // Sources before Kafka 2.8 have no topic ids.
             let is_same = |id: &TopicId| topic.topic_id.is_nil() || id.0 == topic.topic_id;
-            if !topics.get(&TopicName::from(name)).is_some_and(is_same) {
-                continue;
-            }
+            topics.get(&name).is_some_and(is_same).then_some((name, topic))
+        });
+        let found: Vec<_> = found.collect();
+        let below = self.below_min_isr(&found).await;
+        let below = below.map_err(|error| status.errors.push(error)).unwrap_or_default();
+        let mut by_leader: BTreeMap<i32, Vec<SourcePartitionStatus>> = BTreeMap::new();
+        for (name, topic) in found {
             for partition in &topic.partitions {
-                by_leader.entry(partition.leader_id).or_default().push(SourcePartitionStatus {
-                    topic_name: name.to_owned(),
-                    partition_index: partition.partition_index,
-                    ..SourcePartitionStatus::default()
-                });
+                let key = (name.to_string(), partition.partition_index);
+                let is_below_min_isr = below.contains(&key);
+                if is_below_min_isr || !only_below_min_isr {
+                    by_leader.entry(partition.leader_id).or_default().push(
+                        SourcePartitionStatus {
+                            topic_name: key.0,
+                            partition_index: key.1,
+                            is_below_min_isr,
+                            ..SourcePartitionStatus::default()
+                        },
+                    );
+                }
             }
         }
         let queries: Vec<_> =
@@ -163,13 +185,15 @@ impl SourceChecker<'_> {
         led: &mut [SourcePartitionStatus],
     ) -> Result<(), String> {
         let high_watermarks = self.list_offsets(leader, led, LATEST, READ_UNCOMMITTED).await?;
-        let (stable_offsets, starts) = tokio::try_join!(
+        let (stable_offsets, log_ends, starts) = tokio::try_join!(
             self.list_offsets(leader, led, LATEST, READ_COMMITTED),
+            self.list_offsets(leader, led, LATEST, INSPECTOR),
             self.list_offsets(leader, led, EARLIEST, READ_UNCOMMITTED)
         )?;
         for partition in led {
             let key = (partition.topic_name.clone(), partition.partition_index);
             partition.log_start_offset = starts.get(&key).copied().unwrap_or(-1);
+            partition.log_end_offset = log_ends.get(&key).copied().unwrap_or(-1);
             if let (Some(end), Some(stable)) =
                 (high_watermarks.get(&key), stable_offsets.get(&key))
             {
@@ -184,9 +208,9 @@ impl SourceChecker<'_> {
         leader: i32,
         led: &[SourcePartitionStatus],
         timestamp: i64,
-        isolation_level: i8,
+        reader: Reader,
     ) -> Result<BTreeMap<(String, i32), i64>, String> {
-        let request = list_offsets_request(led, timestamp, isolation_level);
+        let request = list_offsets_request(led, timestamp, reader);
         let response: ListOffsetsResponse = self.call(leader, request.into()).await?;
         let mut offsets = BTreeMap::new();
         for topic in response.topics {
@@ -234,7 +258,7 @@ fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<String> {
 fn list_offsets_request(
     led: &[SourcePartitionStatus],
     timestamp: i64,
-    isolation_level: i8,
+    Reader { replica_id, isolation_level }: Reader,
 ) -> ListOffsetsRequest {
     let query = |partition: &SourcePartitionStatus| ListOffsetsPartition {
         partition_index: partition.partition_index,
@@ -246,7 +270,7 @@ fn list_offsets_request(
         partitions: topic.iter().map(query).collect(),
     });
     let topics = topics.collect();
-    ListOffsetsRequest { replica_id: -1, isolation_level, topics, ..Default::default() }
+    ListOffsetsRequest { replica_id, isolation_level, topics, ..Default::default() }
 }
 
 fn typed<R: TryFrom<Response, Error = protocol::Error>>(

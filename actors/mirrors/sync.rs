@@ -115,7 +115,7 @@ async fn survey_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), 
     Ok((config, survey))
 }
 
-fn explain(failure: Failure) -> String {
+pub(super) fn explain(failure: Failure) -> String {
     match failure {
         Failure::Link(_) => "the source does not answer".to_owned(),
         Failure::Source(error) => error.to_string(),

@@ -7,6 +7,7 @@ mod count;
 mod dialect;
 mod dry_run;
 mod export;
+mod min_isr;
 pub mod plan;
 pub mod problems;
 pub mod render;
@@ -78,6 +79,9 @@ transactions and no group members. Whatever is unknown counts as active. Then it
 copies the groups' offsets once more, and stops. It cannot see idle producers:
 make sure that they have ended. Groups in mirror.groups.exclude do not count.
 It also waits for groups whose members here prevent the copy of their offsets.
+It fails at once if the source is below its min.insync.replicas, because records
+written there with acks=1 cannot be copied. LAG and RECORDS-LOST then say
+'at least'.
 
 --verify compares what both clusters have of each partition, batch by batch. Its
 columns are the equal offsets, those that one side has already deleted
@@ -96,8 +100,8 @@ Exit codes:
   1  invalid usage, a refused request, a failed topic (one line each on standard
      error), no response, records that --start would discard, a stop still
      running after 30 s without --wait, or Ctrl-C during --wait (both continue);
-     Ctrl-C or --timeout during --drain (nothing is stopped), or a write to the
-     source between the drain and the stop
+     Ctrl-C or --timeout during --drain (nothing is stopped), a source below its
+     minimum ISR (likewise), or a write to it between the drain and the stop
   2  --verify has found a difference";
 
 /// Create cluster mirrors and manage mirrored topics.
@@ -174,7 +178,8 @@ pub struct Arguments {
     /// implies --wait
     #[arg(long)]
     drain: bool,
-    /// How long --drain must see no activity, such as 500ms or 30s [default: 1s]
+    /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
+    /// twice the longest gap between its latest batches, from 1s to 1m]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     quiet_period: Option<Duration>,
     /// Give up --drain after this long, and stop nothing [default: no limit]

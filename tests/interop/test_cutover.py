@@ -5,9 +5,12 @@ import json
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import batches
 import harness
 import load
 import pytest
+import servers
+import wire
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, NewPartitions
 from test_mirror import create_topic, produce
@@ -20,8 +23,9 @@ EXACTLY_NONE = {"exact": 0, "atLeast": 0}
 class Mirrored:
     """A topic of 100 records, with a mirror of the same name that has caught up."""
 
-    def __init__(self, source, destination, name, partitions=1):
-        self.topic, self.cli = create_topic(source, name, partitions), destination.mirrors()
+    def __init__(self, source, destination, name, partitions=1, **config):
+        self.topic = create_topic(source, name, partitions, **config)
+        self.cli = destination.mirrors()
         produce(source, name, 100, first=-100)
         self.cli.create(name, source.bootstrap)
         self.selection = "--mirror", name, "--topics", name
@@ -40,11 +44,11 @@ class Mirrored:
         self.cli.wait_state(self.topic, self.topic, "PAUSED")
 
     @contextlib.contextmanager
-    def draining(self, folder):
+    def draining(self, folder, *options):
         cluster = self.cli.cluster
         process = harness.Process(
             [cluster.binary, "kafka-mirrors", "--bootstrap-server", cluster.bootstrap, "--stop",
-             "--drain", *self.selection], folder / "drain")
+             "--drain", *self.selection, *options], folder / "drain")
         try:
             yield process
         finally:
@@ -109,6 +113,81 @@ def test_drain_under_load_loses_and_repeats_nothing(source, destination, unique,
     with member(destination, topic) as consumer:
         read(consumer, keys, lambda: len(keys) > len(written))
     assert sorted(keys) == [*written, 10**9]
+
+
+def write(address, topic, count=1, acks=-1, timestamp=None):
+    """Writes one batch to partition 0."""
+    records = [batches.record(delta) for delta in range(count)]
+    with wire.Connection(address) as connection:
+        batch = batches.batch(records, timestamp=timestamp)
+        assert batches.produce(connection, topic, 0, batch, acks=acks)[0] == 0
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_quiet_period_follows_the_gaps_between_batches(source, destination, unique, tmp_path):
+    mirrored = Mirrored(source, destination, unique("slow"))
+    topic, now = mirrored.topic, int(time.time() * 1000)
+    write(source.bootstrap, topic, timestamp=now - 600_000)
+    with mirrored.draining(tmp_path) as drain:
+        wait_shown(drain, "a quiet period of 1m, because of the gaps between the latest writes")
+        assert mirrored.states() == {"MIRRORING"}
+        # Only the latest batches count.
+        for step in range(32):
+            write(source.bootstrap, topic, timestamp=now - 1_500 * step)
+        assert drain.child.wait(60) == 0, drain.tail()
+    assert "has waited for a quiet period of 3s, because" in drain.tail()
+
+
+@pytest.mark.promise_acknowledged_is_kept
+@pytest.mark.parametrize("kind", ["heliograph", pytest.param("kafka", marks=pytest.mark.long)])
+def test_drain_fails_at_once_below_the_minimum_isr(kind, destination, unique):
+    if kind == "kafka":
+        cluster = harness.Kafka(nodes=3)
+    else:
+        cluster = servers.Cluster([servers.COMBINED, servers.BROKER])
+    with cluster as source:
+        mirrored = Mirrored(source, destination, unique("stalled"), replicas=[[1, 2]],
+                            **{"min.insync.replicas": "2"})
+        topic = mirrored.topic
+        (source.stop_node if kind == "kafka" else source.stop)(2)
+        harness.eventually(
+            lambda: list(servers.metadata(source.address(1)).partitions[topic, 0].isr) == [1])
+        write(source.address(1), topic, 900, acks=1)
+
+        (error,) = mirrored.json("--stop", "--drain", code=1)["errors"]
+        assert f"Cannot drain {topic} 0: " in error and "--stop without --drain" in error
+        assert mirrored.states() == {"MIRRORING"}
+
+        def shows(*arguments, texts):
+            done = mirrored.cli.run(*arguments, *mirrored.selection)
+            output = " ".join((done.stdout + done.stderr).split())
+            assert all(text in output for text in [*texts, "its min.insync.replicas"]), done
+            return True
+        # Both give the source less than a second.
+        harness.eventually(lambda: shows("--describe", texts=["at least 900 MIRRORING"]))
+        harness.eventually(lambda: shows("--stop", "--dry-run", texts=["at least 900 record"]))
+        (row,) = mirrored.json("--stop", "--wait")["partitions"]
+        assert row["recordsLost"]["exact"] is None
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_drain_waits_for_records_that_an_in_sync_follower_lacks(destination, unique, tmp_path):
+    patient = {"broker.session.timeout.ms": 600_000, "replica.lag.time.max.ms": 600_000,
+               "offsets.topic.replication.factor": 1}
+    with servers.Cluster([servers.COMBINED, servers.BROKER], overrides=patient) as source:
+        mirrored = Mirrored(source, destination, unique("frozen"), replicas=[[1, 2]])
+        topic = mirrored.topic
+        # The check of groups needs an answer from every broker.
+        servers.run("kafka-configs", "--bootstrap-server", destination.bootstrap, "--entity-type",
+                    "mirrors", "--entity-name", topic, "--alter", "--add-config",
+                    "mirror.groups.include=").check_returncode()
+        source.kill(2)
+        write(source.address(1), topic, 900, acks=1)
+        with mirrored.draining(tmp_path, "--quiet-period", "0s") as drain:
+            wait_shown(drain, f"followers at the source are behind: {topic} 0")
+            source.start(2)
+            assert drain.child.wait(60) == 0, drain.tail()
+        assert len(load.read_all(destination.bootstrap, topic, 1)) == 1000
 
 
 def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):

@@ -23,8 +23,8 @@ use ractor::RpcReplyPort;
 use raft::{MetadataImage, MirrorDesired, MirrorRole, MirrorStop};
 use tokio::sync::oneshot;
 
-use super::source_ends;
 use super::topic_notes::TopicNotes;
+use super::{source_ends, write_gaps};
 use crate::connection::broker::Broker;
 use crate::connection::context::RequestContext;
 use crate::coordinators::{locate, mirror_states};
@@ -73,6 +73,7 @@ pub async fn describe(
 ) -> DescribeMirrorsResponse {
     let broker = &context.broker;
     let image = broker.host.image();
+    let gap_topics = &request.write_gap_topics;
     let named: BTreeSet<String> = if request.mirror_names.is_empty() {
         image.mirror_names().map(|name| name.to_string()).collect()
     } else {
@@ -80,7 +81,7 @@ pub async fn describe(
     };
     let (known, unknown): (Vec<String>, Vec<String>) =
         named.into_iter().partition(|name| image.mirror_exists(name));
-    let (rows, overviews) = if request.led_here {
+    let (mut rows, overviews) = if request.led_here {
         let coordinates = |mirror: &&String| {
             locate::mirror_coordinator(&image, mirror) == Some(broker.host.node_id())
         };
@@ -90,13 +91,14 @@ pub async fn describe(
     } else if !request.whole_cluster {
         (own_share(broker, &image, &known).await, Overviews::new())
     } else {
-        let (rows, mut overviews) = ask_brokers(broker, &image, &known).await;
+        let (rows, mut overviews) = ask_brokers(broker, &image, &known, gap_topics).await;
         // If a mirror's coordinator is down, report the problems that this broker knows of.
         let unanswered = known.iter().filter(|mirror| !overviews.contains_key(*mirror));
         let here = overviews_here(broker, &image, unanswered);
         overviews.extend(here);
         (complete(broker, &image, &known, rows, |_| true).await, overviews)
     };
+    write_gaps::add(broker, &image, gap_topics, &mut rows).await;
     let missing = unknown.into_iter().map(|mirror_name| DescribedMirror {
         error_code: if request.whole_cluster { MirrorErrorCode::UnknownMirror.code() } else { 0 },
         mirror_name,
@@ -309,6 +311,7 @@ async fn ask_brokers(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
+    gap_topics: &[String],
 ) -> (Rows, Overviews) {
     let leaders = mirrors
         .iter()
@@ -318,7 +321,8 @@ async fn ask_brokers(
     let coordinators =
         mirrors.iter().filter_map(|mirror| locate::mirror_coordinator(image, mirror));
     let brokers: BTreeSet<NodeId> = leaders.chain(coordinators).collect();
-    let responses = brokers.into_iter().map(|node| ask_broker(broker, image, mirrors, node));
+    let responses =
+        brokers.into_iter().map(|node| ask_broker(broker, image, mirrors, gap_topics, node));
     let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
     for (broker_rows, broker_overviews) in join_all(responses).await {
         rows.extend(broker_rows);
@@ -331,6 +335,7 @@ async fn ask_broker(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
+    gap_topics: &[String],
     node: NodeId,
 ) -> (Rows, Overviews) {
     if node == broker.host.node_id() {
@@ -341,6 +346,7 @@ async fn ask_broker(
     let request = DescribeMirrorsRequest {
         mirror_names: mirrors.to_vec(),
         led_here: true,
+        write_gap_topics: gap_topics.to_vec(),
         ..DescribeMirrorsRequest::default()
     };
     let leads = |image: &MetadataImage| {

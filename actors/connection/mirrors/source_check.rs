@@ -38,10 +38,14 @@ async fn try_check(
     let [name] = &request.mirror_names[..] else {
         return Err("a check of the source must name one mirror".to_owned());
     };
-    // It is part of a stop: it commits offsets, and shows what the mirror's login sees.
-    let checked = context.access().check(Operation::Alter, ResourceType::ClusterMirror, name);
-    checked.map_err(|denial| denial.to_string())?;
     let (host, check) = (&context.broker.host, &request.source_check);
+    // As part of a stop it commits offsets, and shows what else the mirror's login sees.
+    let only_describes = check.only_below_min_isr
+        && check.patterns.is_empty()
+        && !(check.copy_offsets || check.include_groups);
+    let operation = if only_describes { Operation::Describe } else { Operation::Alter };
+    let checked = context.access().check(operation, ResourceType::ClusterMirror, name);
+    checked.map_err(|denial| denial.to_string())?;
     let timeout = Duration::from_millis(check.timeout_ms.unsigned_abs().into()).min(TIMEOUT_MAX);
     let until = Instant::now() + timeout;
     let coordinator = mirror_coordinator(&host.image(), name);

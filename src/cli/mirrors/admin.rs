@@ -306,7 +306,17 @@ impl MirrorAdmin {
 
     /// Like [`MirrorAdmin::describe`], with what is known of each mirror as a whole.
     pub async fn describe_all(&self, mirror: Option<&str>) -> Result<Description> {
-        self.describe_after(mirror, 0).await
+        self.describe_with(mirror, DescribeMirrorsRequest::default()).await
+    }
+
+    /// Like [`MirrorAdmin::describe`], with the gaps between the latest batches of `topics`.
+    pub async fn describe_write_gaps(
+        &self,
+        mirror: &str,
+        topics: Vec<String>,
+    ) -> Result<Vec<PartitionRow>> {
+        let options = DescribeMirrorsRequest { write_gap_topics: topics, ..Default::default() };
+        Ok(self.describe_with(Some(mirror), options).await?.rows)
     }
 
     /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.
@@ -318,7 +328,9 @@ impl MirrorAdmin {
         partitions: usize,
     ) -> Result<Description> {
         let wait_ms = i32::try_from(partitions / AWAITED_PARTITIONS_PER_MS).unwrap_or(i32::MAX);
-        self.describe_after(Some(mirror), wait_ms.max(AWAIT_STOPS_MS)).await
+        let await_stops_ms = wait_ms.max(AWAIT_STOPS_MS);
+        let options = DescribeMirrorsRequest { await_stops_ms, ..Default::default() };
+        self.describe_with(Some(mirror), options).await
     }
 
     /// Has a broker query the source about the topics of `request`.
@@ -338,15 +350,14 @@ impl MirrorAdmin {
         Ok(status)
     }
 
-    async fn describe_after(
+    async fn describe_with(
         &self,
         mirror: Option<&str>,
-        await_stops_ms: i32,
+        options: DescribeMirrorsRequest,
     ) -> Result<Description> {
         let request = DescribeMirrorsRequest {
-            await_stops_ms,
             mirror_names: mirror.into_iter().map(str::to_owned).collect(),
-            ..DescribeMirrorsRequest::default()
+            ..options
         };
         let answer: DescribeMirrorsResponse = self.send(request.into()).await?;
         let mut found = Description::default();
@@ -486,6 +497,7 @@ fn partition_row(
         source_offset_age_ms: partition.source_offset_age_ms,
         truncation_offset: partition.truncation_offset,
         copy_incomplete: partition.copy_incomplete,
+        write_gap_ms: partition.write_gap_ms,
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,
         source_heard_ms: partition.source_heard_ms,

@@ -17,8 +17,8 @@ const ALL_TOPICS: &str = ".*";
 /// MB per second that `--verify` reads from each cluster unless `--rate` is given: a fraction of
 /// what a disk or a link between data centres carries.
 const RATE_MB: u32 = 20;
-/// How long `--drain` waits for more activity unless `--quiet-period` is given.
-const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// The shortest time that `--drain` waits for more activity unless `--quiet-period` is given.
+pub const QUIET_PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// A validated action on one cluster.
 #[derive(Debug, PartialEq)]
@@ -97,7 +97,7 @@ pub enum StopMode {
     /// Until every partition is STOPPED.
     UntilStopped,
     /// The same, after waiting until the source is no longer in use.
-    Drain { quiet_period: Duration, timeout: Option<Duration> },
+    Drain { quiet_period: Option<Duration>, timeout: Option<Duration> },
     /// Stops nothing, and says what would happen.
     DryRun,
 }
@@ -195,8 +195,9 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> std::result::Resul
     if (arguments.quiet_period.is_some() || arguments.timeout.is_some()) && !arguments.drain {
         return refuse("--quiet-period and --timeout are only valid with --stop --drain");
     }
-    if arguments.timeout.is_some_and(|it| it <= arguments.quiet_period.unwrap_or(QUIET_PERIOD)) {
-        return refuse("--timeout must be longer than --quiet-period (1s by default)");
+    if arguments.timeout.is_some_and(|it| it <= arguments.quiet_period.unwrap_or(QUIET_PERIOD_MIN))
+    {
+        return refuse("--timeout must be longer than --quiet-period (at least 1s by default)");
     }
     if arguments.dry_run && arguments.drain {
         return refuse("--dry-run does not wait, so it cannot be combined with --drain");
@@ -323,10 +324,9 @@ fn action(name: ActionName, arguments: &Arguments) -> std::result::Result<Action
 fn stop_mode(arguments: &Arguments) -> StopMode {
     match (arguments.dry_run, arguments.wait) {
         (true, _) => StopMode::DryRun,
-        (false, _) if arguments.drain => StopMode::Drain {
-            quiet_period: arguments.quiet_period.unwrap_or(QUIET_PERIOD),
-            timeout: arguments.timeout,
-        },
+        (false, _) if arguments.drain => {
+            StopMode::Drain { quiet_period: arguments.quiet_period, timeout: arguments.timeout }
+        }
         (false, true) => StopMode::UntilStopped,
         (false, false) => StopMode::Briefly,
     }

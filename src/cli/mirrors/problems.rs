@@ -7,8 +7,8 @@ use mirror::MirroringState;
 
 use super::admin::Description;
 use super::render::PartitionRow;
-use super::syncs;
 use super::timestamp::utc;
+use super::{min_isr, syncs};
 
 /// Topics named per line; the rest are counted.
 pub const TOPICS_MAX: usize = 5;
@@ -64,6 +64,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
                     silent[&*row.mirror]
                 )
             }
+            None if row.source_below_min_isr => min_isr::PROBLEM.to_owned(),
             None => continue,
         };
         let topics = affected.entry((row.mirror.as_str(), text)).or_default();

@@ -37,6 +37,11 @@ pub struct PartitionRow {
     /// Where the log was last truncated.
     pub truncation_offset: i64,
     pub copy_incomplete: bool,
+    /// Whether the source is below its minimum ISR, which makes the lag a lower bound.
+    pub source_below_min_isr: bool,
+    /// The longest time between two of the latest batches; -1 unless it was requested.
+    #[serde(skip)]
+    pub write_gap_ms: i64,
     /// The first offset that consumers cannot read here yet; -1 if unknown.
     pub high_watermark: i64,
     /// The log start here; -1 if unknown.
@@ -96,6 +101,11 @@ impl PartitionRow {
     /// Whether a stop has ended the queries of the source, which may have grown since.
     pub fn has_left_source(&self) -> bool {
         self.is(MirroringState::Stopping) || self.is(MirroringState::Stopped)
+    }
+
+    /// Whether the source can have no more than a known lag says.
+    pub fn is_lag_exact(&self) -> bool {
+        !self.has_left_source() && !self.source_below_min_isr
     }
 
     /// Whether the lag has become unknown because the source stopped responding.
@@ -164,7 +174,7 @@ pub fn table(rows: &[PartitionRow], terminal: Option<usize>) -> String {
 fn lag(row: &PartitionRow) -> String {
     if row.is_silent() {
         format!("? ({} s)", row.source_offset_age_ms / 1_000)
-    } else if row.has_left_source() && row.lag >= 0 {
+    } else if !row.is_lag_exact() && row.lag >= 0 {
         format!("at least {}", row.lag)
     } else {
         known(row.lag)
@@ -213,6 +223,8 @@ pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
         source_offset_age_ms: 12,
         truncation_offset: -1,
         copy_incomplete: false,
+        source_below_min_isr: false,
+        write_gap_ms: -1,
         high_watermark: 100 - lag,
         log_start_offset: 0,
         source_heard_ms: -1,

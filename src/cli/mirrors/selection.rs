@@ -8,6 +8,7 @@ use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 
 use super::admin::{Description, MirrorAdmin};
+use super::min_isr;
 use super::plan::TopicArguments;
 use super::render::PartitionRow;
 
@@ -73,6 +74,7 @@ impl Filter<'_> {
     /// The matching partitions, and a line for each name or pattern that matches none.
     pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
         let mut description = admin.describe_all(self.mirror).await?;
+        min_isr::mark(admin, &mut description.rows).await;
         let Some(topics) = self.topics else { return Ok((description, Vec::new())) };
         let (rows, patterns) = (&mut description.rows, PatternSet::new(&topics.patterns)?);
         rows.retain(|row| topics.literals.contains(&row.topic) || patterns.matches(&row.topic));

@@ -3,6 +3,7 @@
 
 mod discovery;
 mod drain;
+mod quiet_periods;
 mod report;
 mod source;
 
@@ -37,10 +38,11 @@ pub async fn run(
     if mode == StopMode::DryRun {
         return dry_run(admin, request).await;
     }
+    let mut drained = Outcome::default();
     if let StopMode::Drain { quiet_period, timeout } = mode {
-        let failures = drain::wait(admin, request, quiet_period, timeout).await?;
-        if !failures.is_empty() {
-            return Ok(Outcome { failures, ..Outcome::default() });
+        drained = drain::wait(admin, request, quiet_period, timeout).await?;
+        if !drained.failures.is_empty() {
+            return Ok(drained);
         }
         // It has just been watched, and the clients are waiting.
         window = Duration::ZERO;
@@ -49,6 +51,7 @@ pub async fn run(
     let outcomes = admin.stop(request).await?;
     let names = succeeded(&outcomes);
     let mut outcome = discovery::outcome(request, &outcomes, included, "are");
+    outcome.notes.append(&mut drained.notes);
     if names.is_empty() {
         return Ok(outcome);
     }

@@ -1,7 +1,7 @@
 //! `--stop --drain`: waits until the source's clients have left and everything is copied. Whatever
 //! is unknown counts as active.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
@@ -11,13 +11,15 @@ use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
 
 use super::discovery;
-use super::source::ends;
+use super::quiet_periods::QuietPeriods;
+use super::source::{end, ends};
 use crate::cli::columns::{paragraph, terminal_width};
 use crate::cli::interrupt::Interrupt;
 use crate::cli::mirrors::admin::{MirrorAdmin, Refusal, TopicRequest};
 use crate::cli::mirrors::problems::{Places, places, some_of};
 use crate::cli::mirrors::render::PartitionRow;
 use crate::cli::mirrors::selection::{Scope, select};
+use crate::cli::mirrors::{Outcome, min_isr};
 
 /// Minimum pause between two checks. A slow source gets as long as its last response took.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -30,13 +32,13 @@ const COPY_TIMEOUT_MS: i32 = 30_000;
 const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
 
-/// Returns nothing once the topics may be stopped, or else the lines that say why not.
+/// Returns without failures once the topics may be stopped.
 pub async fn wait(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
-    quiet_period: Duration,
+    quiet_period: Option<Duration>,
     timeout: Option<Duration>,
-) -> Result<Vec<String>> {
+) -> Result<Outcome> {
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     let mut active = vec!["the source's first response".to_owned()];
     let draining = async {
@@ -49,34 +51,36 @@ pub async fn wait(
             failures.push("Nothing was stopped.".to_owned());
         } else if discovers || outcomes.is_empty() || !super::running(&outcomes).is_empty() {
             // A pattern without running topics may be about to discover some.
-            poll(admin, request, quiet_period, &mut active).await?;
+            return poll(admin, request, quiet_period, &mut active).await;
         }
-        anyhow::Ok(failures)
+        Ok(Outcome { failures, ..Outcome::default() })
     };
     let why = tokio::select! {
         biased;
         () = interrupt.received() => "Interrupted",
         () = tokio::time::sleep(timeout.unwrap_or(Duration::MAX)) => "Timed out",
-        failures = draining => return failures,
+        outcome = draining => return outcome,
     };
     let first = format!("{why}. Nothing was stopped. The drain was waiting for:");
-    Ok([first].into_iter().chain(active.iter().map(|line| format!("- {line}"))).collect())
+    let lines = [first].into_iter().chain(active.iter().map(|line| format!("- {line}")));
+    Ok(Outcome { failures: lines.collect(), ..Outcome::default() })
 }
 
 /// Returns once the source has been quiet, the offsets were copied, and it is still quiet.
 async fn poll(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
-    quiet_period: Duration,
+    quiet_period: Option<Duration>,
     active: &mut Vec<String>,
-) -> Result<()> {
+) -> Result<Outcome> {
     eprintln!("Draining. Stop the source's producers and consumers, or cancel with Ctrl-C.");
-    let mut drain = Drain { quiet_period, ..Drain::default() };
+    let mut drain = Drain { periods: QuietPeriods::new(quiet_period), ..Drain::default() };
     let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
     let mut copy_offsets = false;
     loop {
         let sent = Instant::now();
-        let (status, rows) = match sample(admin, request, copy_offsets).await {
+        let gap_topics = drain.periods.topics_to_measure();
+        let (status, rows) = match sample(admin, request, gap_topics, copy_offsets).await {
             Ok(sample) => sample,
             Err(error) if error.is::<Refusal>() => return Err(error),
             Err(error) => {
@@ -84,9 +88,14 @@ async fn poll(
                 (SourceStatus { errors, ..SourceStatus::default() }, Vec::new())
             }
         };
+        if let Some(failure) = refuse_below_min_isr(&status, &rows) {
+            return Ok(Outcome { failures: vec![failure], ..Outcome::default() });
+        }
         let found = drain.update(&status, &rows, sent, Instant::now());
         if found.is_empty() && copy_offsets {
-            return Ok(());
+            let waited = format!("The drain has waited for {}.", drain.periods.describe());
+            let notes = [waited].into_iter().chain(drain.periods.warning()).collect();
+            return Ok(Outcome { notes, ..Outcome::default() });
         }
         if found.is_empty() {
             copy_offsets = true;
@@ -108,13 +117,30 @@ async fn poll(
     }
 }
 
+/// Waiting would not help: the source stays like this until its operator repairs it.
+fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<String> {
+    let stopped = stopped_topics(rows);
+    let running = status.partitions.iter().filter(|it| !stopped.contains(it.topic_name.as_str()));
+    Some(format!(
+        "Nothing was stopped. Cannot drain {}. Bring its replicas back and drain again, or give \
+         those records up with --stop without --drain.",
+        min_isr::problem(running)?
+    ))
+}
+
+fn stopped_topics(rows: &[PartitionRow]) -> BTreeSet<&str> {
+    let stopped = rows.iter().filter(|row| row.partition == 0 && row.is(MirroringState::Stopped));
+    stopped.map(|row| row.topic.as_str()).collect()
+}
+
 /// The source's status, and the partitions here of the topics to stop.
 async fn sample(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
+    gap_topics: Vec<String>,
     copy_offsets: bool,
 ) -> Result<(SourceStatus, Vec<PartitionRow>)> {
-    let mut rows = admin.describe(Some(request.mirror)).await?;
+    let mut rows = admin.describe_write_gaps(request.mirror, gap_topics).await?;
     let names = select(request.mirror, request.topics, Scope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok());
     let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
@@ -126,7 +152,7 @@ async fn sample(
 /// Decides from successive responses what is still active.
 #[derive(Default)]
 struct Drain {
-    quiet_period: Duration,
+    periods: QuietPeriods,
     /// The last complete response, and when the first one arrived.
     last: Option<(SourceStatus, Instant)>,
     /// When partitions were last seen to grow, and groups to commit or have members.
@@ -148,11 +174,17 @@ impl Drain {
             return status.errors.iter().map(|error| format!("the source: {error}")).collect();
         }
         let first_at = self.note_changes(status, received);
-        let quiet_period = self.quiet_period;
-        let is_recent = |at: Instant| at > sent || sent - at < quiet_period;
-        self.written.retain(|_, at| is_recent(*at));
-        self.used.retain(|_, at| is_recent(*at));
-        let mut active = self.active_partitions(status, rows);
+        let stopped = stopped_topics(rows);
+        let running = || rows.iter().filter(|row| !stopped.contains(row.topic.as_str()));
+        self.periods.update(running());
+        let periods = &self.periods;
+        let is_recent = |at: Instant, period| at > sent || sent - at < period;
+        self.used.retain(|_, at| is_recent(*at, periods.shortest()));
+        let is_written = |row: &PartitionRow| {
+            let at = self.written.get(&(row.topic.clone(), row.partition));
+            at.is_some_and(|at| is_recent(*at, periods.of(&row.topic, row.partition)))
+        };
+        let mut active = active_partitions(status, rows, is_written);
         let (joined, others): (Vec<&str>, Vec<&str>) =
             self.used.keys().map(String::as_str).partition(|name| {
                 status.groups.iter().any(|group| group.has_members && group.group_id == *name)
@@ -167,8 +199,10 @@ impl Drain {
             active.extend((!names.is_empty()).then(|| format!("{what}: {}", some_of(&names))));
         }
         active.extend(hint_at_unrelated_groups(status));
-        if active.is_empty() && is_recent(first_at) {
-            active.push("the quiet period".to_owned());
+        let longest = running().map(|row| periods.of(&row.topic, row.partition)).max();
+        if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
+        {
+            active.push(periods.describe());
         }
         active
     }
@@ -191,52 +225,51 @@ impl Drain {
         self.last = Some((status.clone(), first_at));
         first_at
     }
+}
 
-    fn active_partitions(&self, status: &SourceStatus, rows: &[PartitionRow]) -> Vec<String> {
-        let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
-        for there in &status.partitions {
-            pairs.entry((&there.topic_name, there.partition_index)).or_default().0 = Some(there);
-        }
-        for here in rows {
-            pairs.entry((&here.topic, here.partition)).or_default().1 = Some(here);
-        }
-        let is_stopped = |topic| {
-            let first = pairs.get(&(topic, 0)).and_then(|pair| pair.1);
-            first.is_some_and(|row| row.is(MirroringState::Stopped))
-        };
-        let mut active: BTreeMap<String, Places<'_>> = BTreeMap::new();
-        for (&(topic, partition), &(there, here)) in &pairs {
-            if let Some(why) = self.activity(there, here).filter(|_| !is_stopped(topic)) {
-                active.entry(why).or_default().entry(topic).or_default().insert(partition);
-            }
-        }
-        active
-            .iter()
-            .map(|(why, topics)| format!("partitions {why}: {}", places(topics)))
-            .collect()
+fn active_partitions(
+    status: &SourceStatus,
+    rows: &[PartitionRow],
+    is_written: impl Fn(&PartitionRow) -> bool,
+) -> Vec<String> {
+    let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
+    for there in &status.partitions {
+        pairs.entry((&there.topic_name, there.partition_index)).or_default().0 = Some(there);
     }
+    for here in rows {
+        pairs.entry((&here.topic, here.partition)).or_default().1 = Some(here);
+    }
+    let stopped = stopped_topics(rows);
+    let mut active: BTreeMap<String, Places<'_>> = BTreeMap::new();
+    for (&(topic, partition), &(there, here)) in &pairs {
+        let why = activity(there, here, here.is_some_and(&is_written));
+        if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
+            active.entry(why).or_default().entry(topic).or_default().insert(partition);
+        }
+    }
+    active.iter().map(|(why, topics)| format!("partitions {why}: {}", places(topics))).collect()
+}
 
-    fn activity(
-        &self,
-        there: Option<&SourcePartitionStatus>,
-        here: Option<&PartitionRow>,
-    ) -> Option<String> {
-        let Some(here) = here else { return Some("that the next sync will add".to_owned()) };
-        if !here.is(MirroringState::Mirroring) {
-            let reason = here.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
-            return Some(format!("that are {} instead of MIRRORING{reason}", here.state));
-        }
-        let why = match there.filter(|there| there.high_watermark >= 0) {
-            None => "whose end the source did not report",
-            Some(_) if self.written.contains_key(&(here.topic.clone(), here.partition)) => {
-                "that are written to"
-            }
-            Some(it) if it.last_stable_offset < it.high_watermark => "with open transactions",
-            Some(it) if here.high_watermark != it.high_watermark => "that have not caught up",
-            Some(_) => return None,
-        };
-        Some(why.to_owned())
+fn activity(
+    there: Option<&SourcePartitionStatus>,
+    here: Option<&PartitionRow>,
+    is_written: bool,
+) -> Option<String> {
+    let Some(here) = here else { return Some("that the next sync will add".to_owned()) };
+    if !here.is(MirroringState::Mirroring) {
+        let reason = here.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+        return Some(format!("that are {} instead of MIRRORING{reason}", here.state));
     }
+    let why = match there.filter(|there| there.high_watermark >= 0) {
+        None => "whose end the source did not report",
+        Some(_) if is_written => "that are written to",
+        // A follower that has died stays in the ISR for a while.
+        Some(it) if it.high_watermark < end(it) => "whose followers at the source are behind",
+        Some(it) if it.last_stable_offset < it.high_watermark => "with open transactions",
+        Some(it) if here.high_watermark != it.high_watermark => "that have not caught up",
+        Some(_) => return None,
+    };
+    Some(why.to_owned())
 }
 
 /// Brokers cannot see what share and streams groups read, so they may hold up a drain needlessly.
@@ -268,34 +301,39 @@ mod tests {
             partition_index: 0,
             high_watermark: 100,
             last_stable_offset: 100,
-            log_start_offset: 0,
+            ..SourcePartitionStatus::default()
         }];
         let groups = vec![SourceGroupStatus { group_id: "g".to_owned(), ..Default::default() }];
         let mut status = SourceStatus { partitions, groups, ..SourceStatus::default() };
-        let mut drain = Drain { quiet_period: Duration::from_secs(1), ..Drain::default() };
-        let (mut rows, start) = ([row("a", 0, 0)], Instant::now());
+        let (mut drain, start) = (Drain::default(), Instant::now());
+        let mut rows = [PartitionRow { write_gap_ms: 0, ..row("a", 0, 0) }];
         drain.update(&status, &rows, start, start);
         change(&mut status, &mut rows[0]);
         let times = [500, 1_400, 1_500].map(|millis| start + Duration::from_millis(millis));
-        times.map(|at| drain.update(&status, &rows, at, at).concat())
+        times.map(|at| drain.update(&status, &rows, at, at).join("; "))
     }
 
     #[test]
     fn writes_and_commits_restart_the_quiet_period() {
-        assert_eq!(active_after(|_, _| {}), ["the quiet period", "", ""]);
+        assert_eq!(active_after(|_, _| {}), ["a quiet period of 1s", "", ""]);
         let written = active_after(|status, here| {
             let there = &mut status.partitions[0];
             (there.high_watermark, there.last_stable_offset, here.high_watermark) =
                 (101, 101, 101);
         });
-        assert_eq!(written[1..], ["partitions that are written to: a 0", ""]);
+        assert_eq!(
+            written[1..],
+            ["partitions that are written to: a 0; a quiet period of 1s", ""]
+        );
         let committed = active_after(|status, _| status.groups[0].offset_sum = 1);
         assert_eq!(committed[1..], ["groups that have just committed or left: g", ""]);
     }
 
     #[test]
     fn anything_active_or_unknown_outlasts_the_quiet_period() {
-        let cases: [(Change, &str); 11] = [
+        let cases: [(Change, &str); 13] = [
+            (|it, _| it.partitions[0].log_end_offset = 101, "at the source are behind: a 0"),
+            (|_, here| here.write_gap_ms = 3_000, "a quiet period of 6s, because"),
             (
                 |it, _| (it.groups[0].has_members, it.groups[0].offset_sum) = (true, -1),
                 "without offsets in these topics: g.",

@@ -10,6 +10,7 @@ use super::source::{Observation, ends};
 use crate::cli::columns::columns;
 use crate::cli::mirrors::admin::Description;
 use crate::cli::mirrors::count::Count;
+use crate::cli::mirrors::min_isr;
 use crate::cli::mirrors::problems::{self, some_of};
 use crate::cli::mirrors::render::PartitionRow;
 use crate::cli::mirrors::syncs;
@@ -180,6 +181,7 @@ impl<'a> Report<'a> {
                 some_of(&growing)
             ));
         }
+        lines.extend(min_isr::problem(self.source.status.partitions.iter()));
         let unmirrored = self.unmirrored();
         if !unmirrored.is_empty() {
             let names = unmirrored.join(", ");
@@ -305,6 +307,7 @@ mod tests {
                 high_watermark: *end,
                 last_stable_offset: *end,
                 log_start_offset: 0,
+                ..SourcePartitionStatus::default()
             });
         let status =
             SourceStatus { heard_ms: 0, partitions: partitions.collect(), ..Default::default() };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::SourceStatus;
+use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::cli::mirrors::admin::{MirrorAdmin, TopicRequest};
@@ -23,11 +23,19 @@ pub struct Observation {
     pub status: SourceStatus,
     /// The topics that grew between two responses.
     pub growing: BTreeSet<String>,
+    /// The topics with partitions below their minimum ISR, whose producers may be waiting.
+    pub below_min_isr: BTreeSet<String>,
     /// The second response did not arrive, so any topic may be growing.
     pub is_unconfirmed: bool,
 }
 
 impl Observation {
+    fn of(status: SourceStatus) -> Observation {
+        let below = status.partitions.iter().filter(|partition| partition.is_below_min_isr);
+        let below_min_isr = below.map(|partition| partition.topic_name.clone()).collect();
+        Observation { status, below_min_isr, ..Observation::default() }
+    }
+
     /// Forgets the ends of topics that were stopped earlier, unless they are where the copy ended:
     /// the source may have mirrored those topics back. Returns the ones that have grown there.
     pub fn remove_moved_ends<'a>(
@@ -48,7 +56,7 @@ impl Observation {
 
     /// Whether the source may have more of a topic than it reported.
     pub fn may_grow(&self, topic: &str) -> bool {
-        self.is_unconfirmed || self.growing.contains(topic)
+        self.is_unconfirmed || self.growing.contains(topic) || self.below_min_isr.contains(topic)
     }
 }
 
@@ -74,23 +82,29 @@ pub async fn observe(
     };
     let first = query().await;
     if first.partitions.is_empty() || window.is_zero() {
-        return Observation { status: first, ..Observation::default() };
+        return Observation::of(first);
     }
     // A distant source needs as long again for its second response.
     sleep_until(began + window.min(DEADLINE.saturating_sub(began.elapsed() * 2))).await;
     let second = query().await;
     if second.heard_ms < 0 {
-        return Observation { status: first, growing: BTreeSet::new(), is_unconfirmed: true };
+        return Observation { is_unconfirmed: true, ..Observation::of(first) };
     }
-    Observation { growing: growing(&first, &second), status: second, is_unconfirmed: false }
+    Observation { growing: growing(&first, &second), ..Observation::of(second) }
 }
 
-/// The high watermark of each partition; -1 if unknown.
+/// The end of each partition; -1 if unknown.
 pub fn ends(status: &SourceStatus) -> BTreeMap<(&str, i32), i64> {
     let partitions = status.partitions.iter();
-    partitions
-        .map(|it| ((it.topic_name.as_str(), it.partition_index), it.high_watermark))
-        .collect()
+    partitions.map(|it| ((it.topic_name.as_str(), it.partition_index), end(it))).collect()
+}
+
+/// Includes what is not committed yet: with acks=1, that may have been acknowledged.
+pub fn end(partition: &SourcePartitionStatus) -> i64 {
+    match partition.high_watermark {
+        ..0 => -1,
+        high_watermark => high_watermark.max(partition.log_end_offset),
+    }
 }
 
 fn growing(first: &SourceStatus, second: &SourceStatus) -> BTreeSet<String> {

@@ -126,7 +126,7 @@ fn partition(row: &PartitionRow, rate: Option<Rate>) -> Row {
         topic: row.topic.clone(),
         partition: row.partition,
         states: BTreeMap::from([(row.state.clone(), 1)]),
-        lag: Count::new(row.lag, !row.has_left_source()),
+        lag: Count::new(row.lag, row.is_lag_exact()),
         lag_ms: if row.has_left_source() { -1 } else { row.lag_ms },
         // After a stop, the log grows by what clients write here.
         rate: if row.has_left_source() { Some(Rate::default()) } else { rate },
