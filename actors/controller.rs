@@ -10,6 +10,7 @@ pub mod membership;
 pub mod metadata_publisher;
 mod mutation_quotas;
 pub mod observer;
+mod older_cluster;
 pub mod sessions;
 pub mod transport;
 pub mod voter_changes;
@@ -241,12 +242,12 @@ impl Actor for Controller {
             changed: Arc::clone(&changed),
         };
         let join = tokio::spawn(async move {
-            let Membership { host, consensus, .. } = &membership;
+            let Membership { host, consensus, folder, .. } = &membership;
             let joined = async {
                 let has_leader = || host.has_quorum_leader();
                 catch_up::run(consensus, &store_path, &progress_path, has_leader).await?;
                 bootstrap::run(host, consensus).await;
-                Ok(())
+                older_cluster::watch(host, folder).await
             };
             if let Err(why) = tokio::try_join!(joined, membership.run(), formats::watch(host))
                 && actor.cast(ControllerMsg::GiveUp(why)).is_err()

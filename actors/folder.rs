@@ -117,6 +117,20 @@ pub enum Error {
         /// The id that both clusters have.
         cluster_id: String,
     },
+    /// The directory of a cluster that was created by mistake.
+    #[error(
+        "{path} belongs to a second cluster: this node was formatted with --standalone although \
+         the controller at {address} has an older one. Records written to this node since are \
+         only in this directory. To rejoin, move the node's directories aside and start it with \
+         --format. To read them, remove 'older.cluster' from that file, and start the node on \
+         other ports, as its own only bootstrap server"
+    )]
+    SecondCluster {
+        /// The file.
+        path: String,
+        /// A controller of the older cluster.
+        address: String,
+    },
     /// The node was given another id than that of its cluster.
     #[error(
         "the cluster id is set to {given}, but this node's cluster is {actual}: correct \
@@ -198,6 +212,8 @@ pub struct MetaProperties {
     /// The last known voters, so that the node finds them when those in its settings are gone.
     /// Empty for as long as they are the first ones.
     pub voters: Vec<Voter>,
+    /// Where the node met an older cluster than the one it created. It starts no more then.
+    pub older_cluster: Option<String>,
 }
 
 /// What `kafka-storage format` says about the first quorum.
@@ -233,7 +249,8 @@ impl MetaProperties {
     /// As [`MetaProperties::of_node`], for a node that is to start.
     ///
     /// # Errors
-    /// Also [`Error::LostLogs`]: only an operator may decide that they are gone for good.
+    /// Also [`Error::LostLogs`]: only an operator may decide that they are gone for good. And
+    /// [`Error::SecondCluster`].
     pub fn for_start(
         disk: &Disk,
         config: &BrokerConfig,
@@ -242,6 +259,10 @@ impl MetaProperties {
         let found = MetaProperties::of_node(disk, config, cluster_id)?;
         if found.is_none() && copy_beside_store(disk, config)?.is_some() {
             return Err(Error::LostLogs { path: path_of(config).display().to_string() });
+        }
+        if let Some(address) = found.as_ref().and_then(|found| found.older_cluster.clone()) {
+            let path = path_of(config).join(FILE).display().to_string();
+            return Err(Error::SecondCluster { path, address });
         }
         Ok(found)
     }
@@ -269,6 +290,7 @@ impl MetaProperties {
                 instance_id: None,
                 initial_voters: quorum.voters,
                 voters: Vec::new(),
+                older_cluster: None,
             },
         };
         let path = path_of(config);
@@ -303,6 +325,7 @@ impl MetaProperties {
             ("instance.id", self.instance_id.map(|id| id.to_string())),
             ("log.directory.id", of_logs.map(|id| id.to_string())),
             ("node.id", Some(self.node_id.to_string())),
+            ("older.cluster", self.older_cluster.clone()),
             ("version", Some("1".to_owned())),
             ("voter.id", Some(self.voter_id.to_string())),
             ("voters", Some(list(&self.voters)).filter(|listed| !listed.is_empty())),
@@ -414,6 +437,17 @@ impl Folder {
         if let Err(error) = self.update(move |stored| MetaProperties { voters, ..stored }).await {
             tracing::warn!(%error, "the addresses of the voters were not stored");
         }
+    }
+
+    /// Records that the controller at `address` has an older cluster, so that the node does not
+    /// serve again after a restart. Returns the reason for ending it.
+    pub async fn retire(&self, address: String) -> Error {
+        let older_cluster = Some(address.clone());
+        let stored = self.update(move |stored| MetaProperties { older_cluster, ..stored }).await;
+        if let Err(error) = stored {
+            tracing::error!(%error, "the older cluster was not recorded: do not restart this node");
+        }
+        Error::SecondCluster { path: self.file.display().to_string(), address }
     }
 
     async fn update(
@@ -532,6 +566,7 @@ fn parse(path: &str, bytes: &[u8], node_id: i32) -> Result<MetaProperties, Error
         instance_id,
         initial_voters: voters("initial.voters")?,
         voters: voters("voters")?.unwrap_or_default(),
+        older_cluster: entries.get("older.cluster").cloned(),
     })
 }
 

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use crate::connection::await_topics::is_ready;
 use crate::connection::broker::Broker;
 use crate::controller_client::{self, Forwarding, retry_pauses};
+use crate::host::Host;
 
 /// The wait ends after this long without progress: one damaged log must not hold back the rest.
 const STALL_MAX: Duration = Duration::from_secs(5);
@@ -36,6 +37,7 @@ struct Pending {
 /// their final leaders. Logs a warning if it gives up.
 pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
     let local: Vec<NodeId> = brokers.iter().map(|broker| broker.host.node_id()).collect();
+    brokers.iter().for_each(|broker| warn_of_missing_disk(&broker.host));
     let (mut fewest, mut give_up, mut pauses) = (usize::MAX, Instant::now(), retry_pauses());
     loop {
         let mut pending = Pending::default();
@@ -63,6 +65,25 @@ pub async fn wait_for_partitions(brokers: &[Arc<Broker>]) {
         }
         tokio::time::sleep(pauses().max(survey_pause)).await;
     }
+}
+
+/// Says why partitions stay offline although a broker with one of their replicas has started.
+fn warn_of_missing_disk(host: &Host) {
+    let (image, node) = (host.image(), host.node_id());
+    let mut offline = image.topics.partitions().filter(|(_, partition)| {
+        partition.leader.is_none() && partition.eligibility.emptied.contains(&node)
+    });
+    let Some((first, _)) = offline.next() else { return };
+    let topic = image.topics.name_of(first.topic_id).map(ToString::to_string).unwrap_or_default();
+    tracing::warn!(
+        %node,
+        "{} partition(s) such as {topic}-{} have no leader, and this broker no longer has the \
+         directory with their records. If its disk is not mounted, stop it and mount that. If the \
+         records are lost, 'heliograph kafka-leader-election --election-type unclean' continues \
+         without them",
+        offline.count() + 1,
+        first.partition
+    );
 }
 
 impl Pending {

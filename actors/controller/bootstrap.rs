@@ -13,6 +13,7 @@ use raft::consensus::{self, Consensus, QuorumMember};
 use tokio::time::Instant;
 
 use super::membership::own_member;
+use super::older_cluster;
 use super::voters::{hello, raft_id, survey_bootstrap_servers};
 use crate::controller_client::retry_pauses;
 use crate::host::Host;
@@ -38,9 +39,10 @@ pub async fn run(host: &Host, consensus: &Consensus) {
             next_warning = Instant::now() + WARNING_INTERVAL;
         }
         if is_first && obstacle.is_none() && up.len() == states.len() {
-            if !finds_cluster(host).await {
-                initialise(host, consensus, &up).await;
+            if finds_cluster(host).await {
+                return;
             }
+            initialise(host, consensus, &up).await;
         } else if let Some(why) = obstacle
             && Instant::now() >= next_warning
         {
@@ -60,11 +62,37 @@ pub fn ids(voters: &[Voter]) -> Vec<i32> {
 
 /// Whether a bootstrap server belongs to a cluster. Then a script has formatted this node's new
 /// disk as it did the first one.
+///
+/// A sole founder gives silent servers time: they may be starting together with it. It cannot
+/// insist, because the others of a new cluster are usually started after it.
 async fn finds_cluster(host: &Host) -> bool {
-    host.config.discovery.sole_voter.is_none()
-        && survey_bootstrap_servers(host).await.iter().any(|(_, state)| {
+    if host.config.discovery.sole_voter.is_some() {
+        return false;
+    }
+    let (until, mut pauses) = (Instant::now() + host.config.timing.broker_session, retry_pauses());
+    loop {
+        let states = survey_bootstrap_servers(host).await;
+        if states.iter().any(|(_, state)| {
             state.as_ref().is_ok_and(|it| !it.instance_id.is_nil() || !it.voters.is_empty())
-        })
+        }) {
+            return true;
+        }
+        let silent = states.iter().filter(|(_, state)| state.is_err());
+        let silent: Vec<String> = silent.map(|(address, _)| address.to_string()).collect();
+        if silent.is_empty() || !older_cluster::is_possible(host) {
+            return false;
+        }
+        if Instant::now() >= until {
+            tracing::warn!(
+                node = %host.node_id(),
+                "creating a cluster without a response from {}: if they already have one, this \
+                 node stops when they return",
+                silent.join(", ")
+            );
+            return false;
+        }
+        tokio::time::sleep(pauses()).await;
+    }
 }
 
 /// Why no new cluster may be created with this founder.

@@ -160,7 +160,8 @@ impl Actor for ControllerLeader {
         if consensus.image().cluster.id().is_none() {
             let chosen = host.identity.cluster_id.clone();
             let cluster_id = chosen.unwrap_or_else(|| random_cluster_id(&host.entropy));
-            let mut records = raft::bootstrap_records(&cluster_id, host.entropy.next_uuid());
+            let instance_id = super::older_cluster::new_instance_id(&host);
+            let mut records = raft::bootstrap_records(&cluster_id, instance_id);
             records.push(raft::default_min_isr_record(decide::own_min_isr(&host.config)));
             records.extend(host.identity.initial_users.records());
             consensus.propose_in_term(term, records).await.map_err(not_elected)?;

@@ -22,6 +22,8 @@ use crate::image::{MetadataImage, PartitionImage, TopicImage};
 use crate::records::{
     LastKnownReplica, PartitionChange, ReplicaFault, ResourceKind, TruncationCause,
 };
+use crate::topics::MIRROR_STATE;
+use crate::{MirrorDesired, MirrorRole};
 
 /// A broker's new status, which the image does not show yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,13 +206,25 @@ impl<'a> Draft<'a> {
         if self.next.leader.is_some() {
             return;
         }
-        if matches!(self.next.replicas[..], [only] if self.has_lost_disk(only)) {
-            // No other replica has anything to lose.
+        if matches!(self.next.replicas[..], [only] if self.has_lost_disk(only))
+            && self.can_be_copied_again()
+        {
             self.elect_uncleanly(|_, _| true);
         } else if self.image.is_unclean_allowed(self.topic) {
             // Only an operator may choose a replica that can be empty.
             self.elect_uncleanly(|draft, id| !draft.has_lost_disk(id) && !draft.is_new(id));
         }
+    }
+
+    /// Whether a mirror restores what an empty replica lacks. Any other partition waits for an
+    /// operator, because the disk may only not be mounted. The mirrors' states are worked out
+    /// again, and nothing is copied without them.
+    fn can_be_copied_again(&self) -> bool {
+        &*self.topic.name == MIRROR_STATE
+            || matches!(
+                self.topic.mirror_role(&self.next),
+                MirrorRole::Mirroring { desired, .. } if desired != MirrorDesired::Stopped
+            )
     }
 
     fn best_former_member(&self) -> Option<NodeId> {

@@ -94,6 +94,38 @@ def test_static_voter_that_lost_its_disk_votes_again():
         assert len(load.read_all(cluster.bootstrap, "kept", 3)) == 30
 
 
+@pytest.mark.promise_acknowledged_is_kept
+def test_sole_replica_waits_for_its_disk_or_an_operator_unless_it_is_mirrored(source, unique):
+    with Cluster([CONTROLLER, BROKER], overrides={"broker.session.timeout.ms": 1000}) as cluster:
+        copied, mirrors = harness.create_topic(source, unique("copied"), 1), cluster.mirrors()
+        produce(source, copied, 10)
+        mirrors.create("standby", source.bootstrap)
+        mirrors.start("standby", copied)
+        mirrors.wait_state("standby", copied, "MIRRORING", lag=0)
+        produce(cluster, harness.create_topic(cluster, "sole", 1), 10)
+
+        def leader():
+            return servers.metadata(cluster.address(2)).partitions["sole", 0].leader
+        cluster.stop(2)
+        disk = cluster.data(2).rename(cluster.folder / "disk")
+        assert "have no leader, and this broker" in cluster.start().processes[2].logged()
+        assert leader() == -1
+        (row,) = mirrors.wait_state("standby", copied, "MIRRORING", lag=0)
+        assert row["destinationOffset"] == 10
+
+        cluster.stop(2)
+        cluster.lose_disk(2)
+        disk.rename(cluster.data(2))
+        assert len(load.read_all(cluster.start().bootstrap, "sole", 1)) == 10
+
+        cluster.stop(2)
+        cluster.lose_disk(2)
+        servers.run("kafka-leader-election", "--bootstrap-server", cluster.start().bootstrap,
+                    "--election-type", "unclean", "--all-topic-partitions").check_returncode()
+        harness.eventually(lambda: leader() == 2)
+        produce(cluster, "sole", 1)
+
+
 def test_adding_a_voter_to_the_settings_does_not_change_the_quorum():
     with Cluster([COMBINED]) as cluster:
         cluster.stop()

@@ -82,6 +82,41 @@ def test_controllers_join_a_standalone_one_which_returns_with_a_new_disk_and_add
 
 
 @pytest.mark.promise_acknowledged_is_kept
+def test_node_formatted_standalone_again_waits_for_the_older_cluster_or_yields_to_it():
+    with Cluster([CONTROLLER] * 3, overrides={VOTERS: None, AUTO_JOIN: "true"},
+                 start=False) as cluster:
+        addresses = ",".join(node.controller_address for node in cluster.nodes.values())
+        for node in cluster.nodes.values():
+            node.settings[BOOTSTRAP_SERVERS] = addresses
+        first = cluster.nodes[1]
+
+        def start_alone_with_new_disk(patience_ms):
+            cluster.kill()
+            cluster.lose_disk(1)
+            format_standalone(first)
+            first.settings["broker.session.timeout.ms"] = patience_ms
+            return cluster.start(1, wait=False).processes[1]
+        format_standalone(first)
+        cluster.start()
+
+        patient = start_alone_with_new_disk(600_000)
+        harness.eventually(lambda: patient.ready_file.exists() or "waiting for" in patient.logged())
+        cluster.start()
+        assert "created a new cluster" not in patient.logged()
+
+        hasty = start_alone_with_new_disk(500)
+        hasty.wait_ready()
+        cluster.start(2, 3, wait=False)
+        assert cluster.wait_exit(1) == [1] and "a second cluster" in hasty.tail(1)
+        cluster.controller(among=[2, 3])
+        cluster.kill()
+        refused = servers.run("server", first.file(), "--format")
+        assert refused.returncode == 1 and "a second cluster" in refused.stderr, refused
+        cluster.lose_disk(1)
+        cluster.start()
+
+
+@pytest.mark.promise_acknowledged_is_kept
 def test_nodes_name_what_to_restore_after_a_majority_lost_its_metadata():
     with Cluster([CONTROLLER, CONTROLLER, COMBINED, BROKER]) as cluster:
         assert_serves_clients(cluster, "kept")
