@@ -170,6 +170,7 @@ def test_drain_fails_at_once_below_the_minimum_isr(kind, destination, unique):
         assert row["recordsLost"]["exact"] is None
 
 
+@pytest.mark.long
 @pytest.mark.promise_acknowledged_is_kept
 def test_drain_waits_for_records_that_an_in_sync_follower_lacks(destination, unique, tmp_path):
     patient = {"broker.session.timeout.ms": 600_000, "replica.lag.time.max.ms": 600_000,

@@ -81,6 +81,7 @@ def test_controllers_join_a_standalone_one_which_returns_with_a_new_disk_and_add
         cluster.controller(among=[1, 3])
 
 
+@pytest.mark.long
 @pytest.mark.promise_acknowledged_is_kept
 def test_node_formatted_standalone_again_waits_for_the_older_cluster_or_yields_to_it():
     with Cluster([CONTROLLER] * 3, overrides={VOTERS: None, AUTO_JOIN: "true"},
