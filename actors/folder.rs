@@ -1,6 +1,6 @@
 //! `meta.properties`: which node and cluster a log directory belongs to. Written when that is
-//! formatted, bound to a cluster once the node has found one, and checked at every start. A foreign
-//! directory is refused before anything in it changes.
+//! formatted, bound to a cluster once the node has found one, and checked at every start. A
+//! foreign directory is refused before anything in it changes.
 //!
 //! The keys are Kafka's plus `written.by`, which marks directories as ours: Apache Kafka's logs
 //! have the same format, but a node would not find their topics in its metadata. `instance.id` is
@@ -445,7 +445,7 @@ impl Folder {
         let older_cluster = Some(address.clone());
         let stored = self.update(move |stored| MetaProperties { older_cluster, ..stored }).await;
         if let Err(error) = stored {
-            tracing::error!(%error, "the older cluster was not recorded: do not restart this node");
+            tracing::error!(%error, "the older cluster was not recorded: do not restart the node");
         }
         Error::SecondCluster { path: self.file.display().to_string(), address }
     }

@@ -107,9 +107,9 @@ fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
             let (file, directory) = (file.display(), directory.display());
             ensure!(
                 arguments.check,
-                "{directory} is not formatted. If this node has run before, check that its disk is \
-                 mounted, and the directories in {file}. If the node or its disk is new, start it \
-                 once with --format"
+                "{directory} is not formatted. If this node has run before, check that its disk \
+                 is mounted, and the directories in {file}. If the node or its disk is new, start \
+                 it once with --format"
             );
             say(&format!("{directory} is not formatted: the first start needs --format\n"));
         }

@@ -115,7 +115,7 @@ class Node:
 
 
 class Server(harness.Process):
-    """One run of `heliograph server --format`. Its output and ready file are named after `stem`."""
+    """One run of `heliograph server --format`. `stem` names its output and its ready file."""
 
     def __init__(self, arguments, stem, environment=None, launcher=(), binary=None):
         self.ready_file, self.stdout = stem.with_suffix(".json"), stem.with_suffix(".out")

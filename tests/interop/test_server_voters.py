@@ -101,7 +101,7 @@ def test_node_formatted_standalone_again_waits_for_the_older_cluster_or_yields_t
         cluster.start()
 
         patient = start_alone_with_new_disk(600_000)
-        harness.eventually(lambda: patient.ready_file.exists() or "waiting for" in patient.logged())
+        harness.eventually(lambda: re.search("waiting for|created a new", patient.logged()))
         cluster.start()
         assert "created a new cluster" not in patient.logged()
 
