@@ -14,6 +14,7 @@ pub mod summary;
 mod source_check;
 mod source_ends;
 mod states;
+mod stop_check;
 mod topic_notes;
 mod write_gaps;
 
@@ -267,6 +268,10 @@ pub async fn describe_or_check(
     if request.source_check.timeout_ms > 0 {
         let source = Box::pin(source_check::check(context, request)).await;
         return DescribeMirrorsResponse { source, ..DescribeMirrorsResponse::default() };
+    }
+    if !request.stop_check.topics.is_empty() {
+        let removals = Box::pin(stop_check::check(context, request)).await;
+        return DescribeMirrorsResponse { removals, ..DescribeMirrorsResponse::default() };
     }
     let (access, of) = (context.access(), ResourceType::ClusterMirror);
     let (mirror_names, denied): (Vec<String>, Vec<String>) = if request.mirror_names.is_empty() {

@@ -4,6 +4,7 @@
 
 pub mod own_log;
 pub mod preview;
+pub mod removal;
 pub mod services;
 pub mod totals;
 
@@ -14,6 +15,7 @@ mod stop;
 mod truncate;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -129,6 +131,8 @@ pub struct MirrorReport {
     pub failure: Option<String>,
     /// What the source has deleted, and the mirror's deletion delay keeps.
     pub delayed_deletion: DelayedDeletion,
+    /// What the log spanned when this leader last stopped copying it.
+    pub offsets_at_stop: Option<Range<Offset>>,
 }
 
 /// Conditions in its own partition that the machine waits for, checked whenever something moves.
@@ -168,6 +172,8 @@ pub struct MirrorRunner {
     stopping_since: Option<TimestampMs>,
     /// See [`MirrorReport::failure`].
     failure: Option<String>,
+    /// See [`MirrorReport::offsets_at_stop`].
+    offsets_at_stop: Option<Range<Offset>>,
     /// The task that starts fetching as soon as the mirror's actor runs.
     fetching: Option<crate::runtimes::AbortOnDrop>,
     /// The task that has the stop recorded, and the leader epoch it does so in.
@@ -202,6 +208,7 @@ impl MirrorRunner {
             timer: 0,
             stopping_since: None,
             failure: None,
+            offsets_at_stop: None,
             fetching: None,
             recording: None,
         }))
@@ -258,6 +265,7 @@ impl MirrorRunner {
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
             delayed_deletion: self.delayed_deletion(),
+            offsets_at_stop: self.offsets_at_stop.clone(),
             high_watermark: self.lease.view.high_watermark(),
             log_end: self.lease.view.log_end(),
         }
@@ -330,6 +338,11 @@ impl MirrorRunner {
         }
         if std::mem::take(&mut self.awaited.high_watermark) {
             let facts = self.facts();
+            // An earlier leader of this stop may have appended its markers already.
+            let row = self.machine.row().filter(|row| row.stop_point_is_final());
+            let row = row.filter(|row| facts.newest_epoch > row.last_mirror_epoch);
+            let end = row.map_or(facts.end, |row| row.last_mirrored_offset.next());
+            self.offsets_at_stop = Some(facts.start..end.max(facts.start));
             self.feed(partition, StopEvent::HighWatermarkReached(facts));
         }
         if let Some(event) = self.awaited.committed.take() {

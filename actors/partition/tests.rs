@@ -280,7 +280,7 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
         is_same_topic: true,
     };
     happens(SourceEvent::Facts(facts).into());
-    let common = CommonPrefix { end: Offset(2), is_proven: true };
+    let common = CommonPrefix { source_start: Offset::ZERO, end: Offset(2), is_proven: true };
     happens(SourceEvent::Compared(common).into());
     permit_truncation(&mut nodes, id).await;
     eventually("the log is truncated", || view.log_end() == Offset(2)).await;
@@ -371,7 +371,7 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Nothing is awaited from here on, so that no other answer comes between these.
-        let shared = CommonPrefix { end: Offset(2), is_proven: true };
+        let shared = CommonPrefix { source_start: Offset::ZERO, end: Offset(2), is_proven: true };
         let row = StoredState {
             state: MirroringState::Preparing,
             leader_epoch,

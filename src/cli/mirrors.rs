@@ -62,16 +62,21 @@ A started pattern discovers new topics until --stop is given it, or '.*'.
 On another implementation of KIP-1279, --dry-run, --export and --drain are
 refused, and a topic that exists starts only with --discard-local-records.
 
---start never discards a record unasked: if a topic has records that the source
-does not have, nothing is started. --export writes a line of JSON for each of
-them, with headers, key and value in base64; the topic takes no writes from then
-on, and no record is discarded before the file is complete. Both options also
-apply to a partition that is FAILED because its source has lost records.
+--start never discards a record unasked. Nothing is started if a topic has
+records that the source does not have; or old ones that the source has deleted,
+and that retention here would keep; or a compacted log that must be emptied and
+copied again. --export writes a line of JSON for each record of the first two
+kinds, with headers, key and value in base64; the topic takes no writes from
+then on, and no record is discarded before the file is complete. Both options
+also apply to a partition that is FAILED because its source has lost records.
 
 --stop works without the source. Afterwards it queries the source for a second
 at most. RECORDS-LOST is exact only if that succeeds and no write is seen;
 otherwise it says 'at least', or is '?'. Like LAG it counts offsets, including
-those of transaction markers and of records that compaction has removed.
+those of transaction markers and of records that compaction has removed. It adds
+the records of open transactions, which a stop aborts. Warnings say how many
+offsets retention will delete now that it applies, and name the producers whose
+transaction is committed in one partition and aborted in another.
 
 --stop --drain is for a planned cutover. It waits until the source's partitions
 have not grown for --quiet-period, are copied completely, and have no open
@@ -164,7 +169,7 @@ pub struct Arguments {
     /// Show what --start or --stop would create, discard or miss, without doing it
     #[arg(long)]
     dry_run: bool,
-    /// Let --start discard records that the source does not have
+    /// Let --start discard the records that --dry-run counts
     #[arg(long)]
     discard_local_records: bool,
     /// Save the records that --discard-local-records discards to this new file first

@@ -21,8 +21,8 @@ pub enum Error {
         /// The reason for each of them.
         message: String,
     },
-    /// No mirror topic was started, because these topics would lose records that only this cluster
-    /// has.
+    /// No mirror topic was started, because these topics would lose records: local ones, ones that
+    /// the source has deleted, or all until they are copied again.
     #[error("a start would discard local records of {}: set discard_local_records", .0.join(", "))]
     LocalRecords(Vec<String>),
     /// An admin request got no response. It may still have taken effect.

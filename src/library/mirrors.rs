@@ -98,7 +98,7 @@ impl Cluster {
             LocalRecordsPolicy::Discard
         } else {
             let previews = self.admin(async |admin| admin.preview_start(&request).await)?;
-            let losing = previews.into_iter().filter(|preview| preview.records_to_truncate > 0);
+            let losing = previews.into_iter().filter(|preview| preview.needs_consent());
             let losing: Vec<String> = losing.map(|preview| preview.outcome.topic).collect();
             if !losing.is_empty() {
                 return Err(Error::LocalRecords(losing));

@@ -39,10 +39,11 @@
 //! **Local records.** A log that was never mirrored, in either direction, is not truncated: its
 //! partition becomes FAILED, and the reason says how many records block the start. Records that
 //! only this cluster has, such as those written after a failover, cannot be merged with the
-//! source's. Our own tool first previews what a start would truncate, and then starts the topic so
-//! that a partition fails rather than truncate records written since. Starts without that request,
-//! as KIP-1279's tools send them, do truncate. Every truncation is logged, counted and shown by
-//! describe.
+//! source's. A start can also remove others ([`removal`]): those that the source has deleted, and
+//! all of a log that is copied again. Our own tool first previews what a start would remove, and
+//! then starts the topic so that a partition fails rather than remove any. Starts without that
+//! request, as KIP-1279's tools send them, do remove them. Every truncation is logged, counted and
+//! shown by describe.
 //!
 //! **Leader epochs.** Copied batches keep the source's leader epochs, and epochs must never fall
 //! within a log. Our own must therefore be at least as high; also, a consumer that has seen a
@@ -109,6 +110,7 @@ pub mod machine;
 pub mod names;
 pub mod overlap;
 pub mod patterns;
+pub mod removal;
 pub mod retry;
 pub mod states;
 pub mod stored;

@@ -263,7 +263,7 @@ pub fn next(
 impl PartitionMirror {
     /// A partition in PREPARING, for previewing a start. Its effects only read, up to the first
     /// that would change something. With `keeps_local_records`, the machine first counts the
-    /// records that would be truncated. `is_copy` is for a partition that was already mirroring.
+    /// records that would be removed. `is_copy` is for a partition that was already mirroring.
     #[must_use]
     pub fn preview(lead: Lead, is_copy: bool) -> Outcome {
         let row = StoredState::unknown().moved_to(MirroringState::Preparing);

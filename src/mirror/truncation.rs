@@ -52,6 +52,8 @@ pub struct Stop {
 /// What is known about the records that our log shares with the source's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommonPrefix {
+    /// The source is known to have deleted the records below.
+    pub source_start: Offset,
     /// No record from this offset on is shared.
     pub end: Offset,
     /// Whether all records below it are known to be.
@@ -88,7 +90,7 @@ pub fn limit(
         }
         _ => return None,
     };
-    Some((CommonPrefix { end: end.min(log.end), is_proven }, epoch))
+    Some((CommonPrefix { source_start: Offset::ZERO, end: end.min(log.end), is_proven }, epoch))
 }
 
 /// Like [`limit`], for a copy whose source has diverged: earlier stops say nothing about that.
@@ -99,7 +101,7 @@ pub fn limit_of_copy(log: &LogFacts, source: &SourceFacts) -> (CommonPrefix, Lea
         LeaderEpoch::NONE => log.newest_epoch,
         known => log.newest_epoch.min(known),
     };
-    (CommonPrefix { end: log.end, is_proven: false }, epoch)
+    (CommonPrefix { source_start: Offset::ZERO, end: log.end, is_proven: false }, epoch)
 }
 
 /// The first offset to discard. It may lie below the log start: the log then begins again there.

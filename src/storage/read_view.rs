@@ -37,6 +37,7 @@ mod damage;
 mod headers;
 mod lookup;
 mod read;
+mod retention;
 
 /// This node's role for a partition, as connections see it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -40,7 +40,7 @@ async fn a_failback_does_not_undo_a_commit_without_consent() {
     old.create_mirror(&new.cluster.bootstrap()).await;
     producer.end(true).await.unwrap();
     old.wait_for_committed(id, &["copied without its marker"]).await;
-    assert_eq!(preview(&old).await, (1, true));
+    assert_eq!(preview(&old).await, (1, false));
     tokio::join!(old.cluster.stop(), new.cluster.stop());
 }
 
@@ -61,7 +61,7 @@ async fn failback_does_not_undo_a_commit_whose_marker_is_in_flight() {
     producer.end(true).await.unwrap();
 
     old.create_mirror(&new.cluster.bootstrap()).await;
-    assert_eq!(preview(&old).await, (1, true));
+    assert_eq!(preview(&old).await, (1, false));
     let keep = Start { keep_local_records: true, validate_only: false };
     assert_eq!(old.start_as(MIRROR, "t", keep).await.error_code, 0);
     let reason = old.wait_for_mirror_state("t", 0, "FAILED").await.reason.unwrap();
@@ -171,7 +171,7 @@ async fn fail_over_and_back(versions: Versions) {
 
     // The failback. The partition cannot know that the open transaction will not be committed.
     old.create_mirror(&new.cluster.bootstrap()).await;
-    assert_eq!(preview(&old).await, (2, true));
+    assert_eq!(preview(&old).await, (2, false));
     let discard = Start { keep_local_records: false, validate_only: false };
     assert_eq!(old.start_as(MIRROR, "t", discard).await.error_code, 0);
     wait_until_equal(&old, &new).await;

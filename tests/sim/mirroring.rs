@@ -12,6 +12,7 @@ mod operator;
 mod pair;
 mod site;
 mod story;
+mod transactions;
 
 use std::panic::catch_unwind;
 
@@ -20,6 +21,7 @@ use tracing::Level;
 use crate::check;
 use crate::simulation::{self, seeds};
 use crate::trace::Trace;
+pub use site::TOPIC;
 use story::{REASSIGNING_SEEDS, Story};
 
 fn run(seed: u64, level: Level) -> Trace {

@@ -1,5 +1,6 @@
 //! In-memory connections to the client listeners of a simulated cluster.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -21,6 +22,8 @@ pub struct Route {
     target: OnceLock<(Running, Duration)>,
     /// Cancelled while the route is cut.
     closed: Mutex<CancellationToken>,
+    /// The same for each address: children of `closed`.
+    addresses: Mutex<BTreeMap<String, CancellationToken>>,
 }
 
 impl Route {
@@ -34,16 +37,28 @@ impl Route {
         self.closed.lock().unwrap().cancel();
     }
 
+    /// Like [`Route::cut`] for one node.
+    pub fn cut_node(&self, node: i32) {
+        self.token(&address_of(node)).cancel();
+    }
+
+    fn token(&self, address: &str) -> CancellationToken {
+        let closed = self.closed.lock().unwrap();
+        let mut addresses = self.addresses.lock().unwrap();
+        addresses.entry(address.to_owned()).or_insert_with(|| closed.child_token()).clone()
+    }
+
     /// Accepts connections again.
     pub fn heal(&self) {
         let mut closed = self.closed.lock().unwrap();
         if closed.is_cancelled() {
             *closed = CancellationToken::new();
         }
+        self.addresses.lock().unwrap().retain(|_, token| !token.is_cancelled());
     }
 
     fn open(&self, address: &str) -> Option<BoxedStream> {
-        let closed = self.closed.lock().unwrap().clone();
+        let closed = self.token(address);
         let (nodes, latency) = self.target.get()?;
         let nodes = nodes.lock().unwrap();
         let (_, broker) = nodes.iter().find(|(id, _)| address_of(id.0) == address)?;

@@ -2,7 +2,7 @@
 //! sees nothing of an aborted transaction, and all of a committed one, in every partition and with
 //! its offset; and the last stable offset always catches up.
 
-mod application;
+pub mod application;
 mod consumer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,8 @@ use crate::simulation::{Simulation, in_virtual_time, seeds};
 use application::{Application, Outcome, Transaction};
 use consumer::Consumer;
 
-const TOPIC: &str = "output";
-const PARTITIONS: i32 = 3;
+const TOPIC: &str = crate::mirroring::TOPIC;
+pub const PARTITIONS: i32 = 3;
 const APPLICATIONS: i32 = 3;
 
 /// The longest pauses of applications, in milliseconds. With short ones, faults hit more

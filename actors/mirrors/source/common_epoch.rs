@@ -48,8 +48,21 @@ impl SourceLog {
     pub async fn common_prefix(
         &self,
         log: &Arc<ReadView>,
-        mut epoch: LeaderEpoch,
+        epoch: LeaderEpoch,
     ) -> Result<CommonPrefix, Failure> {
+        let (end, is_proven) = self.prefix_end(log, epoch).await?;
+        let SourceLog { client, partition, leader, deadline, .. } = self;
+        let source_start =
+            source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;
+        Ok(CommonPrefix { source_start, end, is_proven })
+    }
+
+    /// Where the common prefix ends, and whether that is proven.
+    async fn prefix_end(
+        &self,
+        log: &Arc<ReadView>,
+        mut epoch: LeaderEpoch,
+    ) -> Result<(Offset, bool), Failure> {
         let (start, mut end) = (log.log_start(), log.log_end());
         while epoch >= LeaderEpoch(0) {
             let deleted = EpochEnd { epoch, end_offset: start };
@@ -57,7 +70,7 @@ impl SourceLog {
             let theirs = self.epoch_end(ours.epoch).await?;
             end = end.min(ours.end_offset).min(theirs.unwrap_or(ours).end_offset);
             let Some(theirs) = theirs.filter(|_| end > start) else {
-                return Ok(CommonPrefix { end, is_proven: false });
+                return Ok((end, false));
             };
             if theirs.epoch == ours.epoch
                 && let Some(offsets) =
@@ -65,15 +78,15 @@ impl SourceLog {
             {
                 let differs = self.differs(log, offsets.clone()).await?;
                 if differs != Some(true) {
-                    return Ok(CommonPrefix { end, is_proven: differs.is_some() });
+                    return Ok((end, differs.is_some()));
                 }
                 if let Some(end) = self.common_end(log, offsets).await? {
-                    return Ok(CommonPrefix { end, is_proven: true });
+                    return Ok((end, true));
                 }
             }
             epoch = theirs.epoch.min(LeaderEpoch(ours.epoch.0 - 1));
         }
-        Ok(CommonPrefix { end: Offset::ZERO, is_proven: true })
+        Ok((Offset::ZERO, true))
     }
 
     /// Where the logs part within an epoch whose last records differ, as after a restore of the

@@ -37,7 +37,7 @@ impl MirrorRunner {
             }
             MirrorEffect::AskSource => self.ask_source(),
             MirrorEffect::CompareLogs { epoch } => self.compare_logs(epoch),
-            MirrorEffect::CountLocalRecords { from } => self.count_local_records(from),
+            MirrorEffect::CountRemoval(plan) => self.count_removal(plan),
             MirrorEffect::Truncate { to } => return self.truncate(to),
             MirrorEffect::Reset { start } => return self.reset(start),
             MirrorEffect::CopyAgain => self.copy_again(),

@@ -2,70 +2,39 @@
 //! partition's actor works.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::ops::Range;
 use std::time::Duration;
 
 use mirror::epochs::EpochEnd;
+use mirror::removal::RecordCount;
 use mirror::truncation::LogFacts;
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
-use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use protocol::ids::{LeaderEpoch, Offset, ProducerId, Sequence};
 use storage::{ReadMode, ReadUpTo, ReadView};
 use tokio::time::Instant;
-
-use crate::admission::MirrorPermits;
 
 /// Bytes read at a time in searches.
 const SEARCH_BYTES: usize = 1024 * 1024;
 
+/// Offsets searched at a time for the beginning of a transaction.
+const STEP_BACK: i64 = 20_000;
+
 /// How long a count may take: longer than most do, and shorter than its caller waits.
 pub const COUNT_TIME: Duration = Duration::from_secs(10);
 
-/// The clients' records in a part of a log: all but control records and aborted ones. Those of
-/// an open transaction count, since its commit may be acknowledged before its marker is here. A
-/// transaction that began before that part counts as one more: it would end up aborted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LocalRecords {
-    /// How many there are.
-    pub count: i64,
-    /// Whether there may be more, because counting them all would have taken too long, or because
-    /// of a transaction that began earlier.
-    pub is_minimum: bool,
-    /// The timestamps of the oldest and the newest; `None` without records.
-    pub times: Option<(TimestampMs, TimestampMs)>,
-}
-
-impl LocalRecords {
-    /// Adds the records of a batch that are not below `from`.
-    fn add(&mut self, header: &BatchHeader, from: Offset) {
-        // Compaction may have removed some, or all.
-        let offsets = header.next_offset().0 - from.0.max(header.base_offset.0);
-        let count = offsets.min(i64::from(header.record_count));
-        if header.is_control() || count <= 0 {
-            return;
-        }
-        self.count += count;
-        let (first, last) = (header.base_timestamp, header.max_timestamp);
-        let (oldest, newest) = self.times.unwrap_or((first, last));
-        self.times = Some((oldest.min(first), newest.max(last)));
-    }
-
-    fn add_earlier_transaction(&mut self) {
-        (self.count, self.is_minimum) = (self.count + 1, true);
-    }
-}
-
 /// The aborted transactions of a log: their markers' offsets, by producer and first offset.
-struct Aborted(BTreeMap<(ProducerId, Offset), Offset>);
+pub struct Aborted(BTreeMap<(ProducerId, Offset), Offset>);
 
 impl Aborted {
     /// Those with records from `from` on.
-    fn of(view: &ReadView, from: Offset) -> Aborted {
+    pub fn of(view: &ReadView, from: Offset) -> Aborted {
         let aborted = view.aborted_transactions(from, view.log_end()).into_iter();
         Aborted(aborted.map(|it| ((it.producer_id, it.first_offset), it.last_offset)).collect())
     }
 
-    fn has(&self, batch: &BatchHeader) -> bool {
+    /// Whether a batch or a marker belongs to one of them.
+    pub fn has(&self, batch: &BatchHeader) -> bool {
         let newest = self.0.range(..=(batch.producer_id, batch.base_offset)).next_back();
         batch.is_transactional()
             && newest.is_some_and(|((producer_id, _), last)| {
@@ -102,53 +71,115 @@ pub fn epoch_end(view: &ReadView, limit: LeaderEpoch) -> Option<EpochEnd> {
     Some(EpochEnd { epoch, end_offset })
 }
 
-/// Counts the clients' records from `from` on, by the headers of their batches. Ends soon after
-/// `until`, but not before it has found one: callers must know whether there are any.
-pub async fn count_local_records(
-    permits: &MirrorPermits,
-    view: Arc<ReadView>,
-    from: Offset,
-    until: Instant,
-) -> Result<LocalRecords, String> {
-    let counted = permits.record_counts.run(move || local_records(&view, from, until)).await;
-    counted.ok_or("the count was interrupted")?.map_err(|error| error.to_string())
+/// Calls `visit` for the header of each batch with some of these offsets. If it has returned false
+/// for the last of a few thousand, the others are left out. Returns whether there were no others.
+pub fn each_header(
+    view: &ReadView,
+    offsets: &Range<Offset>,
+    mut visit: impl FnMut(&BatchHeader) -> Result<bool, storage::Error>,
+) -> Result<bool, storage::Error> {
+    let (mut at, mut goes_on) = (offsets.start, true);
+    while at < offsets.end && goes_on {
+        let headers = view.headers(at)?;
+        let next = headers.last().map(BatchHeader::next_offset);
+        let Some(next) = next.filter(|next| *next > at) else { return Ok(true) };
+        at = next;
+        for header in headers.iter().take_while(|header| header.base_offset < offsets.end) {
+            goes_on = visit(header)?;
+        }
+    }
+    Ok(at >= offsets.end)
 }
 
-fn local_records(
+/// Counts the records at these offsets that are not aborted. Ends soon after `until`, but not
+/// before it has found one: callers must know whether there are any.
+pub fn records_in(
+    view: &ReadView,
+    offsets: &Range<Offset>,
+    until: Instant,
+) -> Result<RecordCount, storage::Error> {
+    count(view, offsets, until, |_| Ok(()))
+}
+
+/// Like [`records_in`] from `from` to the log end, together with the records below `from` whose
+/// transaction has not ended there and is not aborted: the source has aborted them.
+pub fn local_records(
     view: &ReadView,
     from: Offset,
     until: Instant,
-) -> Result<LocalRecords, storage::Error> {
-    let from = from.max(view.log_start());
-    let (mut records, mut at) = (LocalRecords::default(), from);
-    let (aborted, mut producers) = (Aborted::of(view, from), BTreeSet::new());
-    for _ in view.open_transactions().iter().filter(|open| open.first_offset < from) {
-        records.add_earlier_transaction();
+) -> Result<RecordCount, storage::Error> {
+    let (from, mut seen) = (from.max(view.log_start()), BTreeSet::new());
+    let open = view.open_transactions().into_iter().filter(|open| open.first_offset < from);
+    let mut continued: BTreeSet<ProducerId> = open.map(|open| open.producer_id).collect();
+    let aborted = Aborted::of(view, from);
+    let mut records = count(view, &(from..view.log_end()), until, |header| {
+        if header.is_transactional() && seen.insert(header.producer_id) && !aborted.has(header) {
+            let may_continue = match header.is_control() {
+                true => is_commit(view, header)?,
+                false => header.base_sequence != Sequence(0),
+            };
+            continued.extend(may_continue.then_some(header.producer_id));
+        }
+        Ok(())
+    })?;
+    let mut end = from;
+    while !continued.is_empty() && end > view.log_start() {
+        if end < from && Instant::now() >= until {
+            return Ok(RecordCount { count: records.count.max(1), is_minimum: true, ..records });
+        }
+        let offsets = Offset(end.0 - STEP_BACK).max(view.log_start())..end;
+        add_unended(view, &offsets, &mut continued, &mut records)?;
+        end = offsets.start;
     }
-    loop {
-        let headers = view.headers(at)?;
-        let next = headers.last().map(BatchHeader::next_offset);
-        let Some(next) = next.filter(|next| *next > at) else { return Ok(records) };
-        at = next;
-        for header in &headers {
-            let is_first = header.is_transactional() && producers.insert(header.producer_id);
-            if aborted.has(header) {
-                continue;
-            }
-            records.add(header, from);
-            if is_first && header.is_control() && is_commit(view, header)? {
-                records.add_earlier_transaction();
+    Ok(records)
+}
+
+/// Adds the records at `offsets` that follow the last marker of each of the producers, and removes
+/// the producers whose transaction begins there.
+fn add_unended(
+    view: &ReadView,
+    offsets: &Range<Offset>,
+    producers: &mut BTreeSet<ProducerId>,
+    records: &mut RecordCount,
+) -> Result<(), storage::Error> {
+    let mut headers = Vec::new();
+    each_header(view, offsets, |header| {
+        headers.extend(header.is_transactional().then_some(*header));
+        Ok(true)
+    })?;
+    for header in headers.iter().rev() {
+        if producers.contains(&header.producer_id) {
+            records.add(header, offsets);
+            let is_first =
+                header.base_sequence == Sequence(0) && header.base_offset >= offsets.start;
+            if is_first || header.is_control() {
+                producers.remove(&header.producer_id);
             }
         }
-        if records.count > 0 && Instant::now() >= until {
-            records.is_minimum |= at < view.log_end();
-            return Ok(records);
-        }
     }
+    Ok(())
+}
+
+fn count(
+    view: &ReadView,
+    offsets: &Range<Offset>,
+    until: Instant,
+    mut inspect: impl FnMut(&BatchHeader) -> Result<(), storage::Error>,
+) -> Result<RecordCount, storage::Error> {
+    let offsets = offsets.start.max(view.log_start())..offsets.end;
+    let (mut records, aborted) = (RecordCount::default(), Aborted::of(view, offsets.start));
+    let is_complete = each_header(view, &offsets, |header| {
+        inspect(header)?;
+        if !aborted.has(header) {
+            records.add(header, &offsets);
+        }
+        Ok(records.count == 0 || Instant::now() < until)
+    })?;
+    Ok(RecordCount { is_minimum: !is_complete, ..records })
 }
 
 /// Whether a marker commits. The index of aborted transactions lacks those without records here.
-fn is_commit(view: &ReadView, marker: &BatchHeader) -> Result<bool, storage::Error> {
+pub fn is_commit(view: &ReadView, marker: &BatchHeader) -> Result<bool, storage::Error> {
     let read = view.read(marker.base_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
     let found = batch::split(read.bytes).flatten().next();
     let record = found.and_then(|found| ControlRecord::of_batch(&found).ok().flatten());
@@ -181,7 +212,7 @@ mod tests {
 
     use protocol::batch::BatchBuilder;
     use protocol::control::mirror_pid_reset;
-    use protocol::ids::PartitionIndex;
+    use protocol::ids::{PartitionIndex, TimestampMs};
     use storage::{
         Append, Disk, Driver, Lease, LogConfig, LogDir, LogDirOptions, LogId, MemoryDisk, Origin,
         Reply,
@@ -234,28 +265,10 @@ mod tests {
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
         let all = local_records(&lease.view, Offset(2), later).unwrap();
         let times = Some((TimestampMs(10), TimestampMs(9_009)));
-        assert_eq!(all, LocalRecords { count: 9_000, is_minimum: false, times });
+        assert_eq!(all, RecordCount { count: 9_000, is_minimum: false, times });
         let some = local_records(&lease.view, Offset(2), now).unwrap();
         assert!(some.is_minimum && (1..9_000).contains(&some.count), "{some:?}");
         let last = local_records(&lease.view, Offset(17_999), now).unwrap();
         assert_eq!((last.count, last.is_minimum), (1, false));
-    }
-
-    #[test]
-    fn compacted_and_partial_batches_count_only_their_remaining_records() {
-        let header = |first: i64, delta: i32, count: i32| {
-            let batch = BatchBuilder::new().record(TimestampMs(5), None, None).build();
-            let header = BatchHeader::parse(&batch).unwrap();
-            let base_offset = Offset(first);
-            BatchHeader { base_offset, last_offset_delta: delta, record_count: count, ..header }
-        };
-        let mut records = LocalRecords::default();
-        // Compaction has removed all records, or all but two.
-        records.add(&header(0, 99, 0), Offset(0));
-        assert_eq!(records, LocalRecords::default());
-        records.add(&header(100, 99, 2), Offset(0));
-        // The truncation point is inside the batch.
-        records.add(&header(200, 9, 10), Offset(207));
-        assert_eq!(records.count, 5);
     }
 }

@@ -1,9 +1,10 @@
-//! Previews what a start would truncate here, using the partition's own state machine: it runs
+//! Previews what a start would remove here, using the partition's own state machine: it runs
 //! through PREPARING up to the first change, which is not carried out.
 
 use std::sync::Arc;
 
 use mirror::machine::Lead;
+use mirror::removal::{StartPlan, StartRemoval};
 use mirror::retry::FailureRetries;
 use mirror::{LogEvent, MirrorEffect, MirrorEvent, PartitionMirror, SourceEvent};
 use protocol::ids::{LeaderEpoch, Offset};
@@ -11,18 +12,17 @@ use raft::MirrorRole;
 use storage::ReadView;
 use tokio::time::Instant;
 
-use super::mirroring_of;
-use super::own_log::{self, LocalRecords};
 use super::services::{MirrorServices, SourcePartition};
+use super::{mirroring_of, own_log, removal};
 use crate::host::Host;
 
-/// What a start would truncate from one partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// What a start would remove from one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PreviewedTruncation {
-    /// The first offset that would be removed.
+    /// Where it would truncate the log, which may be at its end.
     pub from: Offset,
-    /// The clients' records among them.
-    pub records: LocalRecords,
+    /// The clients' records that it would remove.
+    pub removal: StartRemoval,
 }
 
 /// A partition whose start is previewed.
@@ -54,7 +54,7 @@ impl From<String> for Obstacle {
     }
 }
 
-/// What a start would truncate; `None` if nothing. The records are counted until `until`.
+/// What a start would remove; `None` if nothing. The records are counted until `until`.
 ///
 /// # Errors
 /// What keeps the start from comparing the logs.
@@ -88,10 +88,11 @@ pub async fn preview(
                 let why = problem.take().unwrap_or_else(|| "the source does not answer".into());
                 return Err(why.into());
             }
-            Question::Truncate(from) => {
-                let records =
-                    own_log::count_local_records(&host.mirror_permits, view, from, until).await?;
-                return Ok(Some(PreviewedTruncation { from, records }));
+            Question::Removal(plan) => {
+                let truncates = plan.to < view.log_end();
+                let removal = removal::of_start(host, view, plan, until).await?;
+                let is_changed = truncates || removal != StartRemoval::default();
+                return Ok(is_changed.then_some(PreviewedTruncation { from: plan.to, removal }));
             }
             Question::Nothing => return Ok(None),
         };
@@ -107,7 +108,7 @@ enum Question {
     CompareLogs(LeaderEpoch),
     /// It would wait and query the source again.
     Retry,
-    Truncate(Offset),
+    Removal(StartPlan),
     Nothing,
 }
 
@@ -119,7 +120,7 @@ fn first_question(effects: &[MirrorEffect]) -> Result<Question, Obstacle> {
             MirrorEffect::AskSource => Question::Source,
             MirrorEffect::CompareLogs { epoch } => Question::CompareLogs(*epoch),
             MirrorEffect::SetTimer { .. } => Question::Retry,
-            MirrorEffect::CountLocalRecords { from } => Question::Truncate(*from),
+            MirrorEffect::CountRemoval(plan) => Question::Removal(*plan),
             // Only FAILED is written before the comparison is complete.
             MirrorEffect::WriteState(row) => {
                 let reason = row.reason.clone().unwrap_or_else(|| row.state.to_string());

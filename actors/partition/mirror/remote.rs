@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
+use mirror::removal::StartPlan;
 use mirror::{
     LogEvent, MirrorEvent, MirroringState, SourceEvent, StopEvent, StoreEvent, StoredState,
 };
 use protocol::ids::{LeaderEpoch, Offset};
 use tokio::time::Instant;
 
-use super::own_log::LocalRecords;
 use super::services::{StopRecord, StoreError};
-use super::{MirrorRunner, own_log};
+use super::{MirrorRunner, own_log, removal};
 use crate::crash_point::crash_point_of;
 use crate::runtimes::AbortOnDrop;
 
@@ -74,16 +74,13 @@ impl MirrorRunner {
         });
     }
 
-    pub(super) fn count_local_records(&self, from: Offset) {
+    pub(super) fn count_removal(&self, plan: StartPlan) {
         let (host, view) = (Arc::clone(&self.host), Arc::clone(&self.lease.view));
         let answer = self.answer();
         self.spawn(async move {
             let until = Instant::now() + own_log::COUNT_TIME;
-            let counted = own_log::count_local_records(&host.mirror_permits, view, from, until);
-            answer(match counted.await {
-                Ok(LocalRecords { count: records, is_minimum, .. }) => {
-                    MirrorEvent::from(LogEvent::LocalRecords { records, is_minimum })
-                }
+            answer(match removal::of_start(&host, view, plan, until).await {
+                Ok(removal) => MirrorEvent::from(LogEvent::Removal(Box::new(removal))),
                 Err(reason) => MirrorEvent::StepFailed { reason },
             });
         });

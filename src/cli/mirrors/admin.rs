@@ -2,14 +2,15 @@
 //! It turns error codes into messages but prints nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::error_code::{ErrorCode, MirrorErrorCode};
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::SourceStatus;
+use protocol::messages::describe_mirrors_request::{SourceCheck, StopCheck};
+use protocol::messages::describe_mirrors_response::{SourceStatus, StopRemovals};
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, DeleteMirrorRequest, DeleteMirrorResponse,
     DescribeMirrorsRequest, DescribeMirrorsResponse, ListMirrorsRequest, ListMirrorsResponse,
@@ -21,6 +22,7 @@ use protocol::messages::{
     start_mirror_topics_response, stop_mirror_topics_request, stop_mirror_topics_response,
 };
 
+use super::count::Count;
 use super::plan::TopicArguments;
 use super::problems::MirrorProblems;
 use super::render::{DelayedDeletion, ListRow, PartitionRow};
@@ -67,10 +69,10 @@ pub enum LocalRecordsPolicy {
     Discard,
 }
 
-/// What a start or stop would do to one topic, for a request that only validates.
+/// What a start would do to one topic, for a request that only validates.
 pub struct TopicPreview {
     pub outcome: TopicOutcome,
-    /// Records that a start would discard; -1 if unknown.
+    /// Local records that a start would discard; -1 if unknown.
     pub records_to_truncate: i64,
     /// Whether there may be more, because counting them all would have taken too long.
     pub is_minimum: bool,
@@ -78,6 +80,12 @@ pub struct TopicPreview {
     pub timestamps: (i64, i64),
     /// For each partition, the offset at which it would be truncated.
     pub truncations: BTreeMap<i32, i64>,
+    /// Records that would be deleted because the source has deleted them.
+    pub deleted_at_source: Count,
+    /// For each partition, the offsets among which those are.
+    pub deletions: BTreeMap<i32, Range<i64>>,
+    /// The other records of the logs that would be emptied, to be copied again.
+    pub copied_again: Count,
 }
 
 /// The response to DescribeMirrors.
@@ -164,6 +172,37 @@ fn stop_outcome(topic: stop_mirror_topics_response::MirrorTopicResult) -> TopicO
     TopicOutcome { was_stopped: topic.was_stopped, ..outcome!(topic) }
 }
 
+impl TopicPreview {
+    /// Whether a start would remove records, and so needs the operator's consent.
+    pub fn needs_consent(&self) -> bool {
+        self.records_to_truncate > 0
+            || self.deleted_at_source.minimum() > 0
+            || self.copied_again.minimum() > 0
+    }
+}
+
+impl From<start_mirror_topics_response::MirrorTopicResult> for TopicPreview {
+    fn from(topic: start_mirror_topics_response::MirrorTopicResult) -> TopicPreview {
+        let partitions = || topic.truncations.iter();
+        let deletions =
+            partitions().map(|it| (it.partition_index, it.deleted_from..it.deleted_to));
+        let count = |records| match topic.records_to_truncate {
+            ..0 => Count::Unknown,
+            _ => Count::new(records, records == 0 || !topic.are_others_minimums),
+        };
+        TopicPreview {
+            records_to_truncate: topic.records_to_truncate,
+            is_minimum: topic.is_minimum,
+            timestamps: (topic.first_timestamp, topic.last_timestamp),
+            truncations: partitions().map(|it| (it.partition_index, it.offset)).collect(),
+            deleted_at_source: count(topic.records_deleted_at_source),
+            deletions: deletions.collect(),
+            copied_again: count(topic.records_copied_again),
+            outcome: outcome!(topic),
+        }
+    }
+}
+
 impl MirrorAdmin {
     /// Does not connect yet.
     pub fn new(bootstrap: &[String], client_id: &str) -> MirrorAdmin {
@@ -226,18 +265,7 @@ impl MirrorAdmin {
     async fn preview_start_once(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
         let request = StartMirrorTopicsRequest { validate_only: true, ..start_request(request) };
         let answer = self.send::<StartMirrorTopicsResponse>(request.into()).await?;
-        let preview = |topic: start_mirror_topics_response::MirrorTopicResult| TopicPreview {
-            records_to_truncate: topic.records_to_truncate,
-            is_minimum: topic.is_minimum,
-            timestamps: (topic.first_timestamp, topic.last_timestamp),
-            truncations: topic
-                .truncations
-                .iter()
-                .map(|one| (one.partition_index, one.offset))
-                .collect(),
-            outcome: outcome!(topic),
-        };
-        Ok(answer.topics.into_iter().map(preview).collect())
+        Ok(answer.topics.into_iter().map(TopicPreview::from).collect())
     }
 
     pub async fn stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
@@ -246,17 +274,26 @@ impl MirrorAdmin {
     }
 
     /// What [`MirrorAdmin::stop`] would do. Stops nothing.
-    pub async fn preview_stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
+    pub async fn preview_stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
         let request = StopMirrorTopicsRequest { validate_only: true, ..stop_request(request) };
         let answer = self.send::<StopMirrorTopicsResponse>(request.into()).await?;
-        let preview = |topic: stop_mirror_topics_response::MirrorTopicResult| TopicPreview {
-            records_to_truncate: 0,
-            is_minimum: false,
-            timestamps: (-1, -1),
-            truncations: BTreeMap::new(),
-            outcome: stop_outcome(topic),
+        Ok(answer.topics.into_iter().map(stop_outcome).collect())
+    }
+
+    /// Counts what a stop of the topics removes here, or has removed.
+    pub async fn check_stop(&self, mirror: &str, topics: &BTreeSet<&str>) -> Result<StopRemovals> {
+        let topics = topics.iter().map(ToString::to_string).collect();
+        let request = DescribeMirrorsRequest {
+            mirror_names: vec![mirror.to_owned()],
+            stop_check: StopCheck { topics, ..StopCheck::default() },
+            ..DescribeMirrorsRequest::default()
         };
-        Ok(answer.topics.into_iter().map(preview).collect())
+        let removals = self.send::<DescribeMirrorsResponse>(request.into()).await?.removals;
+        anyhow::ensure!(
+            removals != StopRemovals::default(),
+            "only Heliograph's brokers count them"
+        );
+        Ok(removals)
     }
 
     /// Pauses topics, which must be given by name.

@@ -9,7 +9,7 @@ use super::admin::{MirrorAdmin, TopicPreview, TopicRequest};
 use super::count::Count;
 use super::start::{in_the_way, incomparable, notes, to_be_stopped};
 
-const FOLLOWS_DELETIONS: &str = "Old records that the source has deleted would be deleted here \
+const FOLLOWS_DELETIONS: &str = "From then on, whatever the source deletes would be deleted here \
                                  too, whatever the retention here is.";
 
 /// Previews `--start`, with or without `--discard-local-records`.
@@ -57,6 +57,8 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
         "topic": preview.outcome.topic,
         "exists": exists,
         "localRecords": Count::new(records, !preview.is_minimum).json(),
+        "recordsDeletedAtSource": preview.deleted_at_source.json(),
+        "recordsCopiedAgain": preview.copied_again.json(),
         "firstTimestampMs": preview.timestamps.0,
         "lastTimestampMs": if preview.is_minimum { -1 } else { preview.timestamps.1 },
         "truncationOffsets": preview.truncations,
@@ -113,6 +115,9 @@ mod tests {
             is_minimum: false,
             timestamps: (-1, -1),
             truncations: [].into(),
+            deleted_at_source: Count::Exact(0),
+            deletions: [].into(),
+            copied_again: Count::Exact(0),
         }
     }
 

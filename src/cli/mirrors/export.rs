@@ -3,7 +3,7 @@
 //!
 //! 1. Start the topics so that nothing may be truncated. They take no writes from then on, and a
 //!    partition that would have to truncate becomes FAILED with all its records.
-//! 2. Save the records that those partitions would lose.
+//! 2. Save the records that those partitions would lose, except those that are copied again.
 //! 3. Once the file is on disk, start the same topics so that the records may be truncated.
 //!
 //! If the records cannot be saved, the topics are stopped again, and so writable as before. Those
@@ -13,15 +13,17 @@ mod file;
 mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use mirror::MirroringState;
+use protocol::batch::RecordBatch;
 
 use self::file::ExportFile;
 use self::lost::LostRecords;
-use super::admin::{LocalRecordsPolicy, MirrorAdmin, TopicOutcome, TopicRequest};
+use super::admin::{LocalRecordsPolicy, MirrorAdmin, TopicOutcome, TopicPreview, TopicRequest};
 use super::plan::TopicArguments;
 use super::render::PartitionRow;
 use super::{Outcome, start, succeeded};
@@ -40,8 +42,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(10);
 
-/// Where each partition would be truncated, by topic.
-type Truncations = BTreeMap<String, BTreeMap<i32, i64>>;
+/// What the start would remove, by topic.
+type Previews = BTreeMap<String, TopicPreview>;
 
 /// Saves the records to a new file, and starts the topics.
 pub async fn start(
@@ -62,8 +64,8 @@ pub async fn start(
         existing: admin.existing(&names).await?,
         rows: admin.describe(Some(mirror)).await?,
     };
-    let cuts: Truncations =
-        previews.into_iter().map(|one| (one.outcome.topic, one.truncations)).collect();
+    let previews: Previews =
+        previews.into_iter().map(|one| (one.outcome.topic.clone(), one)).collect();
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     if succeeded(&outcomes).is_empty() {
         return Ok(start::outcome(mirror, request.topics, &outcomes));
@@ -71,11 +73,11 @@ pub async fn start(
     let was_stopped = |row: &PartitionRow| row.is(MirroringState::Stopped);
     // Only these can have records of their own.
     let will_truncate =
-        |row: &PartitionRow| cuts.get(&row.topic).is_some_and(|cuts| !cuts.is_empty());
+        |row: &PartitionRow| previews.get(&row.topic).is_some_and(|it| !it.truncations.is_empty());
     let written =
         before.started(&outcomes, |row| was_stopped(row) || is_blocked(row) || will_truncate(row));
     let saved = tokio::select! {
-        saved = save(admin, mirror, &written, &cuts, file) => saved,
+        saved = save(admin, mirror, &written, &previews, file) => saved,
         () = interrupt.received() => Err(anyhow!("interrupted")),
     };
     let Saved { records, open, blocked } = match saved {
@@ -93,7 +95,12 @@ pub async fn start(
             "{open} of them belong to open transactions, which may never have been committed."
         ));
     }
-    if diverges_earlier(admin, request, &before, &cuts).await? {
+    if previews.values().any(|preview| preview.copied_again.minimum() > 0) {
+        outcome
+            .notes
+            .push("Records that are copied again from the source are not among them.".into());
+    }
+    if diverges_earlier(admin, request, &before, &previews).await? {
         outcome.failures.push(
             "Nothing was discarded: the source lost more records during the export.\n\
              Export again, to another file."
@@ -111,16 +118,16 @@ async fn diverges_earlier(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     before: &Before,
-    cuts: &Truncations,
+    saved: &Previews,
 ) -> Result<bool> {
     let blocked = before.rows.iter().filter(|row| is_blocked(row));
     let blocked: BTreeSet<&String> = blocked.map(|row| &row.topic).collect();
-    if !cuts.keys().any(|topic| blocked.contains(topic)) {
+    if !saved.keys().any(|topic| blocked.contains(topic)) {
         return Ok(false);
     }
     let previews = admin.preview_start(request).await?;
     Ok(previews.iter().filter(|now| blocked.contains(&now.outcome.topic)).any(|now| {
-        let saved_from = |partition| cuts.get(&now.outcome.topic)?.get(partition);
+        let saved_from = |partition| saved.get(&now.outcome.topic)?.truncations.get(partition);
         now.truncations.iter().any(|(at, offset)| saved_from(at).is_none_or(|from| offset < from))
     }))
 }
@@ -164,7 +171,7 @@ async fn save(
     admin: &MirrorAdmin,
     mirror: &str,
     topics: &[String],
-    cuts: &Truncations,
+    previews: &Previews,
     mut file: ExportFile,
 ) -> Result<Saved> {
     let blocked = blocked(admin, mirror, topics).await?;
@@ -173,7 +180,8 @@ async fn save(
     for (row, done) in blocked.iter().zip(0..) {
         let (name, partition) = (&row.topic, row.partition);
         let topic = Topic::open(admin.client(), name).await?;
-        let cut = cuts.get(name).and_then(|cuts| cuts.get(&partition)).copied();
+        let preview = previews.get(name);
+        let cut = preview.and_then(|it| it.truncations.get(&partition)).copied();
         // Without a truncation so far, only writes since then can block the start.
         let from = cut.unwrap_or(row.last_mirrored_offset + 1);
         let end = topic.end(partition, Isolation::Uncommitted).await?.max(row.destination_offset);
@@ -182,19 +190,21 @@ async fn save(
             progress.show(done, total, &text);
         };
         let lost = LostRecords::find(&topic, partition, from..end, show).await?;
+        let deleted = preview.and_then(|it| it.deletions.get(&partition)).cloned().unwrap_or(0..0);
+        save_deleted(&topic, partition, &deleted, lost.range.start, &mut file).await?;
         let mut reader =
             PartitionReader::new(&topic, partition, lost.range.clone(), Isolation::Uncommitted);
         while let Some(batch) = reader.next().await? {
-            let Some(first) = lost.first_in(&batch.header) else { continue };
-            batch.verify_crc()?;
-            let is_open = lost.is_open(&batch.header);
-            for record in batch.records()? {
-                let record = record?;
-                if record.offset.0 >= first {
-                    file.write(name, partition, &record)?;
-                    open += u64::from(is_open);
-                }
+            let header = &batch.header;
+            let first = lost.first_in(header);
+            let is_deleted = header.base_offset.0 < deleted.end && lost.is_committed(header);
+            if first.is_none() && !is_deleted {
+                continue;
             }
+            let is_saved =
+                |offset| first.is_some_and(|it| offset >= it) || deleted.contains(&offset);
+            let saved = save_batch(&mut file, (name, partition), &batch, is_saved)?;
+            open += if lost.is_open(header) { saved } else { 0 };
             let next = batch.header.next_offset().0;
             let text = format!("{} records; {name}-{partition}: {next} of {end}", file.records());
             progress.show(done, total, &text);
@@ -204,6 +214,46 @@ async fn save(
     let records = file.records();
     file.finish()?;
     Ok(Saved { records, open, blocked })
+}
+
+/// Saves the committed records at offsets that the source has deleted, from the batches that end
+/// at `limit` or below.
+async fn save_deleted(
+    topic: &Topic,
+    partition: i32,
+    deleted: &Range<i64>,
+    limit: i64,
+    file: &mut ExportFile,
+) -> Result<()> {
+    if deleted.is_empty() {
+        return Ok(());
+    }
+    let offsets = deleted.start.max(topic.start(partition).await?)..deleted.end.min(limit);
+    let mut reader = PartitionReader::new(topic, partition, offsets, Isolation::Committed);
+    while let Some(batch) = reader.next().await? {
+        if !batch.header.is_control() && batch.header.next_offset().0 <= limit {
+            save_batch(file, (topic.name(), partition), &batch, |at| deleted.contains(&at))?;
+        }
+    }
+    Ok(())
+}
+
+/// Saves the records whose offsets `is_saved` accepts, and returns how many those are.
+fn save_batch(
+    file: &mut ExportFile,
+    (topic, partition): (&str, i32),
+    batch: &RecordBatch,
+    is_saved: impl Fn(i64) -> bool,
+) -> Result<u64> {
+    batch.verify_crc()?;
+    let before = file.records();
+    for record in batch.records()? {
+        let record = record?;
+        if is_saved(record.offset.0) {
+            file.write(topic, partition, &record)?;
+        }
+    }
+    Ok(file.records() - before)
 }
 
 /// Waits until every partition has compared its log, and returns those that would have to

@@ -1,9 +1,9 @@
-//! `--start`: mirrors topics, and never discards local records without consent. The servers
+//! `--start`: mirrors topics, and never removes records without consent. The servers
 //! compare the logs and truncate them.
 //!
-//! The servers first report what a start would truncate. If that includes records, nothing is
-//! started. Otherwise the start itself forbids truncation, because clients may write in between: a
-//! partition where they did becomes FAILED, and `--stop` makes it writable again.
+//! The servers first report what a start would remove. If that includes records, nothing is
+//! started. Otherwise the start itself forbids removing any, because clients may write in between:
+//! a partition where they did becomes FAILED, and `--stop` makes it writable again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -96,7 +96,8 @@ pub async fn discard(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     if dialect::is_foreign(admin.client()).await? {
         return Box::pin(without_preview(admin, request, policy)).await;
     }
-    let failures = obstacles(&admin.preview_start(request).await?, policy);
+    let previews = admin.preview_start(request).await?;
+    let failures = obstacles(&previews, policy);
     if !failures.is_empty() {
         return Ok(Outcome { failures, ..Outcome::default() });
     }
@@ -105,6 +106,10 @@ pub async fn discard(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let before = before.ok().and_then(Result::ok).unwrap_or_default();
     let outcomes = admin.start(request, policy).await?;
     let mut outcome = outcome(request.mirror, request.topics, &outcomes);
+    let started = previews.iter().filter(|it| outcome.started.contains(&it.outcome.topic));
+    let discarded =
+        started.filter_map(in_the_way).map(|line| format!("{line} They are discarded."));
+    outcome.notes.extend(discarded);
     let again = succeeded(&outcomes).into_iter().filter(|name| {
         before.iter().any(|row| row.topic == *name && row.is(MirroringState::Stopped))
     });
@@ -178,8 +183,27 @@ pub fn notes<'a>(outcomes: impl IntoIterator<Item = &'a TopicOutcome>) -> Vec<St
     topics.into_iter().map(line).collect()
 }
 
-/// The records that a start would discard, if there are any.
+/// The records that a start would discard, if there are any: a sentence for each kind.
 pub fn in_the_way(preview: &TopicPreview) -> Option<String> {
+    let TopicPreview { outcome, deleted_at_source: deleted, copied_again, .. } = preview;
+    let topic = &outcome.topic;
+    let deleted = (deleted.minimum() > 0).then(|| {
+        format!(
+            "Topic {topic} has {deleted} old record(s) that the source has deleted, and that its \
+             retention here would keep."
+        )
+    });
+    let copied_again = (copied_again.minimum() > 0).then(|| {
+        format!(
+            "Topic {topic} has {copied_again} record(s) in compacted logs that must be emptied \
+             and copied again: until that is done, only the source has them."
+        )
+    });
+    let sentences = [local_records(preview), deleted, copied_again].into_iter().flatten();
+    sentences.reduce(|all, next| format!("{all} {next}"))
+}
+
+fn local_records(preview: &TopicPreview) -> Option<String> {
     let (topic, records) = (&preview.outcome.topic, preview.records_to_truncate);
     let (first, last) = preview.timestamps;
     let at_least = if preview.is_minimum { "at least " } else { "" };
@@ -197,7 +221,7 @@ fn ways_out() -> Vec<String> {
     [
         "Nothing was started, because that would discard them. The ways out:",
         "  --discard-local-records                start, and discard them",
-        "  --discard-local-records --export FILE  save them to FILE first",
+        "  --discard-local-records --export FILE  first save those that the source lacks",
         "  --stop                                 write here again if a topic is FAILED",
     ]
     .map(str::to_owned)
@@ -206,17 +230,15 @@ fn ways_out() -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
+
     use super::*;
+    use crate::cli::mirrors::count::Count;
 
     fn preview(records_to_truncate: i64, timestamps: (i64, i64)) -> TopicPreview {
-        let outcome = TopicOutcome { topic: "orders".to_owned(), ..TopicOutcome::default() };
-        TopicPreview {
-            outcome,
-            records_to_truncate,
-            is_minimum: false,
-            timestamps,
-            truncations: [(0, 7)].into(),
-        }
+        let name = "orders".to_owned();
+        let result = MirrorTopicResult { name, records_to_truncate, ..Default::default() };
+        TopicPreview { timestamps, ..result.into() }
     }
 
     #[test]
@@ -234,6 +256,17 @@ mod tests {
         assert_eq!(unknown, "Topic orders has 3 record(s) that the source does not have.");
         assert_eq!(in_the_way(&preview(0, (-1, -1))), None, "a stop's own records do not count");
         assert_eq!(in_the_way(&preview(-1, (-1, -1))), None, "the start itself fails");
+    }
+
+    #[test]
+    fn records_deleted_at_the_source_or_copied_again_block_a_start() {
+        let deleted =
+            TopicPreview { deleted_at_source: Count::AtLeast(9), ..preview(0, (-1, -1)) };
+        let emptied = TopicPreview { copied_again: Count::Exact(5), ..preview(0, (-1, -1)) };
+        assert!(deleted.needs_consent() && emptied.needs_consent());
+        let lines = obstacles(&[deleted, emptied], LocalRecordsPolicy::Keep);
+        assert!(lines[0].contains("at least 9 old record(s) that the source has deleted"));
+        assert!(lines[1].contains("5 record(s) in compacted logs that must be emptied"));
     }
 
     #[test]

@@ -59,7 +59,11 @@ impl FailedOver {
             if !request.validate_only {
                 *state = if request.keep_local_records { "FAILED" } else { "MIRRORING" };
             }
-            let cut = PartitionTruncation { partition_index: 0, offset: TRUNCATED_AT };
+            let cut = PartitionTruncation {
+                partition_index: 0,
+                offset: TRUNCATED_AT,
+                ..Default::default()
+            };
             let result = MirrorTopicResult {
                 name,
                 records_to_truncate: if request.validate_only { END - TRUNCATED_AT } else { -1 },

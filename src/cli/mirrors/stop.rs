@@ -4,6 +4,7 @@
 mod discovery;
 mod drain;
 mod quiet_periods;
+mod removals;
 mod report;
 mod source;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use anyhow::Result;
 use mirror::MirroringState;
 
+use self::removals::Removals;
 use self::report::Report;
 use super::admin::{Description, MirrorAdmin, TopicOutcome, TopicRequest};
 use super::plan::StopMode;
@@ -70,7 +72,11 @@ pub async fn run(
     if !earlier.is_empty() {
         outcome.notes.push(format!("These topics were stopped already: {}", some_of(&earlier)));
     }
-    let mut source = source::observe(admin, request, &names.into_iter().collect(), window).await;
+    let names = names.into_iter().collect();
+    let (mut source, removals) = tokio::join!(
+        source::observe(admin, request, &names, window),
+        Removals::count(admin, request.mirror, &names, &running)
+    );
     let grown = source.remove_moved_ends(&description.rows, &running);
     let is_undrained = matches!(mode, StopMode::Drain { .. }) && running.is_empty();
     if is_undrained && source.status.heard_ms < 0 {
@@ -84,7 +90,7 @@ pub async fn run(
             some_of(&grown)
         ));
     }
-    let report = Report::new(&description, &source);
+    let report = Report::new(&description, &source, &removals);
     outcome.notes.extend(report.loss_warnings().into_iter().chain(report.warnings()));
     if mode == StopMode::Briefly {
         outcome.notes.extend(report.details());
@@ -102,7 +108,7 @@ pub async fn run(
 }
 
 async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {
-    let outcomes = preview(admin, request).await?;
+    let outcomes = admin.preview_stop(request).await?;
     let included = discovery::included(admin, request.mirror).await;
     let Outcome { failures, notes, .. } =
         discovery::outcome(request, &outcomes, included, "would be");
@@ -111,9 +117,10 @@ async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outc
         return Ok(Outcome { failures, notes, ..Outcome::default() });
     }
     let source = source::observe(admin, request, &running, WRITE_WINDOW).await;
+    let removals = Removals::count(admin, request.mirror, &running, &running).await;
     let mut description = admin.describe_all(Some(request.mirror)).await?;
     description.rows.retain(|row| running.contains(row.topic.as_str()));
-    let report = Report::new(&description, &source);
+    let report = Report::new(&description, &source, &removals);
     let stopped = names.iter().filter(|name| !running.contains(**name));
     let stopped = stopped.map(|name| format!("Topic {name} is stopped already."));
     let lines = stopped.chain(report.forecast()).chain(report.details());
@@ -125,10 +132,6 @@ async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outc
         failures,
         ..Outcome::default()
     })
-}
-
-async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
-    Ok(admin.preview_stop(request).await?.into_iter().map(|topic| topic.outcome).collect())
 }
 
 /// The topics that this command stops. For those stopped earlier, the source's end no longer says

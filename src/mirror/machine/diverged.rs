@@ -10,6 +10,7 @@ use protocol::ids::Offset;
 
 use super::leading::write;
 use super::{Context, MirrorEffect, Outcome, PartitionMirror, Then, failed, keep};
+use crate::removal::RecordCount;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 
@@ -70,11 +71,10 @@ impl Context {
 }
 
 /// The reason of the failure. Its cause ends at the first semicolon: a stop repeats that part.
-pub(super) fn refusal(offset: Offset, records: i64, is_minimum: bool) -> String {
-    let at_least = if is_minimum { "at least " } else { "" };
+pub(super) fn refusal(offset: Offset, records: RecordCount) -> String {
     format!(
         "the source's log diverges at offset {offset}, as after a power loss, a restore or an \
-         unclean election there, and {at_least}{records} record(s) exist only here; --stop keeps \
+         unclean election there, and {records} exist only here; --stop keeps \
          them and makes the topic writable, --start --discard-local-records discards them and \
          follows the source (add --export FILE to save them first)"
     )

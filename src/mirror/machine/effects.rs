@@ -4,6 +4,7 @@ use std::fmt;
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
+use crate::removal::StartPlan;
 use crate::states::MirroringState;
 use crate::stored::StoredState;
 
@@ -34,12 +35,8 @@ pub enum MirrorEffect {
         /// The newest epoch that they can have in common.
         epoch: LeaderEpoch,
     },
-    /// Count the clients' records from an offset on: all but control records. Answer:
-    /// `LogEvent::LocalRecords`.
-    CountLocalRecords {
-        /// The first offset that a truncation would remove.
-        from: Offset,
-    },
+    /// Count the records that a start would remove. Answer: `LogEvent::Removal`.
+    CountRemoval(StartPlan),
     /// Raise the leader epoch and truncate the log; below its start, it begins again there.
     /// Answer: `LogEvent::Truncated`.
     Truncate {
@@ -135,8 +132,9 @@ impl fmt::Display for MirrorEffect {
             MirrorEffect::CompareLogs { epoch } => {
                 write!(f, "compare-logs epoch={epoch}")
             }
-            MirrorEffect::CountLocalRecords { from } => {
-                write!(f, "count-local-records from={from}")
+            MirrorEffect::CountRemoval(StartPlan { to, source_start, discards }) => {
+                write!(f, "count-removal to={to} source-start={source_start}")?;
+                f.write_str(if *discards { "" } else { " discards-nothing" })
             }
             MirrorEffect::Truncate { to } => write!(f, "truncate to={to}"),
             MirrorEffect::Reset { start } => write!(f, "reset start={start}"),

@@ -2,6 +2,7 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
+use crate::removal::StartRemoval;
 use crate::retry::FailureRetries;
 use crate::states::DesiredState;
 use crate::stored::StoredState;
@@ -47,7 +48,7 @@ pub struct ControllerRecord {
     pub last_mirror_epoch: LeaderEpoch,
     /// The last mirrored offset of the latest recorded stop; `NONE` without one.
     pub last_mirrored_offset: Offset,
-    /// Whether the partition fails rather than truncate records that were written here.
+    /// Whether the partition fails rather than remove records at a start.
     pub keeps_local_records: bool,
     /// Our leader epoch at the latest recorded stop; `NONE` without one.
     pub stop_leader_epoch: LeaderEpoch,
@@ -148,13 +149,8 @@ pub enum LogEvent {
         /// When to fetch again: the source may have been restored by then.
         until: TimestampMs,
     },
-    /// Answer to `CountLocalRecords`.
-    LocalRecords {
-        /// The number of records that are not control records.
-        records: i64,
-        /// Whether there may be more.
-        is_minimum: bool,
-    },
+    /// Answer to `CountRemoval`.
+    Removal(Box<StartRemoval>),
     /// Answer to `AwaitFollowers`: no relevant follower holds more than the leader.
     FollowersAligned,
 }
@@ -328,7 +324,7 @@ impl MirrorEvent {
                 LogEvent::Facts(_) => "LogFacts",
                 LogEvent::Truncated { .. } => "Truncated",
                 LogEvent::ResetDelayed { .. } => "ResetDelayed",
-                LogEvent::LocalRecords { .. } => "LocalRecords",
+                LogEvent::Removal(_) => "Removal",
                 LogEvent::FollowersAligned => "FollowersAligned",
             },
             MirrorEvent::Source(event) => match event {

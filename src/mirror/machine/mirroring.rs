@@ -179,7 +179,7 @@ pub(super) fn on_log(
         (
             step,
             LogEvent::Facts(_)
-            | LogEvent::LocalRecords { .. }
+            | LogEvent::Removal(_)
             | LogEvent::Truncated { .. }
             | LogEvent::ResetDelayed { .. }
             | LogEvent::FollowersAligned,

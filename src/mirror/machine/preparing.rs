@@ -9,6 +9,7 @@ use super::{
     diverged, failed, keep,
 };
 use crate::epochs;
+use crate::removal::{RecordCount, StartPlan};
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 use crate::truncation::{self, CommonPrefix, LogFacts, STARTS_OVER};
@@ -34,10 +35,12 @@ pub enum PreparingStep {
         /// The newest epoch to compare.
         epoch: LeaderEpoch,
     },
-    /// Whether a truncation would remove records that were written here.
-    CountingLocalRecords {
-        /// The new log end.
-        to: Offset,
+    /// Whether the start would remove records that need the operator's consent.
+    CountingRemoval {
+        /// What the start would do.
+        plan: StartPlan,
+        /// The log end before it.
+        log_end: Offset,
         /// The source's leader epoch.
         source_epoch: LeaderEpoch,
         /// Whether a transaction that may have begun here is open.
@@ -72,9 +75,7 @@ impl PreparingStep {
             PreparingStep::Comparing { epoch, .. } => {
                 vec![MirrorEffect::CompareLogs { epoch: *epoch }]
             }
-            PreparingStep::CountingLocalRecords { to, .. } => {
-                vec![MirrorEffect::CountLocalRecords { from: *to }]
-            }
+            PreparingStep::CountingRemoval { plan, .. } => vec![MirrorEffect::CountRemoval(*plan)],
             PreparingStep::Truncating { to, .. } => vec![MirrorEffect::Truncate { to: *to }],
             PreparingStep::AwaitingFollowers { end, .. } => {
                 vec![MirrorEffect::AwaitFollowers { end: *end }]
@@ -106,7 +107,7 @@ pub(super) fn on_stop_requested(context: Box<Context>, step: PreparingStep) -> O
         PreparingStep::ReadingLog
         | PreparingStep::AskingSource { .. }
         | PreparingStep::Comparing { .. }
-        | PreparingStep::CountingLocalRecords { .. } => stop(context),
+        | PreparingStep::CountingRemoval { .. } => stop(context),
     }
 }
 
@@ -121,17 +122,23 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             go(context, PreparingStep::AskingSource { log })
         }
         (
-            PreparingStep::CountingLocalRecords { to, source_epoch, has_open_transaction },
-            LogEvent::LocalRecords { records, is_minimum },
+            PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction },
+            LogEvent::Removal(mut removal),
         ) => {
-            // The operator may have accepted the loss meanwhile.
-            if records == 0 || !context.keeps_records() {
-                return go(context, PreparingStep::Truncating { to, source_epoch });
-            }
             if context.row.has_diverged {
-                return failed::for_good(context, diverged::refusal(to, records, is_minimum));
+                // A copy follows its source's deletions anyway.
+                removal.deleted_at_source = RecordCount::default();
             }
-            failed::for_good(context, refusal(records, is_minimum, has_open_transaction))
+            let phrases = removal.phrases();
+            // The operator may have accepted the loss meanwhile.
+            if phrases.is_empty() || !context.keeps_records() {
+                return go(context, truncation_step(plan.to, log_end, source_epoch));
+            }
+            let reason = match context.row.has_diverged && removal.local.count > 0 {
+                true => diverged::refusal(plan.to, removal.local),
+                false => refusal(&phrases, has_open_transaction),
+            };
+            failed::for_good(context, reason)
         }
         (
             PreparingStep::Truncating { source_epoch, .. },
@@ -153,7 +160,7 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
         (
             step,
             LogEvent::Facts(_)
-            | LogEvent::LocalRecords { .. }
+            | LogEvent::Removal(_)
             | LogEvent::Truncated { .. }
             | LogEvent::ResetDelayed { .. }
             | LogEvent::FollowersAligned,
@@ -161,17 +168,16 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
     }
 }
 
-/// Why local records keep the partition from starting, and the remedies.
-fn refusal(records: i64, is_minimum: bool, has_open_transaction: bool) -> String {
-    let at_least = if is_minimum { "at least " } else { "" };
+/// Which records keep the partition from starting, and the remedies.
+fn refusal(phrases: &[String], has_open_transaction: bool) -> String {
     let warning = match has_open_transaction {
         true => "; both abort an open transaction whose commit may have been acknowledged",
         false => "",
     };
     format!(
-        "{at_least}{records} record(s) that the source does not have would be truncated: --stop \
-         makes the topic writable again, --start with --discard-local-records truncates \
-         them{warning}"
+        "{}: --stop makes the topic writable again, --start with --discard-local-records removes \
+         them{warning}",
+        phrases.join(", and ")
     )
 }
 
@@ -188,7 +194,7 @@ pub(super) fn on_source(
         (
             PreparingStep::Comparing { log, source_epoch, limit, .. },
             SourceEvent::Compared(found),
-        ) => truncate_to(context, &log, source_epoch, truncation::point(limit, found)),
+        ) => truncate_to(context, &log, source_epoch, (limit, found)),
         (
             step @ (PreparingStep::AskingSource { .. } | PreparingStep::Comparing { .. }),
             SourceEvent::Failed(error),
@@ -228,7 +234,7 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
     };
     match limit {
         Some((limit, LeaderEpoch::NONE)) => {
-            truncate_to(context, &log, source_epoch, truncation::point(limit, limit))
+            truncate_to(context, &log, source_epoch, (limit, limit))
         }
         Some((limit, epoch)) => {
             go(context, PreparingStep::Comparing { log, source_epoch, limit, epoch })
@@ -248,25 +254,28 @@ fn truncate_to(
     context: Box<Context>,
     log: &LogFacts,
     source_epoch: LeaderEpoch,
-    to: Offset,
+    (limit, compared): (CommonPrefix, CommonPrefix),
 ) -> Outcome {
+    let (to, source_start) = (truncation::point(limit, compared), compared.source_start);
     let was_writable = context.lead.record.was_writable() && !context.row.has_diverged;
     // Its commit may be acknowledged, and no marker gets here any more. The source has aborted it.
     let has_open_transaction = was_writable && !log.open_transactions.is_empty();
-    let may_lose_records = has_open_transaction || (to < log.end && !log.is_empty());
+    let discards = has_open_transaction || (to < log.end && !log.is_empty());
+    let may_lose_records = discards || (source_start > log.start && !log.is_empty());
+    let (plan, log_end) = (StartPlan { to, source_start, discards }, log.end);
     let step = if context.keeps_records() && may_lose_records {
-        PreparingStep::CountingLocalRecords { to, source_epoch, has_open_transaction }
-    } else if to >= log.end {
-        PreparingStep::AwaitingFollowers {
-            end: log.end,
-            records: 0,
-            starts_over: false,
-            source_epoch,
-        }
+        PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction }
     } else {
-        PreparingStep::Truncating { to, source_epoch }
+        truncation_step(to, log_end, source_epoch)
     };
     go(context, step)
+}
+
+fn truncation_step(to: Offset, end: Offset, source_epoch: LeaderEpoch) -> PreparingStep {
+    if to < end {
+        return PreparingStep::Truncating { to, source_epoch };
+    }
+    PreparingStep::AwaitingFollowers { end, records: 0, starts_over: false, source_epoch }
 }
 
 fn finish(

@@ -10,6 +10,7 @@ use proptest::test_runner::TestRunner;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use super::*;
+use crate::removal::{RecordCount, StartRemoval};
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
 fn epoch() -> impl Strategy<Value = LeaderEpoch> {
@@ -105,7 +106,10 @@ fn source() -> impl Strategy<Value = SourceEvent> {
             })
         }),
         2 => (offset(), any::<bool>())
-            .prop_map(|(end, is_proven)| SourceEvent::Compared(CommonPrefix { end, is_proven })),
+            .prop_map(|(end, is_proven)| {
+            let source_start = Offset(end.0 / 2);
+            SourceEvent::Compared(CommonPrefix { source_start, end, is_proven })
+        }),
         3 => error().prop_map(SourceEvent::Failed),
         1 => Just(SourceEvent::Reached),
     ]
@@ -119,8 +123,10 @@ fn logs() -> impl Strategy<Value = LogEvent> {
                 LogEvent::Truncated { log_end, records_truncated, starts_over }
             }
         ),
-        (0_i64..3, any::<bool>())
-            .prop_map(|(records, is_minimum)| LogEvent::LocalRecords { records, is_minimum }),
+        (0_i64..3, any::<bool>()).prop_map(|(count, is_minimum)| {
+            let local = RecordCount { count, is_minimum, times: None };
+            LogEvent::Removal(Box::new(StartRemoval { local, ..StartRemoval::default() }))
+        }),
         Just(LogEvent::FollowersAligned),
         Just(LogEvent::ResetDelayed { until: TimestampMs(0) }),
     ]
@@ -245,13 +251,14 @@ fn fit(
         PartitionMirror::Preparing { step, .. } => match step {
             PreparingStep::ReadingLog => LogEvent::Facts(log).into(),
             PreparingStep::AskingSource { .. } => SourceEvent::Facts(facts).into(),
-            PreparingStep::Comparing { .. } => {
-                SourceEvent::Compared(CommonPrefix { end: log.end, is_proven: true }).into()
-            }
+            PreparingStep::Comparing { .. } => SourceEvent::Compared(CommonPrefix {
+                source_start: log.start,
+                end: log.end,
+                is_proven: true,
+            })
+            .into(),
             PreparingStep::Truncating { .. } => truncated.into(),
-            PreparingStep::CountingLocalRecords { .. } => {
-                LogEvent::LocalRecords { records: 0, is_minimum: false }.into()
-            }
+            PreparingStep::CountingRemoval { .. } => LogEvent::Removal(Box::default()).into(),
             PreparingStep::AwaitingFollowers { .. } => LogEvent::FollowersAligned.into(),
         },
         PartitionMirror::EpochFencing { step, .. } => match step {

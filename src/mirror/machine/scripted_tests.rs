@@ -8,6 +8,7 @@ use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs, TopicId};
 
 use super::*;
 use crate::GOLDEN;
+use crate::removal::{RecordCount, StartRemoval};
 use crate::retry::Backoff;
 use crate::truncation::{CommonPrefix, LogFacts, Stop};
 
@@ -92,6 +93,17 @@ impl<'a> Words<'a> {
                 .filter(|id| !id.is_empty())
                 .map(|id| ProducerId(id.parse().expect("a producer id")))
                 .collect(),
+        }
+    }
+
+    fn removal(&self) -> StartRemoval {
+        let is_minimum = self.has("at-least");
+        let records = |key| RecordCount { count: self.number(key, 0), is_minimum, times: None };
+        StartRemoval {
+            local: records("local"),
+            deleted_at_source: records("deleted"),
+            deleted_offsets: None,
+            copied_again: records("copied-again"),
         }
     }
 
@@ -218,11 +230,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
             starts_over: words.has("starts-over"),
         }
         .into(),
-        "local-records" => LogEvent::LocalRecords {
-            records: words.number("count", 0),
-            is_minimum: words.has("at-least"),
-        }
-        .into(),
+        "removal" => LogEvent::Removal(Box::new(words.removal())).into(),
         "aligned" => LogEvent::FollowersAligned.into(),
         "source" => SourceEvent::Facts(SourceFacts {
             leader_epoch: words.epoch("epoch"),
@@ -237,6 +245,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
         })
         .into(),
         "compared" => SourceEvent::Compared(CommonPrefix {
+            source_start: words.offset("source-start"),
             end: words.offset("end"),
             is_proven: !words.has("unproven"),
         })

@@ -1,10 +1,8 @@
 //! Deletes the oldest segments of a log, by age and by size. Never deletes what is not committed.
 
-use protocol::ids::{Offset, TimestampMs};
+use protocol::ids::TimestampMs;
 
 use super::PartitionLog;
-use crate::config::RetentionConfig;
-use crate::segment::Segment;
 
 impl PartitionLog {
     /// Deletes the segments that are past their retention. Returns whether there were any.
@@ -12,7 +10,8 @@ impl PartitionLog {
         let Some(retention) = self.config.retention.filter(|_| self.closed.is_none()) else {
             return false;
         };
-        let start = self.retained_from(retention, now);
+        let ends = (self.view.high_watermark(), self.next_offset);
+        let start = self.view.retained_from(retention, now, ends, |it, _| it.max_timestamp());
         if start <= self.view.log_start() {
             return false;
         }
@@ -32,37 +31,5 @@ impl PartitionLog {
                 false
             }
         }
-    }
-
-    /// The first offset that is still within the retention.
-    fn retained_from(&self, retention: RetentionConfig, now: TimestampMs) -> Offset {
-        let segments = self.view.segments();
-        let bytes: u64 = segments.iter().map(|segment| segment.bytes()).sum();
-        let limit = u64::try_from(retention.bytes).unwrap_or(u64::MAX);
-        let mut excess = bytes.saturating_sub(limit);
-        let mut from = self.view.log_start();
-        for (at, segment) in segments.iter().enumerate() {
-            let next = segments.get(at + 1);
-            let end = next.map_or(self.next_offset, |next| next.base);
-            let is_large = excess > 0 && segment.bytes() <= excess;
-            let is_old = || retention.ms >= 0 && self.age_ms(segment, now) > retention.ms;
-            let is_empty = segment.bytes() == 0 && next.is_none();
-            if is_empty || end > self.view.high_watermark() || !(is_large || is_old()) {
-                break;
-            }
-            excess = excess.saturating_sub(segment.bytes());
-            from = end;
-        }
-        from
-    }
-
-    /// The age of a segment's newest record. Without timestamps, that of the last write counts.
-    fn age_ms(&self, segment: &Segment, now: TimestampMs) -> i64 {
-        let newest = segment.max_timestamp();
-        let newest = match newest >= TimestampMs(0) {
-            true => Some(newest),
-            false => self.files.disk.modified(segment.path()).ok(),
-        };
-        newest.map_or(0, |newest| now.0.saturating_sub(newest.0))
     }
 }

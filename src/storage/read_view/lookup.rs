@@ -140,7 +140,7 @@ impl ReadView {
     }
 
     /// The largest timestamp of a segment's batches that end below `bound`.
-    fn largest_below(
+    pub(super) fn largest_below(
         &self,
         segment: &Segment,
         bound: Offset,

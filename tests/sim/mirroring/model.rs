@@ -72,6 +72,11 @@ impl Model {
         (self.histories[site], self.fork, self.copy) = (history, end, None);
     }
 
+    /// Where the logs diverged at the last stop.
+    pub fn fork(&self) -> i64 {
+        self.fork
+    }
+
     /// The records among `held` that the other site never had.
     pub fn local(&self, site: usize, mut held: Records) -> Records {
         held.retain(|offset, value| self.history(1 - site).get(offset) != Some(&*value));

@@ -5,14 +5,17 @@ use std::time::Duration;
 use protocol::error_code::ErrorCode;
 use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use protocol::messages::describe_mirrors_request::SourceCheck;
-use protocol::messages::describe_mirrors_response::{DescribedMirrorPartition, SourceStatus};
+use protocol::messages::describe_mirrors_request::{SourceCheck, StopCheck};
+use protocol::messages::describe_mirrors_response::{
+    DescribedMirrorPartition, SourceStatus, StopRemovals,
+};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
 use protocol::messages::pause_mirror_topics_request::PauseMirrorTopic;
 use protocol::messages::resume_mirror_topics_request::ResumeMirrorTopic;
 use protocol::messages::start_mirror_topics_request::StartMirrorTopic;
+use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
 use protocol::messages::{
     CreateMirrorRequest, CreateMirrorResponse, DeleteRecordsRequest, DeleteRecordsResponse,
@@ -72,8 +75,18 @@ impl Site {
         assert_eq!(response.error_code, 0, "{response:?}");
     }
 
+    /// What a start would remove.
+    pub async fn preview_start(&self) -> MirrorTopicResult {
+        self.send_start(Start::DryRun).await
+    }
+
     /// Starts the topic. A dry run returns the number of records that would be discarded.
     pub async fn start(&self, how: Start) -> i64 {
+        let it = self.send_start(how).await;
+        it.records_to_truncate + it.records_deleted_at_source + it.records_copied_again
+    }
+
+    async fn send_start(&self, how: Start) -> MirrorTopicResult {
         let request = StartMirrorTopicsRequest {
             mirror_name: MIRROR.to_owned(),
             topics: vec![StartMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
@@ -88,7 +101,7 @@ impl Site {
             let why = topic.error_message.clone().unwrap_or_default();
             let is_final = topic.error_code == ErrorCode::InvalidRequest.code();
             assert!(!is_final, "a start is refused: {why}");
-            if topic.error_code == 0 { Ok(topic.records_to_truncate) } else { Err(why) }
+            if topic.error_code == 0 { Ok(topic.clone()) } else { Err(why) }
         })
         .await
     }
@@ -105,6 +118,20 @@ impl Site {
             accepted(response.topics.first().map_or(response.error_code, |one| one.error_code))
         })
         .await;
+    }
+
+    /// What a stop removes or has removed, once all leaders can tell.
+    pub async fn check_stop(&self) -> StopRemovals {
+        let request = DescribeMirrorsRequest {
+            mirror_names: vec![MIRROR.to_owned()],
+            stop_check: StopCheck { topics: vec![TOPIC.to_owned()], ..Default::default() },
+            ..Default::default()
+        };
+        retry("a check of the stop", async || {
+            let response: DescribeMirrorsResponse = self.call_any(request.clone()).await?;
+            response.removals.errors.first().cloned().map_or(Ok(response.removals), Err)
+        })
+        .await
     }
 
     /// Pauses the topic, and waits for that.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use actors::clock::Clock;
 use actors::entropy::Entropy;
+use protocol::ids::Offset;
 use protocol::messages::describe_mirrors_response::DescribedMirrorPartition as Row;
 use storage::ReadView;
 use tokio::time::Instant;
@@ -82,6 +83,8 @@ pub struct Story {
     primary: usize,
     phase: Phase,
     next_value: u64,
+    /// All lower values are past the retention.
+    first_unexpired: u64,
 }
 
 impl Story {
@@ -129,6 +132,7 @@ impl Story {
             primary: 0,
             phase,
             next_value: 0,
+            first_unexpired: 0,
         }
     }
 
@@ -217,6 +221,7 @@ impl Story {
     /// Sets the clocks forward until all records are past their retention, and lets cleanup run.
     async fn expire(&mut self) {
         self.trace.note("the retention passes");
+        self.first_unexpired = self.next_value;
         for site in 0..2 {
             self.sites[site].cluster.heal().await;
             self.partitions.iter_mut().for_each(|one| one.consumers[site].is_late = true);
@@ -355,6 +360,53 @@ impl Story {
         local
     }
 
+    /// For each partition, how many of the standby's other records are not past the retention and
+    /// below the source's log start, and how many are not below it.
+    async fn common_records(&self) -> Vec<(i64, i64)> {
+        let (standby, mut counts) = (1 - self.primary, Vec::new());
+        for Partition { index, model, .. } in &self.partitions {
+            let mut held = self.sites[standby].records(*index).await;
+            let local = model.local(standby, held.clone());
+            held.retain(|offset, _| !local.contains_key(offset));
+            let start = self.sites[self.primary].leader(*index).await.1.log_start();
+            let others = held.split_off(&start.0).len();
+            let deleted = held.values().filter(|value| **value >= self.first_unexpired).count();
+            counts.push((deleted.try_into().unwrap(), others.try_into().unwrap()));
+        }
+        counts
+    }
+
+    /// Checks the figures of a dry run of a start, and returns whether it asks for consent.
+    async fn preview_start(&self) -> bool {
+        let standby = &self.sites[1 - self.primary];
+        // Cleanup may remove records during the dry run.
+        let figures = async || {
+            let common = self.common_records().await;
+            let mut copied_again = 0;
+            for (Partition { index, model, .. }, (_, others)) in
+                self.partitions.iter().zip(&common)
+            {
+                let (_, log) = standby.leader(*index).await;
+                let reaches = log.compaction_above(Offset(model.fork()));
+                copied_again += if reaches.iter().any(|it| !it.at_source) { *others } else { 0 };
+            }
+            let local = i64::try_from(self.local_values().await.concat().len()).unwrap();
+            [local, common.iter().map(|(deleted, _)| deleted).sum(), copied_again]
+        };
+        let (before, it, after) =
+            (figures().await, standby.preview_start().await, figures().await);
+        let found =
+            [it.records_to_truncate, it.records_deleted_at_source, it.records_copied_again];
+        for (at, kind) in ["local", "deleted", "copied again"].into_iter().enumerate() {
+            let expected = before[at].min(after[at])..=before[at].max(after[at]);
+            assert!(
+                expected.contains(&found[at]),
+                "{kind}: {expected:?} are counted as {found:?}"
+            );
+        }
+        found != [0; 3]
+    }
+
     async fn leaders(&self, site: usize) -> Vec<i32> {
         let mut leaders = Vec::new();
         for partition in &self.partitions {
@@ -368,16 +420,11 @@ impl Story {
         let standby = 1 - self.primary;
         self.poll(standby).await;
         self.sites[1 - self.primary].cluster.to_source.heal();
-        // Cleanup may remove records during the dry run.
-        let before = self.local_values().await.concat().len();
-        let reported = usize::try_from(self.sites[standby].start(Start::DryRun).await).unwrap();
+        let needs_consent = self.preview_start().await;
         let local = self.local_values().await;
-        let after = local.concat().len();
-        assert!(reported >= after, "a dry run hides local records: {reported} of {after}");
-        assert!(reported <= before, "a dry run counts common records: {reported}, not {before}");
         self.trace.note(&format!("site {standby}: start, discarding {local:?}"));
         let leaders = self.leaders(standby).await;
-        self.sites[standby].start(if reported == 0 { Start::Keep } else { Start::Discard }).await;
+        self.sites[standby].start(if needs_consent { Start::Discard } else { Start::Keep }).await;
         let is_interrupted = self.one_in(8);
         if is_interrupted {
             self.sleep_up_to(150).await;
@@ -408,18 +455,27 @@ impl Story {
         self.poll(standby).await;
         self.trace.note(&format!("site {standby}: start, keeping local records"));
         self.sites[1 - self.primary].cluster.to_source.heal();
-        let local = self.local_values().await;
+        let local = self.local_values().await.into_iter().zip(self.common_records().await);
         self.sites[standby].start(Start::Keep).await;
         let is_decided = |row: &Row| row.state == "MIRRORING" || row.attempt < 0;
         let rows = self.sites[standby].wait_for("the comparison", is_decided).await;
         self.maybe_reassign(2).await;
-        for ((partition, row), local) in self.partitions.iter_mut().zip(rows).zip(local) {
+        for ((partition, row), (local, (deleted, _))) in
+            self.partitions.iter_mut().zip(rows).zip(local)
+        {
+            let reason = row.reason.unwrap_or_default();
             if row.state == "MIRRORING" {
+                assert_eq!(deleted, 0, "a start deletes old records unasked");
+                assert!(!reason.contains("compaction here"), "a start emptied a log unasked");
                 let is_harmless = local.iter().all(|value| partition.model.is_removable(*value));
                 assert!(is_harmless, "a start discarded records unasked: {local:?}");
                 partition.model.start(standby);
             } else {
-                assert!(!local.is_empty(), "a start failed: {:?}", row.reason);
+                let is_emptied = self.is_compacted && reason.contains("copied again");
+                assert!(
+                    !local.is_empty() || deleted > 0 || is_emptied,
+                    "a start failed: {reason}"
+                );
             }
         }
         self.stop().await;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use mirror::removal::StartRemoval;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
 use protocol::messages::preview_mirror_start_response::{PartitionPreview, TopicPreview};
@@ -95,9 +96,15 @@ fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
     }
     result.records_to_truncate += part.records_to_truncate.max(0);
     result.is_minimum |= part.is_minimum;
-    result
-        .truncations
-        .push(PartitionTruncation { partition_index: part.partition, offset: part.offset });
+    result.records_deleted_at_source += part.records_deleted_at_source;
+    result.records_copied_again += part.records_copied_again;
+    result.are_others_minimums |= part.are_others_minimums;
+    result.truncations.push(PartitionTruncation {
+        partition_index: part.partition,
+        offset: part.offset,
+        deleted_from: part.deleted_from,
+        deleted_to: part.deleted_to,
+    });
     result.truncations.sort_by_key(|one| one.partition_index);
     let known = |one: i64, other: i64| [one, other].into_iter().filter(|time| *time != -1);
     let first = known(result.first_timestamp, part.first_timestamp).min();
@@ -140,18 +147,7 @@ async fn of_topic(
     for (index, preview) in join_all(previews).await {
         match preview {
             Ok(None) => {}
-            Ok(Some(PreviewedTruncation { from, records })) => {
-                let times = records.times.map_or((-1, -1), |(first, last)| (first.0, last.0));
-                partitions.push(PartitionPreview {
-                    partition: index.0,
-                    offset: from.0,
-                    records_to_truncate: records.count,
-                    is_minimum: records.is_minimum,
-                    first_timestamp: times.0,
-                    last_timestamp: times.1,
-                    ..PartitionPreview::default()
-                });
-            }
+            Ok(Some(truncation)) => partitions.push(partition_preview(index, truncation)),
             Err(Obstacle { reason, is_final }) => {
                 let code = if is_final {
                     ErrorCode::InvalidRequest
@@ -168,6 +164,27 @@ async fn of_topic(
         }
     }
     TopicPreview { name: topic.name.to_string(), partitions }
+}
+
+fn partition_preview(index: PartitionIndex, truncation: PreviewedTruncation) -> PartitionPreview {
+    let StartRemoval { local, deleted_at_source, deleted_offsets, copied_again } =
+        truncation.removal;
+    let times = local.times.map_or((-1, -1), |(first, last)| (first.0, last.0));
+    let deleted = deleted_offsets.map_or((0, 0), |offsets| (offsets.start.0, offsets.end.0));
+    PartitionPreview {
+        partition: index.0,
+        offset: truncation.from.0,
+        records_to_truncate: local.count,
+        is_minimum: local.is_minimum,
+        first_timestamp: times.0,
+        last_timestamp: times.1,
+        records_deleted_at_source: deleted_at_source.count,
+        deleted_from: deleted.0,
+        deleted_to: deleted.1,
+        records_copied_again: copied_again.count,
+        are_others_minimums: deleted_at_source.is_minimum || copied_again.is_minimum,
+        ..PartitionPreview::default()
+    }
 }
 
 async fn of_partition(

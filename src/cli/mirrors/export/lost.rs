@@ -110,6 +110,13 @@ impl LostRecords {
         }
     }
 
+    /// Whether a batch in the range has records that consumers of committed ones get.
+    pub fn is_committed(&self, batch: &BatchHeader) -> bool {
+        let commits =
+            || self.marker_of(batch).is_some_and(|(_, end)| end == TransactionEnd::Commit);
+        !batch.is_control() && (!batch.is_transactional() || commits())
+    }
+
     /// Whether a batch belongs to a transaction without a marker.
     pub fn is_open(&self, batch: &BatchHeader) -> bool {
         batch.is_transactional() && self.marker_of(batch).is_none()

@@ -42,7 +42,7 @@ pub async fn wait(
     let interrupt = Interrupt::listen(|| {}).context("cannot install the signal handlers")?;
     let mut active = vec!["the source's first response".to_owned()];
     let draining = async {
-        let outcomes = super::preview(admin, request).await?;
+        let outcomes = admin.preview_stop(request).await?;
         let included = discovery::included(admin, request.mirror).await;
         let discovers =
             included.iter().flatten().any(|it| ends_discovery(&request.topics.patterns, it));

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mirror::MirroringState;
 use serde_json::{Value, json};
 
+use super::removals::Removals;
 use super::source::{Observation, ends};
 use crate::cli::columns::columns;
 use crate::cli::mirrors::admin::Description;
@@ -20,6 +21,7 @@ use crate::cli::mirrors::timestamp::utc;
 pub struct Report<'a> {
     description: &'a Description,
     source: &'a Observation,
+    removals: &'a Removals,
     /// Sorted by topic and partition; includes partitions that only the source has.
     losses: Vec<Loss>,
 }
@@ -27,20 +29,33 @@ pub struct Report<'a> {
 /// What one partition lacks.
 struct Loss {
     row: PartitionRow,
-    records: Count,
+    /// The offsets that were not copied.
+    uncopied: Count,
+    /// The records that were, but are aborted by the stop.
+    aborted: Count,
     /// Whether the source has just reported its end.
     is_fresh: bool,
 }
 
+impl Loss {
+    fn records(&self) -> Count {
+        [self.uncopied, self.aborted].into_iter().sum()
+    }
+}
+
 impl<'a> Report<'a> {
     /// `description` has only the topics of the stop.
-    pub fn new(description: &'a Description, source: &'a Observation) -> Report<'a> {
+    pub fn new(
+        description: &'a Description,
+        source: &'a Observation,
+        removals: &'a Removals,
+    ) -> Report<'a> {
         let mut ends = ends(&source.status);
         let mut losses = Vec::new();
         for row in &description.rows {
             let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
             let is_growing = source.may_grow(&row.topic);
-            let records = match (copied_end(row), end) {
+            let uncopied = match (copied_end(row), end) {
                 (None, _) => Count::Unknown,
                 (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
                 (Some(copied), Some(end)) => Count::new(end - copied, row.attempt >= 0),
@@ -48,7 +63,8 @@ impl<'a> Report<'a> {
             };
             let source_heard_ms = end.map_or(row.source_heard_ms, |_| source.status.heard_ms);
             let row = PartitionRow { source_heard_ms, ..row.clone() };
-            losses.push(Loss { row, records, is_fresh: end.is_some() });
+            let aborted = removals.aborted(&row, aborted_producers(&row));
+            losses.push(Loss { row, uncopied, aborted, is_fresh: end.is_some() });
         }
         for ((topic, partition), end) in ends {
             let row = PartitionRow {
@@ -60,28 +76,28 @@ impl<'a> Report<'a> {
                 source_heard_ms: source.status.heard_ms,
                 ..PartitionRow::default()
             };
-            let records = Count::new(end, !source.may_grow(topic));
-            losses.push(Loss { row, records, is_fresh: true });
+            let uncopied = Count::new(end, !source.may_grow(topic));
+            losses.push(Loss { row, uncopied, aborted: Count::Exact(0), is_fresh: true });
         }
         losses.sort_by_cached_key(|loss| (loss.row.topic.clone(), loss.row.partition));
-        Report { description, source, losses }
+        Report { description, source, removals, losses }
     }
 
     /// Whether the source has just reported records that are not here.
     pub fn source_has_more(&self) -> bool {
-        self.losses.iter().any(|loss| loss.is_fresh && loss.records.minimum() > 0)
+        self.losses.iter().any(|loss| loss.is_fresh && loss.uncopied.minimum() > 0)
     }
 
     /// A row per partition with the end of its copy.
     pub fn table(&self, terminal: Option<usize>) -> String {
         let or_none = |number: i64| if number < 0 { "-".to_owned() } else { number.to_string() };
-        let cells = |Loss { row, records, .. }: &Loss| {
+        let cells = |loss @ Loss { row, .. }: &Loss| {
             [
                 row.topic.clone(),
                 row.partition.to_string(),
                 copied_end(row).map_or_else(|| "?".to_owned(), |end| or_none(end - 1)),
                 or_none(row.last_mirror_epoch.into()),
-                records.to_string(),
+                loss.records().to_string(),
             ]
         };
         let cells: Vec<_> = self.losses.iter().map(cells).collect();
@@ -133,18 +149,44 @@ impl<'a> Report<'a> {
                      with the source."
                 ));
             }
-            let stopped = losses.iter().filter(|loss| loss.row.is(MirroringState::Stopped));
-            let ids: BTreeSet<&i64> =
-                stopped.flat_map(|loss| &loss.row.aborted_producers).collect();
-            if !ids.is_empty() {
-                let ids = ids.into_iter().map(i64::to_string).collect::<Vec<_>>().join(", ");
-                lines.push(format!(
-                    "Topic {topic}: aborted the open transactions of producer ids {ids}"
-                ));
-            }
+            lines.extend(self.aborted_line(topic, losses));
         }
         lines.extend(syncs::offset_copies(&self.description.rows));
         lines
+    }
+
+    fn aborted_line(&self, topic: &str, losses: &[Loss]) -> Option<String> {
+        let mut ids = BTreeSet::new();
+        for Loss { row, .. } in losses {
+            ids.extend(self.removals.producers(row).chain(aborted_producers(row).iter().copied()));
+        }
+        let ids = ids.iter().map(i64::to_string).reduce(|all, id| format!("{all}, {id}"))?;
+        let is_over = losses[0].row.is(MirroringState::Stopped);
+        let aborted = if is_over { "aborted" } else { "the stop would abort" };
+        let records: Count = losses.iter().map(|loss| loss.aborted).sum();
+        Some(format!(
+            "Topic {topic}: {aborted} the open transactions of producer ids {ids}, with {records} \
+             record(s). These count as lost, because the source may have committed them."
+        ))
+    }
+
+    /// A line for each topic that has records past its retention.
+    fn expiry_warnings(&self) -> impl Iterator<Item = String> {
+        self.topics().filter_map(|(topic, _, losses)| {
+            let here = losses.iter().filter(|loss| !loss.row.state.is_empty());
+            let records: Count = here.map(|loss| self.removals.expired(&loss.row)).sum();
+            let is_over = losses[0].row.is(MirroringState::Stopped);
+            let when = match is_over {
+                true => "at once",
+                false => "first: at the source, or here once the mirror excludes the setting",
+            };
+            (records.minimum() > 0).then(|| {
+                format!(
+                    "retention applies to topic {topic} from the stop on, and deletes {records} \
+                     old record(s). To keep them, raise retention.ms or retention.bytes {when}."
+                )
+            })
+        })
     }
 
     /// A warning for each stopped topic that is known to lack records.
@@ -152,7 +194,7 @@ impl<'a> Report<'a> {
         let warnings = self.topics().filter_map(|(topic, records, losses)| {
             let is_first_copy = losses
                 .iter()
-                .any(|loss| loss.records != Count::Exact(0) && loss.row.copy_incomplete);
+                .any(|loss| loss.uncopied != Count::Exact(0) && loss.row.copy_incomplete);
             let is_empty = losses.iter().all(|loss| copied_end(&loss.row) == Some(0));
             let early = "was stopped before its first copy was complete";
             let lacks = format!("lacks {records} record(s) of the source");
@@ -182,6 +224,7 @@ impl<'a> Report<'a> {
             ));
         }
         lines.extend(min_isr::problem(self.source.status.partitions.iter()));
+        lines.extend(self.expiry_warnings().chain(self.removals.warnings()));
         let unmirrored = self.unmirrored();
         if !unmirrored.is_empty() {
             let names = unmirrored.join(", ");
@@ -220,7 +263,7 @@ impl<'a> Report<'a> {
 
     /// The same for scripts. Offsets and times are negative if there are none.
     pub fn json(&self) -> Value {
-        let partition = |Loss { row, records, .. }: &Loss| {
+        let partition = |loss @ Loss { row, .. }: &Loss| {
             let is_stopped = row.is(MirroringState::Stopped);
             json!({
                 "topic": row.topic,
@@ -228,7 +271,9 @@ impl<'a> Report<'a> {
                 "lastMirroredOffset": copied_end(row).map_or(-1, |end| end - 1),
                 "lastMirrorEpoch": if is_stopped { row.last_mirror_epoch } else { -1 },
                 "abortedProducers": is_stopped.then_some(&row.aborted_producers),
-                "recordsLost": records.json(),
+                "recordsLost": loss.records().json(),
+                "recordsAborted": loss.aborted.json(),
+                "recordsExpired": self.removals.expired(row).json(),
                 "recordsTruncated": row.records_truncated,
                 "sourceHeardMs": row.source_heard_ms,
                 "offsetsCopiedMs": row.offsets_copied_ms,
@@ -236,6 +281,7 @@ impl<'a> Report<'a> {
         };
         json!({
             "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),
+            "tornTransactions": self.removals.torn_json(),
             "source": {
                 "answered": self.source.status.heard_ms >= 0,
                 "errors": self.source.status.errors,
@@ -267,9 +313,14 @@ impl<'a> Report<'a> {
     /// Each topic with its total loss and its partitions.
     fn topics(&self) -> impl Iterator<Item = (&str, Count, &[Loss])> {
         self.losses.chunk_by(|a, b| a.row.topic == b.row.topic).map(|losses| {
-            (losses[0].row.topic.as_str(), losses.iter().map(|loss| loss.records).sum(), losses)
+            (losses[0].row.topic.as_str(), losses.iter().map(Loss::records).sum(), losses)
         })
     }
+}
+
+/// The producers whose transactions the stop has aborted. Before it, a row has an earlier stop's.
+fn aborted_producers(row: &PartitionRow) -> &[i64] {
+    if row.is(MirroringState::Stopped) { &row.aborted_producers } else { &[] }
 }
 
 /// The first offset that was not copied; `None` if the log is not known to be a copy.
@@ -285,7 +336,10 @@ fn copied_end(row: &PartitionRow) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+    use protocol::messages::describe_mirrors_response::{
+        AbortedMirrorTransaction, PartitionRemoval, SourcePartitionStatus, SourceStatus,
+        StopRemovals, TornTransaction,
+    };
 
     use super::*;
     use crate::cli::mirrors::render::row;
@@ -316,8 +370,22 @@ mod tests {
 
     /// The topic's loss, and all sentences.
     fn report(row: PartitionRow, source: &Observation) -> (String, String) {
+        report_with(row, source, counted(PartitionRemoval::default()))
+    }
+
+    fn counted(partition: PartitionRemoval) -> StopRemovals {
+        let partitions = vec![PartitionRemoval { topic_name: "a".to_owned(), ..partition }];
+        StopRemovals { partitions, ..StopRemovals::default() }
+    }
+
+    fn report_with(
+        row: PartitionRow,
+        source: &Observation,
+        found: StopRemovals,
+    ) -> (String, String) {
+        let removals = Removals::from(found);
         let description = Description { rows: vec![row], ..Description::default() };
-        let report = Report::new(&description, source);
+        let report = Report::new(&description, source, &removals);
         let lost = report.topics().next().unwrap().1.to_string();
         (lost, [report.details(), report.loss_warnings(), report.warnings()].concat().join("\n"))
     }
@@ -378,6 +446,55 @@ mod tests {
         assert!(text.contains("older records that were deleted here"), "{text}");
         let (_, text) = report(stopped(0), &source(&[100]));
         assert!(!text.contains("truncated") && !text.contains("older"), "{text}");
+    }
+
+    #[test]
+    fn aborted_records_count_as_lost_and_are_exact_only_if_all_were_found() {
+        let lost = |recorded: &[i64], is_minimum| {
+            let (producer_id, records) = (7, 1_000);
+            let aborted_transactions = vec![AbortedMirrorTransaction {
+                producer_id,
+                records,
+                is_minimum,
+                ..Default::default()
+            }];
+            let found = counted(PartitionRemoval { aborted_transactions, ..Default::default() });
+            let row = PartitionRow { aborted_producers: recorded.to_vec(), ..stopped(0) };
+            report_with(row, &source(&[101]), found).0
+        };
+        assert_eq!(lost(&[7], false), "1001");
+        assert_eq!(lost(&[7], true), "at least 1001");
+        assert_eq!(lost(&[7, 8], false), "at least 1001");
+        let failed = StopRemovals { errors: vec!["no leader".to_owned()], ..Default::default() };
+        let (lost, text) = report_with(stopped(0), &source(&[101]), failed);
+        assert!(lost == "at least 1" && text.contains("summary: no leader"), "{lost}: {text}");
+    }
+
+    #[test]
+    fn expired_records_and_torn_transactions_are_warnings() {
+        let torn = |producer_id, is_certain, committed_in: &str| TornTransaction {
+            producer_id,
+            is_certain,
+            committed_in: committed_in.to_owned(),
+            aborted_in: vec!["a-0".to_owned()],
+        };
+        let found = StopRemovals {
+            torn_transactions: vec![
+                torn(7, true, "b-1"),
+                torn(8, false, "a-1"),
+                torn(7, true, "a-1"),
+            ],
+            ..counted(PartitionRemoval { records_expired: 40, ..Default::default() })
+        };
+        let (lost, text) = report_with(stopped(0), &source(&[100]), found);
+        assert_eq!(lost, "0");
+        for expected in [
+            "deletes 40 old record(s)",
+            "id 7 is torn by the stop: committed in a-1, b-1, and aborted in a-0.",
+            "id 8 may be torn",
+        ] {
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]

@@ -1,0 +1,168 @@
+//! Says what a start or a stop removes from a partition's log. The dry runs and the commands all
+//! get their figures here. Only reads, and may block.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use mirror::removal::{Commit, RecordCount, StartPlan, StartRemoval};
+use protocol::batch::BatchHeader;
+use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use storage::{ReadMode, ReadUpTo, ReadView, RetentionConfig};
+use tokio::time::Instant;
+
+use super::own_log::{self, Aborted};
+use crate::clock::millis;
+use crate::host::Host;
+
+/// A log, and what applies to it while it is not a copy.
+#[derive(Debug)]
+pub struct MirrorLog {
+    view: Arc<ReadView>,
+    retention: Option<RetentionConfig>,
+    now: TimestampMs,
+    /// By then retention has been checked once more.
+    next_check: TimestampMs,
+}
+
+/// What a stop takes from the consumers of a partition.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct StopRemoval {
+    /// The transactions that it aborts, by producer: their epochs and records.
+    pub aborted: BTreeMap<ProducerId, (ProducerEpoch, RecordCount)>,
+    /// How many offsets retention deletes once it applies.
+    pub expired: i64,
+}
+
+/// What a start removes. Counting ends soon after `until`, but never with a count of 0 where there
+/// are records.
+///
+/// # Errors
+/// The log cannot be read.
+pub async fn of_start(
+    host: &Host,
+    view: Arc<ReadView>,
+    plan: StartPlan,
+    until: Instant,
+) -> Result<StartRemoval, String> {
+    let log = MirrorLog::new(host, view);
+    let count = move || log.start_removal(plan, until);
+    let counted = host.mirror_permits.record_counts.run(count).await;
+    counted.ok_or("the count was interrupted")?.map_err(|error| error.to_string())
+}
+
+impl MirrorLog {
+    /// With the topic's settings as they are now.
+    pub fn new(host: &Host, view: Arc<ReadView>) -> MirrorLog {
+        let retention = host.settings().log_config(&view.id().topic).retention;
+        let (now, interval) =
+            (host.clock.wall_time(), host.config.cleaner.retention_check_interval);
+        let next_check = TimestampMs(now.0.saturating_add(millis(interval)));
+        MirrorLog { view, retention, now, next_check }
+    }
+
+    fn start_removal(
+        &self,
+        StartPlan { to, source_start, discards }: StartPlan,
+        until: Instant,
+    ) -> Result<StartRemoval, storage::Error> {
+        let view = &self.view;
+        let (mut removal, end) = (StartRemoval::default(), source_start.min(to));
+        if discards {
+            removal.local = own_log::local_records(view, to, until)?;
+        }
+        if end > view.log_start() {
+            let deleted = self.first_to_keep()?..end;
+            removal.deleted_at_source = own_log::records_in(view, &deleted, until)?;
+            removal.deleted_offsets = (removal.deleted_at_source.count > 0).then_some(deleted);
+        }
+        if view.starts_over_at(to) {
+            removal.copied_again = own_log::records_in(view, &(source_start..to), until)?;
+        }
+        Ok(removal)
+    }
+
+    /// The first offset that retention has to keep. Older ones may still be here, but only because
+    /// they share a segment with it, and the source's segments end elsewhere.
+    fn first_to_keep(&self) -> Result<Offset, storage::Error> {
+        let view = &self.view;
+        let Some(retention) = self.retention else { return Ok(view.log_start()) };
+        let start = view.start_after_retention(retention, self.now, view.log_end());
+        if retention.ms < 0 {
+            return Ok(start);
+        }
+        let oldest = TimestampMs(self.now.0.saturating_sub(retention.ms).max(0));
+        let found = view.offset_for_timestamp(oldest, ReadUpTo::LogEnd, ReadMode::MayBlock)?;
+        Ok(found.map_or(start, |found| found.offset.max(start)))
+    }
+
+    /// What a stop removes when the log spans `start` to `end`. Once the stop is over, this gives
+    /// the same figures for the offsets of that time. Without `start`, it misses what retention
+    /// has deleted already.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn stop_removal(
+        &self,
+        start: Option<Offset>,
+        end: Offset,
+        until: Instant,
+    ) -> Result<StopRemoval, storage::Error> {
+        let view = &self.view;
+        let open =
+            view.open_transactions().into_iter().map(|it| (it.producer_id, it.first_offset));
+        let ended = view.aborted_transactions(end, end).into_iter();
+        let unended = open.chain(ended.map(|it| (it.producer_id, it.first_offset)));
+        let firsts: BTreeMap<ProducerId, Offset> = unended.filter(|(_, at)| *at < end).collect();
+        let mut aborted = BTreeMap::new();
+        let counted = firsts.values().min().map_or(end, |first| view.log_start().max(*first))..end;
+        let is_complete = own_log::each_header(view, &counted, |header| {
+            if firsts.get(&header.producer_id).is_some_and(|first| header.base_offset >= *first) {
+                let new = (header.producer_epoch, RecordCount::default());
+                aborted.entry(header.producer_id).or_insert(new).1.add(header, &counted);
+            }
+            Ok(Instant::now() < until)
+        })?;
+        for (producer, first) in firsts {
+            let new = (ProducerEpoch::NONE, RecordCount::default());
+            let is_deleted = first.max(start.unwrap_or(first)) < view.log_start();
+            aborted.entry(producer).or_insert(new).1.is_minimum = is_deleted || !is_complete;
+        }
+        let start = start.unwrap_or_else(|| view.log_start());
+        let kept = self.retention.map(|it| view.start_after_retention(it, self.next_check, end));
+        Ok(StopRemoval { aborted, expired: kept.map_or(0, |kept| (kept.0 - start.0).max(0)) })
+    }
+
+    /// Calls `visit` for each commit below `end` that was written at `since` or later, of the
+    /// producers that `is_wanted` accepts. Returns whether it got to the end before `until`.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub fn each_commit(
+        &self,
+        (since, end): (TimestampMs, Offset),
+        until: Instant,
+        is_wanted: impl Fn(ProducerId) -> bool,
+        mut visit: impl FnMut(ProducerId, Commit),
+    ) -> Result<bool, storage::Error> {
+        let view = &self.view;
+        let first = view.offset_for_timestamp(since, ReadUpTo::LogEnd, ReadMode::MayBlock)?;
+        let Some(first) = first else { return Ok(true) };
+        let aborted = Aborted::of(view, first.offset);
+        let mut last_batches: BTreeMap<ProducerId, BatchHeader> = BTreeMap::new();
+        own_log::each_header(view, &(first.offset..end), |header| {
+            let producer = header.producer_id;
+            let is_wanted = header.is_transactional() && is_wanted(producer);
+            if is_wanted && !header.is_control() {
+                last_batches.insert(producer, *header);
+            } else if is_wanted {
+                let batch = last_batches.remove(&producer);
+                if !aborted.has(header) && (batch.is_some() || own_log::is_commit(view, header)?) {
+                    let last_batch = batch.map(|it| (it.producer_epoch, it.max_timestamp));
+                    let (epoch, time) = (header.producer_epoch, header.max_timestamp);
+                    visit(producer, Commit { epoch, time, last_batch });
+                }
+            }
+            Ok(Instant::now() < until)
+        })
+    }
+}
