@@ -69,6 +69,7 @@ mod verification;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -142,6 +143,9 @@ pub enum Error {
     /// The broker is still starting, and the client has waited for `request.timeout.ms`.
     #[error("this broker has not been unfenced yet")]
     Starting,
+    /// The broker does not learn that its partitions have moved, so clients must use another.
+    #[error("the controller cannot call this node, so its metadata is outdated")]
+    OutdatedMetadata,
     /// Too many clients of the listener have not logged in.
     #[error("evicted before its login")]
     Evicted,
@@ -325,6 +329,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
             Box::pin(hold_until_unfenced(&context)).await?;
         }
+        if context.broker.host.lacks_metadata.load(Ordering::Relaxed) && is_client(&context) {
+            return Err(Error::OutdatedMetadata);
+        }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
             let step =
                 Box::pin(sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding));
@@ -352,14 +359,17 @@ async fn read_requests<R: AsyncRead + Unpin>(
     Ok(())
 }
 
+fn is_client(context: &RequestContext) -> bool {
+    context.listener != ListenerPurpose::Controller && context.claimed_node.is_none()
+}
+
 /// Makes a client of a starting broker wait, as Kafka does: it would learn that the cluster lacks
 /// this broker, or has none. Other nodes are served at once.
 async fn hold_until_unfenced(context: &RequestContext) -> Result<(), Error> {
     let host = &context.broker.host;
     let deadline = host.config.network.request_timeout;
-    let may_go_on = context.listener == ListenerPurpose::Controller
-        || context.claimed_node.is_some()
-        || host.wait_for_image(deadline, |_| host.has_been_unfenced()).await;
+    let may_go_on =
+        !is_client(context) || host.wait_for_image(deadline, |_| host.has_been_unfenced()).await;
     if may_go_on { Ok(()) } else { Err(Error::Starting) }
 }
 

@@ -21,14 +21,13 @@ use uuid::Uuid;
 
 use crate::admission::MirrorPermits;
 use crate::clock::{Clock, SharedMoment};
-use crate::counter::Counter;
 use crate::entropy::Entropy;
 use crate::error::{Error, Refusal};
 use crate::log_limit::LogLimits;
 use crate::node_security::NodeSecurity;
 use crate::part::Part;
 use crate::peers::Peers;
-use crate::replica_reports::ReplicaReports;
+use crate::replica_reports::{ReplicaReports, SetAside};
 use crate::runtimes::RuntimeHandles;
 use crate::settings::Settings;
 use crate::throttled_rate::ThrottledRate;
@@ -114,8 +113,10 @@ pub struct Host {
     pub heartbeat_answered: SharedMoment,
     /// What the next heartbeat says about its replicas.
     pub replica_reports: ReplicaReports,
-    /// Records that its followers set aside, because their leaders lacked committed ones.
-    pub records_set_aside: Arc<Counter>,
+    /// What its followers set aside, because their leaders lacked committed records.
+    pub set_aside: Arc<SetAside>,
+    /// Whether this is a voter whose metadata stands still, because the controller cannot call it.
+    pub lacks_metadata: AtomicBool,
     settings: ArcSwap<Settings>,
     image: ArcSwap<MetadataImage>,
     /// Orders the images of different sources.
@@ -173,7 +174,8 @@ impl Host {
         let to_brokers = security.link(&parts.config.security.to_brokers);
         let host = Host {
             replica_reports: ReplicaReports::new(parts.identity.node_id),
-            records_set_aside: Arc::default(),
+            set_aside: Arc::default(),
+            lacks_metadata: AtomicBool::new(false),
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use protocol::api::{Request, Response};
@@ -26,6 +27,7 @@ use crate::error::Error;
 use crate::host::Host;
 use crate::peers::Plane;
 use crate::reachability::warn_while_unreachable;
+use crate::replica_reports::LEADER_REPORT_DEADLINE;
 use crate::runtimes::AbortOnDrop;
 
 /// How long one registration may search for a controller before it starts over.
@@ -148,7 +150,9 @@ impl LifecycleState {
         if self.host.stopped.is_cancelled() {
             return;
         }
-        if self.lacks_metadata() {
+        let lacks_metadata = self.lacks_metadata();
+        self.host.lacks_metadata.store(lacks_metadata, Ordering::Relaxed);
+        if lacks_metadata {
             return self.step_after(self.host.config.timing.broker_heartbeat);
         }
         let host = Arc::clone(&self.host);
@@ -375,7 +379,10 @@ async fn heartbeat(
         incomplete_leaders: host.replica_reports.take_incomplete_leaders(),
         ..BrokerHeartbeatRequest::default()
     };
-    let deadline = host.config.timing.broker_session;
+    let deadline = match request.incomplete_leaders.is_empty() {
+        true => host.config.timing.broker_session,
+        false => LEADER_REPORT_DEADLINE,
+    };
     match controller_client::call(host, Request::from(request), deadline).await? {
         Response::BrokerHeartbeat(response) => Ok(response),
         other => Err(crate::peers::unexpected(&other)),

@@ -356,8 +356,8 @@ pub struct PartitionState {
     /// The leader's high watermark in its last response to this follower, with the leader epoch
     /// and the number of this log's truncations at that time.
     last_committed: Option<(LeaderEpoch, u64, Offset)>,
-    /// The epoch of the last leader that this follower has reported, to log each only once.
-    reported_leader: LeaderEpoch,
+    /// The epoch of the last leader that this follower has reported, and when it last did.
+    reported_leader: Option<(LeaderEpoch, Instant)>,
     /// Reads a log that was damaged before this actor started.
     recheck: Option<AbortOnDrop>,
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
@@ -395,7 +395,7 @@ impl Actor for Partition {
             running_truncations: Arc::default(),
             is_successor,
             last_committed: None,
-            reported_leader: LeaderEpoch::NONE,
+            reported_leader: None,
             recheck: None,
             mirror: None,
             tick_at: None,

@@ -1,16 +1,32 @@
 //! What this broker has to tell the controller about its replicas. Every heartbeat repeats a
 //! report until the metadata image shows it, so a lost or late heartbeat needs no handling.
 //!
-//! A report about a leader is sent only once. It holds only while that leader has committed nothing
-//! new, so the follower renews it with each fetch.
+//! A report about a leader is sent only once. It holds only while that leader has committed
+//! nothing new, so the follower renews it with each fetch.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use protocol::messages::broker_heartbeat_request::{IncompleteLeader, ReplicaReport};
 use raft::{MetadataImage, ReplicaFault};
 use tokio::sync::Notify;
+
+use crate::counter::Counter;
+use crate::log_limit::LogLimit;
+
+/// How long a heartbeat with a report about a leader may take.
+pub const LEADER_REPORT_DEADLINE: Duration = Duration::from_secs(1);
+
+/// What followers have set aside instead of reporting their leaders.
+#[derive(Debug, Default)]
+pub struct SetAside {
+    /// The number of records.
+    pub records: Counter,
+    /// Limits the warnings that records could not be set aside.
+    pub failures: LogLimit,
+}
 
 /// The replicas whose faults the controller may not know, or may still believe in.
 #[derive(Debug)]

@@ -170,7 +170,7 @@ fn collect_partitions(broker: &Broker, families: &mut Families) {
         }
     }
     families.add(&DAMAGED_PARTITIONS, &[], f64::from(damaged));
-    families.add(&RECORDS_SET_ASIDE, &[], host.records_set_aside.get() as f64);
+    families.add(&RECORDS_SET_ASIDE, &[], host.set_aside.records.get() as f64);
     if let Ok(log_dir) = host.log_dir() {
         families.add(&DAMAGED_FILES, &[], log_dir.damaged_files() as f64);
     }

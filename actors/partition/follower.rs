@@ -2,9 +2,9 @@
 //! from the leader's. It fetches nothing itself: the replica fetcher does.
 //!
 //! A leader may lack committed records without knowing it, for example after its disk was restored
-//! from a snapshot. So a follower truncates below its own high watermark only if the controller has
-//! recorded why, or if that leader has committed other records in their place. Otherwise it keeps
-//! its log and reports the leader, which the controller then replaces.
+//! from a snapshot. So a follower truncates below its own high watermark only if the controller
+//! has recorded why, or if that leader has committed other records in their place. Otherwise it
+//! keeps its log and reports the leader, which the controller then replaces.
 
 use std::sync::Arc;
 
@@ -15,11 +15,13 @@ use ractor::RpcReplyPort;
 use raft::{PartitionImage, ReplicaFault, TruncationCause};
 use storage::epochs::EpochStart;
 use storage::{Follows, LogDir, Origin, ReadView, Reply, Truncated};
+use tokio::time::Instant;
 
 use super::leader::tell;
 use super::{Divergence, FollowerPosition, PartitionMsg, PartitionState, ReplicaAppend, Role};
 use crate::error::{Error, Refusal};
 use crate::mailbox::respond;
+use crate::replica_reports::LEADER_REPORT_DEADLINE;
 
 type PositionReply = RpcReplyPort<Result<FollowerPosition, Error>>;
 
@@ -193,21 +195,24 @@ impl PartitionState {
         }
         let takes_over =
             partition.may_replace_leader(me) && committed <= to.min(common.end_offset);
-        self.host.replica_reports.set_incomplete_leader(id, takes_over.then_some(leader_epoch));
-        if std::mem::replace(&mut self.reported_leader, leader_epoch) != leader_epoch {
-            let consequence = match takes_over {
-                true => "asking the controller for another leader",
-                false => "setting them aside in files named *.truncated.log",
-            };
-            tracing::warn!(
-                partition = %id, topic = %self.shared.topic, leader = %partition.leader_id(),
-                from = %to, %high_watermark, "the leader lacks committed records: {consequence}"
-            );
+        let (reports, now) = (&self.host.replica_reports, Instant::now());
+        reports.set_incomplete_leader(id, takes_over.then_some(leader_epoch));
+        let reported = self.reported_leader.filter(|(epoch, _)| *epoch == leader_epoch);
+        if takes_over {
+            self.reported_leader = Some((leader_epoch, now));
+            if reported.is_none() {
+                tracing::warn!(
+                    partition = %id, topic = %self.shared.topic, leader = %partition.leader_id(),
+                    from = %to, %high_watermark,
+                    "the leader lacks committed records: asking the controller for another"
+                );
+            }
         }
-        match takes_over {
-            true => Err(Refusal::IncompleteLeader(to).into()),
-            false => Ok(Follows::IncompleteLeader),
+        // A report that is on its way may still have this replica elected, for these records.
+        if takes_over || reported.is_some_and(|(_, at)| now < at + 2 * LEADER_REPORT_DEADLINE) {
+            return Err(Refusal::IncompleteLeader(to).into());
         }
+        Ok(Follows::IncompleteLeader)
     }
 
     pub(super) fn on_out_of_range(
@@ -275,18 +280,28 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let (id, topic) = (self.shared.id(), self.shared.topic.clone());
-        let (set_aside, done) =
-            (Arc::clone(&self.host.records_set_aside), self.after_truncation(reply));
+        let (set_aside, now) = (Arc::clone(&self.host.set_aside), self.host.clock.now());
+        let done = self.after_truncation(reply);
         let truncated = move |result: Result<Truncated, storage::Error>| {
-            match (&result, follows) {
-                (Ok(Truncated { records_truncated: records, .. }), Follows::IncompleteLeader) => {
-                    set_aside.add(*records);
-                    tracing::warn!(partition = %id, %topic, %to, records, "truncated and set aside");
+            let records = result.as_ref().map(|truncated| truncated.records_truncated);
+            match (records, follows == Follows::IncompleteLeader) {
+                (Ok(records), false) => tracing::info!(
+                    partition = %id, %topic, %to, records, "truncated to match the leader"
+                ),
+                (Ok(records), true) => {
+                    set_aside.records.add(records);
+                    tracing::warn!(
+                        partition = %id, %topic, %to, records,
+                        "the leader lacks committed records: set aside in *.truncated.log"
+                    );
                 }
-                (Ok(Truncated { records_truncated: records, .. }), _) => {
-                    tracing::info!(partition = %id, %topic, %to, records, "truncated to match the leader");
-                }
-                (Err(_), _) => {}
+                (Err(error), true) => set_aside.failures.admit(now, |_| {
+                    tracing::warn!(
+                        partition = %id, %topic, %error,
+                        "the replica stays out of sync until it can set committed records aside"
+                    );
+                }),
+                (Err(_), false) => {}
             }
             done(result);
         };

@@ -17,9 +17,9 @@ pub struct Eligibility {
     pub emptied: Vec<NodeId>,
     /// What brokers report about their replicas.
     pub faults: Vec<(NodeId, ReplicaFault)>,
-    /// The replicas that may still have committed records which the partition has given up, until
-    /// a leader has seen their logs match its own. Any other replica that has committed records
-    /// beyond its leader's reports that leader.
+    /// The replicas that may still have committed records which the partition has given up,
+    /// until a leader has seen their logs match its own. Any other replica that has committed
+    /// records beyond its leader's reports that leader.
     pub may_truncate: Vec<(NodeId, TruncationCause)>,
 }
 

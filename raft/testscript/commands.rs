@@ -22,7 +22,7 @@ use crate::topics::{
     Authority, CONSUMER_OFFSETS, CreationArgs, InternalTopic, MIRROR_STATE, TopicDefaults,
 };
 
-const KEYS: [&str; 29] = [
+const KEYS: [&str; 30] = [
     "complete",
     "report",
     "incomplete_leader",

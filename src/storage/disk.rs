@@ -198,6 +198,14 @@ impl Disk {
         }
     }
 
+    /// Gives a file a second name.
+    pub fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        match self {
+            Disk::Os(disk) => disk.link(from, to),
+            Disk::Memory(disk) => disk.link(from, to),
+        }
+    }
+
     /// Removes a file. Open handles to it keep working.
     pub fn remove(&self, path: &Path) -> io::Result<()> {
         match self {

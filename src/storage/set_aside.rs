@@ -91,7 +91,8 @@ pub(crate) fn copy_damaged(files: &Files, segment: &Segment) -> Result<(), Error
     let to = free_name(files, segment.path(), SUFFIX);
     copy(files, segment, 0, &to)?;
     files.set_aside.add(&to);
-    Ok(())
+    let dir = directory_of(segment);
+    files.disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
 }
 
 /// Copies the end of a segment before it is truncated at `position`, where `first` begins.
@@ -104,10 +105,11 @@ pub(crate) fn copy_truncated(
     copy(files, segment, position, &truncated_name(files, segment, first))
 }
 
-/// Keeps a whole segment that a truncation removes.
+/// Keeps a whole segment that a truncation will remove.
 pub(crate) fn keep_truncated(files: &Files, segment: &Segment) -> Result<(), Error> {
-    let (path, to) = (segment.path(), truncated_name(files, segment, segment.base));
-    files.disk.rename(path, &to).map_err(|error| Error::io("rename", path, &error))
+    let to = truncated_name(files, segment, segment.base);
+    // Not every file system has hard links.
+    files.disk.link(segment.path(), &to).or_else(|_| copy(files, segment, 0, &to))
 }
 
 fn truncated_name(files: &Files, segment: &Segment, first: Offset) -> PathBuf {
@@ -119,7 +121,7 @@ fn directory_of(segment: &Segment) -> &Path {
     segment.path().parent().expect("a segment is in its log's directory")
 }
 
-/// Copies a segment from `position` on, durably.
+/// Copies a segment from `position` on. The caller syncs the directory.
 fn copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Result<(), Error> {
     let (disk, dir) = (&files.disk, directory_of(segment));
     let free = disk.free_bytes(dir).map_err(|error| Error::io("free space check", dir, &error))?;
@@ -134,8 +136,7 @@ fn copy(files: &Files, segment: &Segment, position: u64, to: &Path) -> Result<()
         if let Err(error) = disk.remove(to) {
             tracing::debug!(path = %to.display(), %error, "a partial copy was not removed");
         }
-    })?;
-    disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))
+    })
 }
 
 fn write_copy(files: &Files, segment: &Segment, from: u64, to: &Path) -> Result<(), Error> {

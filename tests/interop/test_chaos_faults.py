@@ -86,6 +86,14 @@ def test_a_controller_that_nobody_can_dial_is_replaced_and_says_why():
         warning = f"no other controller can reach node {old}"
         eventually(lambda: warning in cluster.processes[old].logged())
         assert "fenced: no heartbeat" not in cluster.processes[old].logged()
+
+        def refuses_clients():
+            try:
+                servers.metadata(cluster.address(old))
+            except (OSError, EOFError):
+                return True
+        # It still takes itself for the leader of partitions that have moved.
+        eventually(refuses_clients)
         assert cluster.chaos("heal", from_="all", to=old) == hit
         cluster.wait_in_sync()
 

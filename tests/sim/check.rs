@@ -113,7 +113,8 @@ pub fn holds(log: &Log, acknowledged: &Acknowledged) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that no follower took its leader for incomplete, in a run in which no disk lost anything.
+/// Checks that no follower took its leader for incomplete, in a run in which no disk lost
+/// anything.
 pub fn no_leader_was_reported(trace: &Trace) {
     let events = trace.tail(usize::MAX);
     assert_eq!(events.lines().find(|line| line.contains("lacks committed records")), None);

@@ -1,10 +1,10 @@
 //! Truncates a leader's log so that no consumer skips the records that replace the old ones.
 //!
-//! The controller records the truncation, which allows the followers to do the same. It then raises
-//! the leader epoch, which makes consumers validate their positions (KIP-320). In the new epoch the
-//! state machine repeats its effect, and the log is truncated. Consumers are not served meanwhile:
-//! they would validate against the old log. If this node dies in between, the next leader takes all
-//! steps again.
+//! The controller records the truncation, which allows the followers to do the same. It then
+//! raises the leader epoch, which makes consumers validate their positions (KIP-320). In the new
+//! epoch the state machine repeats its effect, and the log is truncated. Consumers are not served
+//! meanwhile: they would validate against the old log. If this node dies in between, the next
+//! leader takes all steps again.
 
 use std::sync::Arc;
 

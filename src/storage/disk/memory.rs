@@ -333,6 +333,14 @@ impl MemoryDisk {
         Ok(())
     }
 
+    pub(super) fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut state = self.state.lock();
+        state.check_running()?;
+        let (inode, (parent, name)) = (state.find(from)?, state.parent(to)?);
+        state.names(parent)?.live.insert(name, inode);
+        Ok(())
+    }
+
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.check_running()?;

@@ -138,6 +138,10 @@ impl OsDisk {
         fs::rename(from, to)
     }
 
+    pub(super) fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::hard_link(from, to)
+    }
+
     pub(super) fn remove(&self, path: &Path) -> io::Result<()> {
         fs::remove_file(path)
     }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicUsize;
 
 use super::tests::{Bench, DIR, ask, batch_at, read, read_all, replica, small};
 use super::*;
+use crate::checkpoint::HIGH_WATERMARK_FILE;
 use crate::config::CompactionConfig;
 use crate::disk::ReadMode;
 use crate::read_view::ReadUpTo;
@@ -260,7 +261,7 @@ fn truncate_committed(bench: &Bench, lease: &Lease, to: i64) -> Result<Truncated
     ask(&bench.dir, |reply| bench.dir.truncate(lease, Offset(to), follows, reply))
 }
 
-/// The truncated records that were set aside: each file's name without leading zeros, and its bytes.
+/// The files of truncated records: their names without leading zeros, and their bytes.
 fn truncated(bench: &Bench) -> Vec<(String, Vec<u8>)> {
     let disk = bench.dir.disk();
     let names = disk.list(&folder()).unwrap().into_iter().map(|entry| entry.name);
@@ -288,4 +289,21 @@ fn committed_records_are_not_truncated_without_space_for_their_copy() {
     memory.set_free_bytes(1 << 20);
     truncate_committed(&bench, &lease, 21).unwrap_err();
     assert_eq!((lease.view.high_watermark(), truncated(&bench)), (Offset(END), Vec::new()));
+}
+
+#[test]
+fn committed_records_are_set_aside_before_the_high_watermark_falls() {
+    for change in 1.. {
+        let (bench, lease) = filled(small());
+        let Disk::Memory(memory) = bench.dir.disk() else { unreachable!("tests use memory") };
+        memory.halt_at_change(change);
+        let result = truncate_committed(&bench, &lease, 21);
+        memory.resume();
+        let checkpoint = bench.dir.disk().read(&Path::new(DIR).join(HIGH_WATERMARK_FILE));
+        let is_lowered = checkpoint.is_ok_and(|text| text.ends_with(b" 21\n"));
+        assert!(!is_lowered || truncated(&bench).len() == 2, "halted at change {change}");
+        if result.is_ok() {
+            return assert!(is_lowered);
+        }
+    }
 }

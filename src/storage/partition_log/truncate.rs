@@ -46,10 +46,6 @@ impl PartitionLog {
         let point =
             self.find_truncation_point(to).inspect_err(|error| self.view.note_damage(error))?;
         let records_truncated = self.records_after(&point);
-        let last_copies = match follows {
-            Follows::IncompleteLeader => self.set_aside_tail(&point)?,
-            Follows::Leader | Follows::Source => Vec::new(),
-        };
         self.changed = true;
         let mut log_end = point.log_end;
         let committed = match follows {
@@ -66,25 +62,36 @@ impl PartitionLog {
             );
             self.note_lost(point.log_end, Offset::ZERO, follows);
             log_end = Offset::ZERO;
-            self.apply_reset(log_end, &last_copies)
+            self.apply_reset(log_end)
         } else {
-            self.apply_truncation(&point, &last_copies)
+            self.apply_truncation(&point)
         };
         self.or_close(applied)?;
         self.check_in_debug();
         Ok(Truncated { log_end, records_truncated, starts_over })
     }
 
-    /// Copies what a truncation removes from its first segment. Returns the bases of the later
-    /// segments, which are renamed once no reader uses them.
-    fn set_aside_tail(&self, point: &TruncationPoint) -> Result<Vec<Offset>, Error> {
+    /// Keeps what a truncation to `to` will remove in files of their own, durably.
+    pub(crate) fn set_aside_from(&mut self, to: Offset) -> Result<(), Error> {
+        self.flush()?;
+        self.check_open()?;
+        if !(self.view.log_start()..self.next_offset).contains(&to) {
+            return Ok(());
+        }
+        let sealed = Arc::clone(&self.sealed);
+        let _sealed = sealed.lock();
+        let point =
+            self.find_truncation_point(to).inspect_err(|error| self.view.note_damage(error))?;
         let segments = self.view.segments();
         let first = &segments[point.segment];
         if point.position < first.bytes() {
             set_aside::copy_truncated(&self.files, first, point.position, point.log_end)?;
         }
-        let later = segments[point.segment + 1..].iter().filter(|segment| segment.bytes() > 0);
-        Ok(later.map(|segment| segment.base).collect())
+        for segment in segments[point.segment + 1..].iter().filter(|it| it.bytes() > 0) {
+            set_aside::keep_truncated(&self.files, segment)?;
+        }
+        let synced = self.files.disk.sync_dir(&self.dir);
+        synced.map_err(|error| Error::io("sync", &self.dir, &error))
     }
 
     /// The lowest offset at which the log may end after a truncation to `to`.
@@ -172,11 +179,7 @@ impl PartitionLog {
         Ok(records)
     }
 
-    fn apply_truncation(
-        &mut self,
-        point: &TruncationPoint,
-        last_copies: &[Offset],
-    ) -> Result<(), Error> {
+    fn apply_truncation(&mut self, point: &TruncationPoint) -> Result<(), Error> {
         let segments = self.view.segments();
         let kept = &segments[point.segment];
         let removed = &segments[point.segment + 1..];
@@ -192,7 +195,7 @@ impl PartitionLog {
         self.recovery_point = self.recovery_point.min(point.log_end);
         self.to_sync.retain(|sealed| sealed.base() < kept.base);
         self.syncing.retain(|sealed| sealed.base() < kept.base);
-        self.remove_segments(removed, last_copies)?;
+        self.remove_segments(removed)?;
         self.active.truncate_files(&self.files, &self.dir)?;
         self.refresh_first_timestamp()?;
         self.view.change_epochs(|epochs| epochs.truncate_from_end(point.log_end));
@@ -247,7 +250,7 @@ impl PartitionLog {
         let records_truncated = self.records_after(&all);
         self.changed = true;
         self.note_lost(self.next_offset, start, follows);
-        let applied = self.apply_reset(start, &[]);
+        let applied = self.apply_reset(start);
         self.or_close(applied)?;
         self.check_in_debug();
         Ok(Truncated { log_end: start, records_truncated, starts_over: false })
@@ -275,11 +278,11 @@ impl PartitionLog {
         let starts_over = log_end == start;
         self.changed = true;
         let applied = if starts_over {
-            self.apply_reset(start, &[])
+            self.apply_reset(start)
         } else {
             let kept = segments.partition_point(|segment| segment.base < log_end) - 1;
             let position = segments[kept].bytes();
-            self.apply_truncation(&TruncationPoint { segment: kept, position, log_end }, &[])
+            self.apply_truncation(&TruncationPoint { segment: kept, position, log_end })
         };
         self.or_close(applied)?;
         self.check_in_debug();
@@ -298,14 +301,14 @@ impl PartitionLog {
         }
     }
 
-    fn apply_reset(&mut self, start: Offset, last_copies: &[Offset]) -> Result<(), Error> {
+    fn apply_reset(&mut self, start: Offset) -> Result<(), Error> {
         let removed = self.view.segments();
         self.view.set_emptied(start);
         self.view.count_truncation();
         self.begin_emptying(start)?;
         self.to_sync.clear();
         self.syncing.clear();
-        self.remove_segments(&removed, last_copies)?;
+        self.remove_segments(&removed)?;
         self.active = ActiveSegment::create(&self.files, &self.dir, start)?;
         self.view.replace_segments(vec![Arc::clone(&self.active.segment)]);
         self.next_offset = start;
@@ -372,13 +375,8 @@ impl PartitionLog {
     }
 
     /// Removes segments from the log's end durably, before others take their place: a power cut
-    /// must not bring them back after newer batches. Damaged ones are set aside, and so are those
-    /// with the bases `last_copies`.
-    fn remove_segments(
-        &mut self,
-        removed: &[Arc<Segment>],
-        last_copies: &[Offset],
-    ) -> Result<(), Error> {
+    /// must not bring them back after newer batches. Damaged ones are set aside.
+    fn remove_segments(&mut self, removed: &[Arc<Segment>]) -> Result<(), Error> {
         let is_damaged = |segment: &Arc<Segment>| segment.is_damaged.load(Ordering::Acquire);
         // The leader may be lost before the others are copied again. But a full disk is worse.
         let keeps_all = removed.iter().any(is_damaged) && {
@@ -387,9 +385,6 @@ impl PartitionLog {
         };
         for segment in removed.iter().rev() {
             let kept = match (is_damaged(segment), keeps_all) {
-                _ if last_copies.binary_search(&segment.base).is_ok() => {
-                    set_aside::keep_truncated(&self.files, segment)
-                }
                 (true, _) => set_aside::rename(&self.files, segment.path()),
                 (false, true) => set_aside::keep_until_whole(&self.files, segment.path()),
                 (false, false) => Ok(()),

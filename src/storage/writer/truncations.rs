@@ -29,6 +29,14 @@ impl Writer {
         if slot.is_none_or(|slot| self.truncations.contains_key(&slot)) {
             self.run_truncations();
         }
+        // First: once the high watermark is lowered, nothing shows that they were committed.
+        if let Command::Truncate { lease, to, follows: Follows::IncompleteLeader, .. } = &command
+            && let Err(error) =
+                leased_log(&mut self.logs, lease).and_then(|log| log.set_aside_from(*to))
+        {
+            command.refuse(error);
+            return None;
+        }
         match (slot, self.end_below_checkpoints(&command)) {
             (Some(slot), Some(end)) => {
                 self.truncations.insert(slot, PendingTruncation { command, end });
