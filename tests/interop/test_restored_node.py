@@ -1,5 +1,5 @@
-"""A node is put back from a snapshot that was taken while it ran. Nothing on its disk shows that it
-lacks records, so it leads; its followers know better."""
+"""A node is put back from a snapshot that was taken while it ran. Nothing on its disk shows that
+it lacks records, so it leads; its followers know better."""
 
 import shutil
 import signal
@@ -35,7 +35,8 @@ def test_followers_keep_their_records_when_a_restored_node_leads():
         cluster.start(last)
 
         def leaders():
-            return [it.leader for it in servers.metadata(cluster.address(last)).partitions.values()]
+            partitions = servers.metadata(cluster.address(last)).partitions
+            return [partition.leader for partition in partitions.values()]
         harness.eventually(lambda: leaders() == [last], what="the restored node leading")
         cluster.start()
         cluster.wait_in_sync()
