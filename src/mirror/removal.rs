@@ -52,6 +52,9 @@ pub struct StartPlan {
     /// Whether it removes the log's end, or gives up a transaction that may have begun here. The
     /// open transactions of a mere copy go on.
     pub discards: bool,
+    /// Whether the log is a copy that would follow the source's log start anyway. What the source
+    /// has deleted then counts only if the start empties the log.
+    pub follows_deletions: bool,
 }
 
 /// The records that a start removes from a partition only with consent. Aborted records do not

@@ -66,7 +66,10 @@ impl<'a> Log<'a> {
     }
 
     async fn empty(&self) {
-        let start = Offset::ZERO;
+        self.begin_at(Offset::ZERO).await;
+    }
+
+    async fn begin_at(&self, start: Offset) {
         self.run(|reply| self.dir.reset(&self.lease, start, Follows::Source, reply)).await;
     }
 
@@ -93,6 +96,19 @@ impl<'a> Log<'a> {
 
 fn records(offsets: &[i64]) -> BTreeMap<i32, BTreeMap<i64, String>> {
     BTreeMap::from([(0, offsets.iter().map(|offset| (*offset, offset.to_string())).collect())])
+}
+
+/// The records that a start would remove: local ones, deleted ones, and those to be copied again.
+async fn dry_run(copy: &Fixture) -> [i64; 3] {
+    let request = StartMirrorTopicsRequest {
+        validate_only: true,
+        keep_local_records: true,
+        ..start(MIRROR, "t")
+    };
+    let response: StartMirrorTopicsResponse = copy.ask(1, request).await;
+    let topic = &response.topics[0];
+    assert_eq!(topic.error_code, 0, "{topic:?}");
+    [topic.records_to_truncate, topic.records_deleted_at_source, topic.records_copied_again]
 }
 
 /// A source, and a mirror that has copied the first records of its compacted topic and is paused.
@@ -224,6 +240,30 @@ async fn source_restored_from_a_backup_fails_the_mirror_without_truncation() {
         copy.cluster.stop().await;
         source.cluster.stop().await;
     }
+}
+
+/// The copy would have followed that deletion anyway, so neither asks for consent.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn dry_run_and_start_accept_a_recovered_source_whose_log_start_has_moved() {
+    let (mut source, mut copy) = begin("recovered").await;
+    let log = Log::take(&source).await;
+    log.empty().await;
+    log.add(&[0, 5], 1, 0).await;
+    log.give_back().await;
+    assert_eq!(copy.resume("t").await, 0);
+    copy.wait_for_mirror_state("t", 0, "FAILED").await;
+    let log = Log::take(&source).await;
+    log.begin_at(Offset(5)).await;
+    log.add(&[5, 7, 10, 11], 1, 0).await;
+    log.give_back().await;
+
+    assert_eq!(dry_run(&copy).await, [0; 3]);
+    let request = StartMirrorTopicsRequest { keep_local_records: true, ..start(MIRROR, "t") };
+    let _: StartMirrorTopicsResponse = copy.ask(1, request).await;
+    let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
+    assert_eq!(row.records_truncated, 0);
+    copy.cluster.stop().await;
+    source.cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use protocol::ids::TopicIdPartition;
 use super::describe::{ask, holds_copy, should_copy};
 use crate::connection::broker::Broker;
 use crate::partition::mirror::MirrorReport;
+use crate::partition::mirror::preview::Blockage;
 
 /// Whether the log of a partition led here is known to have only what the source has: until that
 /// is compared, and after a failover, it may have records of its own.
@@ -13,13 +14,14 @@ pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
     report_of_copy(broker, at).await.is_some()
 }
 
-/// Whether a partition led here was mirroring, and has to discard records to go on.
-pub async fn is_blocked_copy(broker: &Broker, at: TopicIdPartition) -> bool {
-    let Some(partition) = broker.partitions.get(&at) else { return false };
-    ask(&partition).await.is_some_and(|report| {
-        report.delayed_deletion.blocks_copy
-            || report.row.is_some_and(|row| should_copy(row.state) && row.has_diverged)
-    })
+/// Why a partition led here that was mirroring has to discard records to go on, if it has to.
+pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage> {
+    let report = ask(&broker.partitions.get(&at)?).await?;
+    if report.delayed_deletion.blocks_copy {
+        return Some(Blockage::DelayedReset);
+    }
+    let row = report.row.filter(|row| should_copy(row.state))?;
+    row.has_diverged.then_some(Blockage::Diverged)
 }
 
 /// The state of a copy, but `None` after a permanent failure: the source's log may be another one.

@@ -35,8 +35,17 @@ pub struct PreviewedPartition {
     pub leader_epoch: LeaderEpoch,
     /// Its log.
     pub view: Arc<ReadView>,
-    /// Whether it is mirroring already, but cannot follow its source.
-    pub is_copy: bool,
+    /// Why it cannot follow its source, if it is mirroring already.
+    pub blockage: Option<Blockage>,
+}
+
+/// Why a copy has to discard records to go on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Blockage {
+    /// The source's log begins above the end of ours, which the deletion delay keeps.
+    DelayedReset,
+    /// The source's log no longer continues ours.
+    Diverged,
 }
 
 /// Why it is not known what a start would truncate.
@@ -64,13 +73,13 @@ pub async fn preview(
     partition: PreviewedPartition,
     until: Instant,
 ) -> Result<Option<PreviewedTruncation>, Obstacle> {
-    let PreviewedPartition { source, role, leader_epoch, view, is_copy } = partition;
+    let PreviewedPartition { source, role, leader_epoch, view, blockage } = partition;
     let Some((mirror, desired, record)) = mirroring_of(host, &role) else {
         return Ok(None);
     };
     let retries = FailureRetries::default();
     let lead = Lead { leader_epoch, desired, record, jitter_seed: 0, retries };
-    let (mut machine, mut effects) = PartitionMirror::preview(lead, is_copy);
+    let (mut machine, mut effects) = PartitionMirror::preview(lead, blockage.is_some());
     let mut problem = None;
     loop {
         let answer = match first_question(&effects)? {
@@ -88,7 +97,9 @@ pub async fn preview(
                 let why = problem.take().unwrap_or_else(|| "the source does not answer".into());
                 return Err(why.into());
             }
-            Question::Removal(plan) => {
+            Question::Removal(mut plan) => {
+                // Here it is the start that ends the delay, and so deletes the records.
+                plan.follows_deletions &= blockage != Some(Blockage::DelayedReset);
                 let truncates = plan.to < view.log_end();
                 let removal = removal::of_start(host, view, plan, until).await?;
                 let is_changed = truncates || removal != StartRemoval::default();

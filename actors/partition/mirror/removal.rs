@@ -62,7 +62,7 @@ impl MirrorLog {
 
     fn start_removal(
         &self,
-        StartPlan { to, source_start, discards }: StartPlan,
+        StartPlan { to, source_start, discards, follows_deletions }: StartPlan,
         until: Instant,
     ) -> Result<StartRemoval, storage::Error> {
         let view = &self.view;
@@ -70,12 +70,13 @@ impl MirrorLog {
         if discards {
             removal.local = own_log::local_records(view, to, until)?;
         }
-        if end > view.log_start() {
+        let starts_over = view.starts_over_at(to);
+        if end > view.log_start() && (starts_over || !follows_deletions) {
             let deleted = self.first_to_keep()?..end;
             removal.deleted_at_source = own_log::records_in(view, &deleted, until)?;
             removal.deleted_offsets = (removal.deleted_at_source.count > 0).then_some(deleted);
         }
-        if view.starts_over_at(to) {
+        if starts_over {
             removal.copied_again = own_log::records_in(view, &(source_start..to), until)?;
         }
         Ok(removal)

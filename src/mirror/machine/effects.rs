@@ -132,8 +132,10 @@ impl fmt::Display for MirrorEffect {
             MirrorEffect::CompareLogs { epoch } => {
                 write!(f, "compare-logs epoch={epoch}")
             }
-            MirrorEffect::CountRemoval(StartPlan { to, source_start, discards }) => {
+            MirrorEffect::CountRemoval(plan) => {
+                let StartPlan { to, source_start, discards, follows_deletions } = plan;
                 write!(f, "count-removal to={to} source-start={source_start}")?;
+                f.write_str(if *follows_deletions { " follows-deletions" } else { "" })?;
                 f.write_str(if *discards { "" } else { " discards-nothing" })
             }
             MirrorEffect::Truncate { to } => write!(f, "truncate to={to}"),

@@ -9,7 +9,7 @@ use super::{
     diverged, failed, keep,
 };
 use crate::epochs;
-use crate::removal::{RecordCount, StartPlan};
+use crate::removal::StartPlan;
 use crate::states::{DesiredState, MirroringState};
 use crate::stored::StoredState;
 use crate::truncation::{self, CommonPrefix, LogFacts, STARTS_OVER};
@@ -123,12 +123,8 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
         }
         (
             PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction },
-            LogEvent::Removal(mut removal),
+            LogEvent::Removal(removal),
         ) => {
-            if context.row.has_diverged {
-                // A copy follows its source's deletions anyway.
-                removal.deleted_at_source = RecordCount::default();
-            }
             let phrases = removal.phrases();
             // The operator may have accepted the loss meanwhile.
             if phrases.is_empty() || !context.keeps_records() {
@@ -262,7 +258,8 @@ fn truncate_to(
     let has_open_transaction = was_writable && !log.open_transactions.is_empty();
     let discards = has_open_transaction || (to < log.end && !log.is_empty());
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
-    let (plan, log_end) = (StartPlan { to, source_start, discards }, log.end);
+    let follows_deletions = context.row.has_diverged;
+    let (plan, log_end) = (StartPlan { to, source_start, discards, follows_deletions }, log.end);
     let step = if context.keeps_records() && may_lose_records {
         PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction }
     } else {

@@ -196,11 +196,14 @@ async fn of_partition(
 ) -> (PartitionIndex, Result<Option<PreviewedTruncation>, Obstacle>) {
     let id = TopicIdPartition { topic_id: topic.id, partition: index };
     let partition = &topic.partitions[&index];
-    let is_copy = topic.is_active_in(mirror) && copies::is_blocked_copy(broker, id).await;
+    let blockage = match topic.is_active_in(mirror) {
+        true => copies::blockage(broker, id).await,
+        false => None,
+    };
     // A start does not change a log that follows its source, and compares an active topic only if
     // that has not happened yet.
     if topic.is_active_in(mirror)
-        && !is_copy
+        && blockage.is_none()
         && (topic.mirror.as_ref().is_some_and(|held| !held.keeps_local_records)
             || copies::is_copy(broker, id).await)
     {
@@ -219,7 +222,7 @@ async fn of_partition(
         role: topic.role_after_start(mirror, partition),
         leader_epoch: partition.leader_epoch,
         view,
-        is_copy,
+        blockage,
     };
     (index, preview(&services, &broker.host, previewed, until).await)
 }
