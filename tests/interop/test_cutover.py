@@ -131,11 +131,22 @@ def test_quiet_period_follows_the_gaps_between_batches(source, destination, uniq
     with mirrored.draining(tmp_path) as drain:
         wait_shown(drain, "a quiet period of 1m, because of the gaps between the latest writes")
         assert mirrored.states() == {"MIRRORING"}
-        # Only the latest batches count.
+        # The old batch is then neither among the last 32 nor in the last two minutes.
         for step in range(32):
             write(source.bootstrap, topic, timestamp=now - 1_500 * step)
         assert drain.child.wait(60) == 0, drain.tail()
     assert "has waited for a quiet period of 3s, because" in drain.tail()
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_quiet_period_spans_bursts_of_many_batches(source, destination, unique, tmp_path):
+    mirrored = Mirrored(source, destination, unique("bursts"))
+    next_burst = int(time.time() * 1000) + 40_000
+    for step in range(40):
+        write(source.bootstrap, mirrored.topic, timestamp=next_burst + step)
+    with mirrored.draining(tmp_path) as drain:
+        wait_shown(drain, "a quiet period of 1m, because of the gaps between the latest writes")
+        assert mirrored.states() == {"MIRRORING"}
 
 
 @pytest.mark.promise_acknowledged_is_kept

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use protocol::batch::BatchHeader;
-use protocol::ids::{Offset, TopicIdPartition};
+use protocol::ids::{Offset, TimestampMs, TopicIdPartition};
 use raft::MetadataImage;
 use storage::{ReadMode, ReadView};
 use tokio::time::Instant;
@@ -13,8 +13,14 @@ use tokio::time::Instant;
 use super::describe::Rows;
 use crate::connection::broker::Broker;
 
-/// Enough to span several small bursts, and few enough to forget how a busy topic once began.
+/// These count however old they are: few enough to forget how a busy topic once began.
 const LATEST_BATCHES: usize = 32;
+
+/// One burst may have any number of batches, so this much time before the last is sampled too.
+const WINDOW_MS: i64 = 120_000;
+
+/// The least time between two samples. It limits their number, and a gap seems longer by less.
+const STEP_MS: i64 = 250;
 
 /// Well within the deadline of a description. The caller asks again for what is left.
 const TIME_MAX: Duration = Duration::from_secs(1);
@@ -43,7 +49,7 @@ pub async fn add(broker: &Broker, image: &MetadataImage, topics: &[String], rows
     }
 }
 
-/// The latest batches below `end`, oldest first.
+/// The latest batches below `end`, and samples of those before them.
 fn latest(view: &ReadView, end: Offset) -> Result<Vec<BatchHeader>, storage::Error> {
     let mut from = end;
     for _ in 0..LATEST_BATCHES {
@@ -52,13 +58,34 @@ fn latest(view: &ReadView, end: Offset) -> Result<Vec<BatchHeader>, storage::Err
             None => break,
         }
     }
-    let mut batches = Vec::new();
+    let mut batches: Vec<BatchHeader> = Vec::new();
     while from < end {
         let headers = view.headers(from)?;
         from = headers.last().map_or(end, BatchHeader::next_offset);
         batches.extend(headers.into_iter().filter(|header| header.base_offset < end));
     }
+    let written = batches.iter().filter(|batch| !batch.is_control());
+    if let Some(last) = written.map(|batch| batch.max_timestamp).max() {
+        batches.extend(sample(last, |time| view.first_batch_since(time))?);
+    }
     Ok(batches)
+}
+
+/// At most one batch per step of the window before `last`, and one after each longer pause.
+fn sample(
+    last: TimestampMs,
+    first_since: impl Fn(TimestampMs) -> Result<Option<BatchHeader>, storage::Error>,
+) -> Result<Vec<BatchHeader>, storage::Error> {
+    let mut samples = Vec::new();
+    let mut from = last.0.saturating_sub(WINDOW_MS).max(0);
+    while from < last.0
+        && let Some(batch) = first_since(TimestampMs(from))?
+        && batch.max_timestamp < last
+    {
+        from = batch.max_timestamp.0.saturating_add(STEP_MS);
+        samples.push(batch);
+    }
+    Ok(samples)
 }
 
 /// Control batches have a broker's time, which need not be comparable with the producers'.
@@ -73,7 +100,6 @@ fn longest_gap_ms(batches: &[BatchHeader]) -> i64 {
 mod tests {
     use protocol::batch::BatchBuilder;
     use protocol::control::mirror_pid_reset;
-    use protocol::ids::TimestampMs;
 
     use super::*;
 
@@ -85,5 +111,25 @@ mod tests {
         let batches = batches.map(|batch| BatchHeader::parse(&batch).unwrap());
         assert_eq!(longest_gap_ms(&batches), 3_000);
         assert_eq!(longest_gap_ms(&batches[..3]), 0);
+    }
+
+    /// The number of samples of batches with these times, and the longest gap between them.
+    fn sampled(times: &[i64]) -> (usize, i64) {
+        let header = |at: &i64| {
+            let batch = BatchBuilder::new().record(TimestampMs(*at), None, None).build();
+            BatchHeader::parse(&batch).unwrap()
+        };
+        let last = TimestampMs(times[times.len() - 1]);
+        let samples = sample(last, |from| Ok(times.iter().find(|at| **at >= from.0).map(header)));
+        let samples = samples.unwrap();
+        (samples.len(), longest_gap_ms(&samples))
+    }
+
+    #[test]
+    fn samples_span_bursts_and_their_number_is_bounded() {
+        let bursts: Vec<i64> = (0..100).chain(3_000..3_100).collect();
+        assert_eq!(sampled(&bursts), (2, 3_000));
+        let steady: Vec<i64> = (0..1).chain((100_000..=300_000).step_by(50)).collect();
+        assert_eq!(sampled(&steady), (480, STEP_MS));
     }
 }

@@ -59,6 +59,28 @@ impl ReadView {
         })
     }
 
+    /// The first batch of a producer whose largest timestamp is at least `timestamp`, even if it
+    /// is deleted or not committed. Reads only headers. May block.
+    ///
+    /// # Errors
+    /// [`Error::Io`] and [`Error::CorruptBatch`] if the disk fails.
+    pub fn first_batch_since(&self, timestamp: TimestampMs) -> Result<Option<BatchHeader>, Error> {
+        self.retry_on_truncation(|_| {
+            let (mode, segments) = (ReadMode::MayBlock, self.segments.load());
+            for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
+                let position = self.position_before(segment, timestamp, mode)?;
+                let mut scan =
+                    Scan::headers(segment, &self.files, position, segment.bytes(), mode);
+                while let Some(found) = scan.next()? {
+                    if found.header.max_timestamp >= timestamp && !found.header.is_control() {
+                        return Ok(Some(found.header));
+                    }
+                }
+            }
+            Ok(None)
+        })
+    }
+
     /// The first record with the largest timestamp below the bound of `up_to`; `None` if no record
     /// there has a timestamp. Ignores concurrent appends. As in Kafka, a deleted record counts
     /// until its segment is removed.
@@ -186,6 +208,23 @@ impl ReadView {
         aborted_in(&self.segments.load(), from, to)
     }
 
+    /// Where in `segment` the search for `timestamp` begins.
+    fn position_before(
+        &self,
+        segment: &Segment,
+        timestamp: TimestampMs,
+        mode: ReadMode,
+    ) -> Result<u64, Error> {
+        segment.with_indexes(&self.files, mode, |indexes| {
+            // This entry is strictly older, so the batch comes after it.
+            let before = TimestampMs(timestamp.0.saturating_sub(1));
+            let offset = indexes.times.lookup(before).map(|entry| entry.offset);
+            offset
+                .and_then(|offset| indexes.offsets.lookup(offset))
+                .map_or(0, |entry| u64::from(entry.position))
+        })
+    }
+
     fn record_at(
         &self,
         segment: &Segment,
@@ -193,14 +232,7 @@ impl ReadView {
         from: Offset,
         mode: ReadMode,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        let position = segment.with_indexes(&self.files, mode, |indexes| {
-            // This entry is strictly older, so the batch comes after it.
-            let before = TimestampMs(timestamp.0.saturating_sub(1));
-            let offset = indexes.times.lookup(before).map(|entry| entry.offset);
-            offset
-                .and_then(|offset| indexes.offsets.lookup(offset))
-                .map_or(0, |entry| u64::from(entry.position))
-        })?;
+        let position = self.position_before(segment, timestamp, mode)?;
         let mut scan = Scan::headers(segment, &self.files, position, segment.bytes(), mode);
         while let Some(found) = scan.next()? {
             if found.header.max_timestamp < timestamp || found.header.last_offset() < from {
