@@ -21,6 +21,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataResponse};
 use tokio::time::Instant;
 
+use self::min_isr::Shortfall;
 use super::shared::MirrorShared;
 use super::source::check_cluster;
 use super::source::survey::{Survey, TopicListing, metadata_request};
@@ -152,19 +153,21 @@ impl SourceChecker<'_> {
             topics.get(&name).is_some_and(is_same).then_some((name, topic))
         });
         let found: Vec<_> = found.collect();
-        let below = self.below_min_isr(&found).await;
-        let below = below.map_err(|error| status.errors.push(error)).unwrap_or_default();
+        let below = self.below_min_isr(&found, &mut status.errors).await;
         let mut by_leader: BTreeMap<i32, Vec<SourcePartitionStatus>> = BTreeMap::new();
         for (name, topic) in found {
             for partition in &topic.partitions {
                 let key = (name.to_string(), partition.partition_index);
-                let is_below_min_isr = below.contains(&key);
-                if is_below_min_isr || !only_below_min_isr {
+                let shortfall = below.get(&key).copied();
+                if shortfall.is_some() || !only_below_min_isr {
                     by_leader.entry(partition.leader_id).or_default().push(
                         SourcePartitionStatus {
                             topic_name: key.0,
                             partition_index: key.1,
-                            is_below_min_isr,
+                            is_below_min_isr: shortfall == Some(Shortfall::Certain),
+                            is_min_isr_unknown: shortfall
+                                .is_some_and(|it| it != Shortfall::Certain),
+                            is_min_isr_denied: shortfall == Some(Shortfall::Denied),
                             ..SourcePartitionStatus::default()
                         },
                     );

@@ -1,45 +1,80 @@
 //! Finds the source's partitions that are below their minimum ISR. Their high watermarks stand
 //! still, although producers with acks=1 go on writing, and those with acks=all wait to.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
+use mirror::SourceError;
 use protocol::ids::TopicName;
 use protocol::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
 use tokio::time::{Instant, timeout_at};
 
 use super::SourceChecker;
-use crate::mirrors::source::topic_configs;
+use crate::mirrors::source::{TopicSettings, topic_configs};
 use crate::mirrors::sync::explain;
+
+/// What is known of a partition that is, or may be, below its minimum ISR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Shortfall {
+    /// It is below the minimum.
+    Certain,
+    /// It lacks replicas, and the minimum could not be read.
+    Unknown,
+    /// The same, because the mirror's user may not read it.
+    Denied,
+}
 
 impl SourceChecker<'_> {
     /// Reads the settings only of topics that lack replicas, so a healthy source gets no request.
+    /// Adds to `errors` if a minimum is unknown.
     pub(super) async fn below_min_isr(
         &self,
         topics: &[(TopicName, &MetadataResponseTopic)],
-    ) -> Result<BTreeSet<(String, i32)>, String> {
+        errors: &mut Vec<String>,
+    ) -> BTreeMap<(String, i32), Shortfall> {
         let mut suspects = topics.to_vec();
         suspects.retain(|(_, topic)| topic.partitions.iter().any(|it| is_below(it, usize::MAX)));
         let names = suspects.iter().map(|(name, _)| name.clone()).collect();
         let left = self.until.saturating_duration_since(Instant::now());
-        let unknown = |why: String| {
-            format!("some replicas are out of sync, and min.insync.replicas is unknown: {why}")
+        let reading = timeout_at(self.until, topic_configs(self.client.clone(), names, left));
+        let settings = match reading.await {
+            Ok(settings) => settings.map_err(explain),
+            Err(_) => Err("no response in time".to_owned()),
         };
-        let settings = timeout_at(self.until, topic_configs(self.client.clone(), names, left))
-            .await
-            .map_err(|_| unknown("no response in time".to_owned()))?
-            .map_err(|failure| unknown(explain(failure)))?;
-        let mut below = BTreeSet::new();
+        let (mut below, mut first_error) = (BTreeMap::new(), None);
         for (name, topic) in suspects {
-            let of_topic = settings.get(&name).map(Result::as_ref).transpose();
-            let min_isr = of_topic
-                .map_err(|error| unknown(error.to_string()))?
-                .and_then(|it| it.effective.get("min.insync.replicas")?.parse().ok())
-                .ok_or_else(|| unknown(format!("it is not shown for topic {name}")))?;
+            let found = match &settings {
+                Ok(settings) => min_isr_of(settings, &name),
+                Err(why) => Err((Shortfall::Unknown, why.clone())),
+            };
+            let (min_isr, shortfall) = match found {
+                Ok(min_isr) => (min_isr, Shortfall::Certain),
+                Err((shortfall, why)) => {
+                    first_error = first_error.or(Some(why));
+                    (usize::MAX, shortfall)
+                }
+            };
             let partitions = topic.partitions.iter().filter(|it| is_below(it, min_isr));
-            below.extend(partitions.map(|it| (name.to_string(), it.partition_index)));
+            below.extend(partitions.map(|it| ((name.to_string(), it.partition_index), shortfall)));
         }
-        Ok(below)
+        errors.extend(first_error.map(|why| {
+            format!("some replicas are out of sync, and min.insync.replicas is unknown: {why}")
+        }));
+        below
     }
+}
+
+/// A topic's minimum ISR, or why it is not known.
+fn min_isr_of(settings: &TopicSettings, name: &TopicName) -> Result<usize, (Shortfall, String)> {
+    let value = match settings.get(name) {
+        Some(Ok(of_topic)) => of_topic.effective.get("min.insync.replicas"),
+        Some(Err(error @ SourceError::NotAuthorized { .. })) => {
+            return Err((Shortfall::Denied, error.to_string()));
+        }
+        Some(Err(error)) => return Err((Shortfall::Unknown, error.to_string())),
+        None => None,
+    };
+    let min_isr = value.and_then(|value| value.parse::<usize>().ok());
+    min_isr.ok_or_else(|| (Shortfall::Unknown, format!("it is not shown for topic {name}")))
 }
 
 /// Kafka caps the minimum at the number of replicas. Without a leader, nothing is written.
@@ -51,6 +86,18 @@ fn is_below(partition: &MetadataResponsePartition, min_isr: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn denied_minimum_differs_from_one_that_is_unknown() {
+        let name = TopicName::from("a");
+        let shortfall = |error: SourceError| {
+            let settings = TopicSettings::from([(name.clone(), Err(error))]);
+            min_isr_of(&settings, &name).unwrap_err().0
+        };
+        let right = "DESCRIBE_CONFIGS on topic a".to_owned();
+        assert_eq!(shortfall(SourceError::NotAuthorized { right }), Shortfall::Denied);
+        assert_eq!(shortfall(SourceError::NotLeader), Shortfall::Unknown);
+    }
 
     #[test]
     fn minimum_is_capped_at_the_number_of_replicas() {

@@ -65,6 +65,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
                 )
             }
             None if row.source_below_min_isr => min_isr::PROBLEM.to_owned(),
+            None if row.source_min_isr_unknown => min_isr::UNKNOWN.to_owned(),
             None => continue,
         };
         let topics = affected.entry((row.mirror.as_str(), text)).or_default();

@@ -39,6 +39,8 @@ pub struct PartitionRow {
     pub copy_incomplete: bool,
     /// Whether the source is below its minimum ISR, which makes the lag a lower bound.
     pub source_below_min_isr: bool,
+    /// Whether it may be: it lacks replicas, and its minimum could not be read.
+    pub source_min_isr_unknown: bool,
     /// The longest time between two of the latest batches; -1 unless it was requested.
     #[serde(skip)]
     pub write_gap_ms: i64,
@@ -105,7 +107,7 @@ impl PartitionRow {
 
     /// Whether the source can have no more than a known lag says.
     pub fn is_lag_exact(&self) -> bool {
-        !self.has_left_source() && !self.source_below_min_isr
+        !self.has_left_source() && !self.source_below_min_isr && !self.source_min_isr_unknown
     }
 
     /// Whether the lag has become unknown because the source stopped responding.
@@ -224,6 +226,7 @@ pub(super) fn row(topic: &str, partition: i32, lag: i64) -> PartitionRow {
         truncation_offset: -1,
         copy_incomplete: false,
         source_below_min_isr: false,
+        source_min_isr_unknown: false,
         write_gap_ms: -1,
         high_watermark: 100 - lag,
         log_start_offset: 0,

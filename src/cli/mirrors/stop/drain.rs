@@ -119,6 +119,12 @@ async fn poll(
 
 /// Waiting would not help: the source stays like this until its operator repairs it.
 fn refuse_below_min_isr(status: &SourceStatus, rows: &[PartitionRow]) -> Option<String> {
+    if let Some(denial) = min_isr::denial(&status.partitions) {
+        return Some(format!(
+            "Nothing was stopped. Cannot drain {denial}. Grant that right or bring the replicas \
+             back, and drain again."
+        ));
+    }
     let stopped = stopped_topics(rows);
     let running = status.partitions.iter().filter(|it| !stopped.contains(it.topic_name.as_str()));
     Some(format!(
@@ -327,6 +333,22 @@ mod tests {
         );
         let committed = active_after(|status, _| status.groups[0].offset_sum = 1);
         assert_eq!(committed[1..], ["groups that have just committed or left: g", ""]);
+    }
+
+    #[test]
+    fn drain_fails_at_once_only_if_the_unknown_minimum_isr_is_denied() {
+        let refusal = |is_min_isr_denied| {
+            let partitions = vec![SourcePartitionStatus {
+                topic_name: "a".to_owned(),
+                is_min_isr_unknown: true,
+                is_min_isr_denied,
+                ..SourcePartitionStatus::default()
+            }];
+            refuse_below_min_isr(&SourceStatus { partitions, ..SourceStatus::default() }, &[])
+        };
+        let text = refusal(true).unwrap();
+        assert!(text.contains("drain a 0: ") && text.contains("lacks DESCRIBE_CONFIGS"), "{text}");
+        assert_eq!(refusal(false), None);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub struct Observation {
     pub status: SourceStatus,
     /// The topics that grew between two responses.
     pub growing: BTreeSet<String>,
-    /// The topics with partitions below their minimum ISR, whose producers may be waiting.
+    /// The topics with partitions that may be below their minimum ISR, where producers wait.
     pub below_min_isr: BTreeSet<String>,
     /// The second response did not arrive, so any topic may be growing.
     pub is_unconfirmed: bool,
@@ -31,7 +31,8 @@ pub struct Observation {
 
 impl Observation {
     fn of(status: SourceStatus) -> Observation {
-        let below = status.partitions.iter().filter(|partition| partition.is_below_min_isr);
+        let below =
+            status.partitions.iter().filter(|it| it.is_below_min_isr || it.is_min_isr_unknown);
         let below_min_isr = below.map(|partition| partition.topic_name.clone()).collect();
         Observation { status, below_min_isr, ..Observation::default() }
     }
