@@ -71,7 +71,8 @@ then on, and no record is discarded before the file is complete. Both options
 also apply to a partition that is FAILED because its source has lost records.
 
 --stop works without the source. Afterwards it queries the source for a second
-at most. RECORDS-LOST is exact only if that succeeds and no write is seen;
+at most. RECORDS-LOST is exact only if that succeeds, no write is seen, and the
+partition was MIRRORING until this stop, and so is known to match the source;
 otherwise it says 'at least', or is '?'. Like LAG it counts offsets, including
 those of transaction markers and of records that compaction has removed. It adds
 the records of open transactions, which a stop aborts. Warnings say how many

@@ -310,8 +310,8 @@ def test_stop_and_verify_report_what_only_the_source_has(source, destination, un
     [row] = mirrored.json(*verify, "--complete", code=2)["partitions"]
     assert row["difference"]["what"] == "offsets 100 to 599 exist only at the source"
     done = cli.run("--stop", "--mirror", topic, "--topics", f"{topic}.*")
-    lost = "at least 500" if "did not answer again in time" in done.stderr else "500"
-    assert f"topic {topic} lacks {lost} record(s)" in done.stderr, done
+    # While it was paused, nothing compared the first 100 records with the source's.
+    assert f"topic {topic} lacks at least 500 record(s)" in done.stderr, done
     assert f"match, but are not mirrored: {other}\n" in done.stderr, done
     [row] = mirrored.json("--stop")["partitions"]
     assert row["recordsLost"]["exact"] is None, "the source may have mirrored it back since"
@@ -397,7 +397,7 @@ def test_repeated_drain_fails_only_if_the_source_has_grown(source, destination, 
     assert done.returncode == 0 and "These patterns are removed" in done.stderr, done
     assert "go on discovering" not in done.stderr, done
     (partition,) = mirrored.json("--stop", "--drain")["partitions"]
-    assert partition["recordsLost"] == EXACTLY_NONE
+    assert partition["recordsLost"] == {"exact": None, "atLeast": 0}, "not compared since the stop"
     produce(source, topic, 5)
     done = cli.run("--stop", "--drain", *mirrored.selection)
     assert done.returncode == 1 and "past the earlier stop" in done.stderr, done

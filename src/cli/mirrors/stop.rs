@@ -50,6 +50,7 @@ pub async fn run(
         window = Duration::ZERO;
     }
     let included = discovery::included(admin, request.mirror).await;
+    let compared = source::mirroring_now(admin, request.mirror).await;
     let outcomes = admin.stop(request).await?;
     let names = succeeded(&outcomes);
     let mut outcome = discovery::outcome(request, &outcomes, included, "are");
@@ -77,6 +78,7 @@ pub async fn run(
         source::observe(admin, request, &names, window),
         Removals::count(admin, request.mirror, &names, &running)
     );
+    source.compared = compared;
     let grown = source.remove_moved_ends(&description.rows, &running);
     let is_undrained = matches!(mode, StopMode::Drain { .. }) && running.is_empty();
     if is_undrained && source.status.heard_ms < 0 {
@@ -116,10 +118,11 @@ async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outc
     if names.is_empty() {
         return Ok(Outcome { failures, notes, ..Outcome::default() });
     }
-    let source = source::observe(admin, request, &running, WRITE_WINDOW).await;
+    let mut source = source::observe(admin, request, &running, WRITE_WINDOW).await;
     let removals = Removals::count(admin, request.mirror, &running, &running).await;
     let mut description = admin.describe_all(Some(request.mirror)).await?;
     description.rows.retain(|row| running.contains(row.topic.as_str()));
+    source.compared = source::mirroring(&description.rows);
     let report = Report::new(&description, &source, &removals);
     let stopped = names.iter().filter(|name| !running.contains(**name));
     let stopped = stopped.map(|name| format!("Topic {name} is stopped already."));

@@ -1,5 +1,5 @@
 //! What a stop leaves behind, or would. A loss is exact only if the source has just reported where
-//! the partition ends, is not being written to, and mirroring has not failed permanently.
+//! the partition ends, is not being written to, and the partition was MIRRORING until the stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,10 +55,13 @@ impl<'a> Report<'a> {
         for row in &description.rows {
             let end = ends.remove(&(row.topic.as_str(), row.partition)).filter(|end| *end >= 0);
             let is_growing = source.may_grow(&row.topic);
+            let is_compared = source.compared.contains(&(row.topic.clone(), row.partition));
             let uncopied = match (copied_end(row), end) {
                 (None, _) => Count::Unknown,
                 (Some(copied), Some(end)) if is_growing => Count::AtLeast((end - copied).max(0)),
-                (Some(copied), Some(end)) => Count::new(end - copied, row.attempt >= 0),
+                (Some(copied), Some(end)) => {
+                    Count::new(end - copied, is_compared && row.attempt >= 0)
+                }
                 (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
             };
             let source_heard_ms = end.map_or(row.source_heard_ms, |_| source.status.heard_ms);
@@ -343,6 +346,7 @@ mod tests {
 
     use super::*;
     use crate::cli::mirrors::render::row;
+    use crate::cli::mirrors::stop::source::mirroring;
 
     fn stopped(lag: i64) -> PartitionRow {
         PartitionRow {
@@ -365,7 +369,7 @@ mod tests {
             });
         let status =
             SourceStatus { heard_ms: 0, partitions: partitions.collect(), ..Default::default() };
-        Observation { status, ..Observation::default() }
+        Observation { status, compared: mirroring(&[row("a", 0, 0)]), ..Observation::default() }
     }
 
     /// The topic's loss, and all sentences.
@@ -406,6 +410,16 @@ mod tests {
         let unconfirmed = Observation { is_unconfirmed: true, ..source(&[600]) };
         assert_eq!(report(stopped(0), &unconfirmed).0, "at least 500");
         assert_eq!(report(stopped(0), &source(&[40])).0, "?", "the source has lost records");
+    }
+
+    #[test]
+    fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
+        for state in ["PAUSED", "FAILED"] {
+            let before = [PartitionRow { state: state.to_owned(), ..row("a", 0, 0) }];
+            let seen = Observation { compared: mirroring(&before), ..source(&[100]) };
+            assert_eq!(report(before[0].clone(), &seen).0, "at least 0");
+            assert_eq!(report(stopped(0), &seen).0, "at least 0");
+        }
     }
 
     #[test]

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mirror::MirroringState;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::cli::mirrors::admin::{MirrorAdmin, TopicRequest};
 use crate::cli::mirrors::render::PartitionRow;
@@ -15,6 +16,9 @@ const DEADLINE: Duration = Duration::from_secs(1);
 
 /// The broker gives up earlier, so that its reason arrives.
 const BROKER_TIMEOUT_MS: i32 = 850;
+
+/// How long a stop may be held up to find out which partitions are MIRRORING.
+const STATES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What was seen at the source.
 #[derive(Default)]
@@ -27,6 +31,9 @@ pub struct Observation {
     pub below_min_isr: BTreeSet<String>,
     /// The second response did not arrive, so any topic may be growing.
     pub is_unconfirmed: bool,
+    /// The partitions that were MIRRORING when the stop began. Nothing has compared the others
+    /// with the source, which may have lost records and taken new ones at the same offsets.
+    pub compared: BTreeSet<(String, i32)>,
 }
 
 impl Observation {
@@ -58,6 +65,20 @@ impl Observation {
     /// Whether the source may have more of a topic than it reported.
     pub fn may_grow(&self, topic: &str) -> bool {
         self.is_unconfirmed || self.growing.contains(topic) || self.below_min_isr.contains(topic)
+    }
+}
+
+/// The partitions that are MIRRORING.
+pub fn mirroring(rows: &[PartitionRow]) -> BTreeSet<(String, i32)> {
+    let rows = rows.iter().filter(|row| row.is(MirroringState::Mirroring));
+    rows.map(|row| (row.topic.clone(), row.partition)).collect()
+}
+
+/// The same for a whole mirror. None if the cluster does not say in time: the stop matters more.
+pub async fn mirroring_now(admin: &MirrorAdmin, mirror: &str) -> BTreeSet<(String, i32)> {
+    match timeout(STATES_TIMEOUT, Box::pin(admin.describe(Some(mirror)))).await {
+        Ok(Ok(rows)) => mirroring(&rows),
+        Ok(Err(_)) | Err(_) => BTreeSet::new(),
     }
 }
 
