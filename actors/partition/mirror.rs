@@ -22,8 +22,8 @@ use std::time::Duration;
 use mirror::retry::{Backoff, FailureRetries};
 use mirror::truncation::LogFacts;
 use mirror::{
-    ControllerRecord, DesiredState, LeadershipEvent, LogEvent, MirrorEvent, MirroringState,
-    PartitionMirror, StopEvent, StoredState, WriteAccess,
+    ControllerRecord, DesiredState, FetchEvent, LeadershipEvent, LogEvent, MirrorEvent,
+    MirroringState, PartitionMirror, StopEvent, StoredState, WriteAccess,
 };
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, TimestampMs};
 use protocol::messages::describe_mirrors_response::DelayedDeletion;
@@ -275,7 +275,12 @@ impl MirrorRunner {
     /// once.
     fn feed(&mut self, partition: &mut PartitionState, event: impl Into<MirrorEvent>) {
         let mut events = VecDeque::from([event.into()]);
-        while let Some(event) = events.pop_front() {
+        while let Some(mut event) = events.pop_front() {
+            if matches!(event, MirrorEvent::Fetch(FetchEvent::Outdated))
+                && self.follows_truncation()
+            {
+                event = FetchEvent::OutdatedWithConsent.into();
+            }
             let name = event.name();
             match mirror::next(&self.machine, event, self.host.clock.now()) {
                 Ok((machine, effects)) => {
@@ -394,6 +399,9 @@ impl MirrorRunner {
                 }
             }
             MirrorInput::RetryNow => {
+                if self.follows_truncation() {
+                    self.feed(partition, LeadershipEvent::DiscardAllowed);
+                }
                 let (desired, record) = (self.desired, self.record);
                 self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
             }

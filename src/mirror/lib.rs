@@ -34,7 +34,8 @@
 //! this may be the last copy of the records above. The logs are compared again in PREPARING, and
 //! the partition becomes FAILED rather than truncate any of the clients' records. No offsets or
 //! settings are copied for it meanwhile. Only a start that explicitly allows it truncates them,
-//! once, unless `mirror.follow.truncation` always does, as in KIP-1279.
+//! once, unless `mirror.follow.truncation` always does, as in KIP-1279. The same consent is needed
+//! to empty a compacted copy that the source's loss has left without some keys.
 //!
 //! **Local records.** A log that was never mirrored, in either direction, is not truncated: its
 //! partition becomes FAILED, and the reason says how many records block the start. Records that

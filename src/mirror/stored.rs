@@ -91,6 +91,15 @@ impl StoredState {
         self.state == MirroringState::Stopping && self.previous == MirroringState::Stopping
     }
 
+    /// Whether the partition has failed because its log must be emptied and copied again. Any
+    /// other divergence fails in PREPARING.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.state == MirroringState::Failed
+            && self.previous == MirroringState::Mirroring
+            && self.has_diverged
+    }
+
     /// Whether the stop began before the log was compared with the source's.
     pub(crate) fn stops_uncompared(&self) -> bool {
         self.state == MirroringState::Stopping

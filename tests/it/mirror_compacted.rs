@@ -133,7 +133,7 @@ async fn begin(name: &str) -> (Fixture, Fixture) {
 /// Compaction had removed the record at 3 because of one above 15, which is gone since another
 /// broker leads the source. The first batches of its epoch were compacted away, too.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copy_missing_records_restored_at_the_source_starts_over() {
+async fn copy_missing_records_restored_at_the_source_starts_over_with_consent() {
     let (mut source, mut copy) = begin("brought-back").await;
     let log = Log::take(&copy).await;
     log.add(&[15], 1, 50).await;
@@ -147,6 +147,13 @@ async fn copy_missing_records_restored_at_the_source_starts_over() {
     log.give_back().await;
 
     assert_eq!(copy.resume("t").await, 0);
+    let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
+    assert!(row.reason.as_ref().unwrap().contains("may lack some keys"), "{row:?}");
+    let _: StartMirrorTopicsResponse = copy.ask(1, start(MIRROR, "t")).await;
+    assert_eq!(dry_run(&copy).await, [0, 0, 5]);
+    copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
+    let request = StartMirrorTopicsRequest { discard_local_records: true, ..start(MIRROR, "t") };
+    let _: StartMirrorTopicsResponse = copy.ask(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 15, 19, 60])).await;
     let row = copy.wait_for_mirror_state("t", 0, "MIRRORING").await;
     let reason = row.reason.unwrap_or_default();

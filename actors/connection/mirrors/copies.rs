@@ -21,6 +21,9 @@ pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage>
         return Some(Blockage::DelayedReset);
     }
     let row = report.row.filter(|row| should_copy(row.state))?;
+    if row.is_outdated() {
+        return Some(Blockage::Outdated);
+    }
     row.has_diverged.then_some(Blockage::Diverged)
 }
 

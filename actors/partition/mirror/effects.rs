@@ -17,6 +17,12 @@ use crate::partition::leader::tell;
 use crate::partition::{PartitionMsg, PartitionState};
 
 impl MirrorRunner {
+    /// Whether the mirror's settings stand in for the operator's consent to discard records.
+    pub(super) fn follows_truncation(&self) -> bool {
+        let image = self.host.image();
+        config::follows_truncation(image.configs.settings(ResourceKind::Mirror, &self.mirror))
+    }
+
     /// Carries out one effect. If the result is known at once, returns it as the next event.
     pub(super) fn execute(
         &mut self,
@@ -30,10 +36,7 @@ impl MirrorRunner {
             MirrorEffect::ReadLog => {
                 self.read_log();
                 // Every comparison begins here, also that of a new leader.
-                let image = self.host.image();
-                let settings = image.configs.settings(ResourceKind::Mirror, &self.mirror);
-                return config::follows_truncation(settings)
-                    .then(|| LeadershipEvent::DiscardAllowed.into());
+                return self.follows_truncation().then(|| LeadershipEvent::DiscardAllowed.into());
             }
             MirrorEffect::AskSource => self.ask_source(),
             MirrorEffect::CompareLogs { epoch } => self.compare_logs(epoch),

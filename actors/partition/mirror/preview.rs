@@ -46,6 +46,8 @@ pub enum Blockage {
     DelayedReset,
     /// The source's log no longer continues ours.
     Diverged,
+    /// The log may lack keys, so it has to be emptied and copied again.
+    Outdated,
 }
 
 /// Why it is not known what a start would truncate.
@@ -77,6 +79,11 @@ pub async fn preview(
     let Some((mirror, desired, record)) = mirroring_of(host, &role) else {
         return Ok(None);
     };
+    if blockage == Some(Blockage::Outdated) {
+        let from = view.log_end();
+        let removal = removal::of_copying_again(host, view, until).await?;
+        return Ok(Some(PreviewedTruncation { from, removal }));
+    }
     let retries = FailureRetries::default();
     let lead = Lead { leader_epoch, desired, record, jitter_seed: 0, retries };
     let (mut machine, mut effects) = PartitionMirror::preview(lead, blockage.is_some());

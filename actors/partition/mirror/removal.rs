@@ -50,6 +50,22 @@ pub async fn of_start(
     counted.ok_or("the count was interrupted")?.map_err(|error| error.to_string())
 }
 
+/// What a start removes from an outdated copy: all that it has. Counts like [`of_start`].
+///
+/// # Errors
+/// The log cannot be read.
+pub async fn of_copying_again(
+    host: &Host,
+    view: Arc<ReadView>,
+    until: Instant,
+) -> Result<StartRemoval, String> {
+    let count = move || own_log::records_in(&view, &(view.log_start()..view.log_end()), until);
+    let counted = host.mirror_permits.record_counts.run(count).await;
+    let counted = counted.ok_or("the count was interrupted")?;
+    let copied_again = counted.map_err(|error| error.to_string())?;
+    Ok(StartRemoval { copied_again, ..StartRemoval::default() })
+}
+
 impl MirrorLog {
     /// With the topic's settings as they are now.
     pub fn new(host: &Host, view: Arc<ReadView>) -> MirrorLog {

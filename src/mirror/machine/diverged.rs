@@ -5,6 +5,9 @@
 //! Whatever showed the divergence, the partition returns to PREPARING with
 //! [`StoredState::has_diverged`] set. The logs are then compared and truncated as at a start, with
 //! two differences: no stop limits what they have in common, and consent is needed anew.
+//!
+//! A compacted copy that is outdated agrees with the source, but has to be emptied. It fails
+//! straight from MIRRORING, and returns there with consent, so that the source is checked again.
 
 use protocol::ids::Offset;
 
@@ -22,7 +25,7 @@ pub(super) fn begin(mut context: Box<Context>, attempt: i16) -> Outcome {
             "the source refuses to continue this log, although the two were just compared";
         return failed::on_error(context, attempt, reason);
     }
-    context.was_compared_again = true;
+    (context.may_discard, context.was_compared_again) = (false, true);
     let row = context.row.moved_to(MirroringState::Preparing);
     let row = StoredState { attempt, has_diverged: true, ..row };
     let (state, mut effects) = write(context, row, Then::Prepare);
@@ -37,7 +40,7 @@ pub(super) fn on_discard_allowed(mut state: PartitionMirror) -> Outcome {
             context.may_discard = context.row.has_diverged;
         }
         PartitionMirror::Writing(writing) => {
-            writing.context.may_discard = writing.row.has_diverged
+            writing.context.may_discard |= writing.row.has_diverged
         }
         PartitionMirror::Failed { context, .. }
             if context.row.has_diverged && context.lead.desired == DesiredState::Active =>

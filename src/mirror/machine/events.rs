@@ -274,6 +274,8 @@ pub enum FetchEvent {
     /// The source has replaced records that its compaction had read before they were copied: our
     /// log may lack older ones of the same keys. The fetcher waits for a new `StartFetching`.
     Outdated,
+    /// The same, in a mirror whose `mirror.follow.truncation` allows emptying the log.
+    OutdatedWithConsent,
     /// Our log end is outside the source's log; the fetcher waits for a new `StartFetching`.
     OutOfRange {
         /// The source's log start.
@@ -339,6 +341,7 @@ impl MirrorEvent {
                 FetchEvent::EpochTooHigh { .. } => "EpochTooHigh",
                 FetchEvent::Diverged => "Diverged",
                 FetchEvent::Outdated => "Outdated",
+                FetchEvent::OutdatedWithConsent => "OutdatedWithConsent",
                 FetchEvent::OutOfRange { .. } => "OutOfRange",
             },
             MirrorEvent::Stop(event) => match event {

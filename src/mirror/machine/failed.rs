@@ -158,6 +158,16 @@ pub(super) fn for_good(context: Box<Context>, reason: String) -> Outcome {
     begin(context, row, Failure::ForGood)
 }
 
+/// Fails until the log may be emptied. The cause ends at the semicolon: a stop repeats that part.
+pub(super) fn as_outdated(context: Box<Context>) -> Outcome {
+    let reason = "the source has replaced records that its compaction had read, as after an \
+                  unclean election there, so this copy may lack some keys; --stop keeps the copy \
+                  and makes the topic writable, --start --discard-local-records empties it and \
+                  copies it again";
+    let row = StoredState { has_diverged: true, ..row(&context, NOT_RETRIED, reason.to_owned()) };
+    begin(context, row, Failure::ForGood)
+}
+
 pub(super) fn enter(context: Box<Context>, failure: Failure, now: TimestampMs) -> Outcome {
     let seed = context.lead.jitter_seed;
     let delay = match failure {
@@ -258,6 +268,10 @@ pub(super) fn on_source(
 /// Returns to the state in which the failure happened. The attempts stay counted until a fetch
 /// succeeds.
 pub(super) fn retry(context: Box<Context>) -> Outcome {
+    let is_outdated = context.row.is_outdated();
+    if is_outdated && !context.may_discard {
+        return keep(PartitionMirror::Failed { context, failure: Failure::ForGood });
+    }
     let (state, then) = match context.row.previous {
         MirroringState::EpochFencing => (
             MirroringState::EpochFencing,
@@ -272,6 +286,10 @@ pub(super) fn retry(context: Box<Context>) -> Outcome {
         | MirroringState::Failed
         | MirroringState::Unknown => (MirroringState::Preparing, Then::Prepare),
     };
-    let row = StoredState { attempt: context.row.attempt.max(0), ..context.row.moved_to(state) };
+    let row = StoredState {
+        attempt: context.row.attempt.max(0),
+        has_diverged: context.row.has_diverged && !is_outdated,
+        ..context.row.moved_to(state)
+    };
     write(context, row, then)
 }

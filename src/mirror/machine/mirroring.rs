@@ -60,7 +60,8 @@ impl MirroringStep {
 }
 
 pub(super) fn enter(mut context: Box<Context>) -> Outcome {
-    context.may_discard = false;
+    // The consent that ended a failure holds until the fetcher has checked the source again.
+    context.may_discard &= context.row.previous == MirroringState::Failed;
     let attempt = context.row.attempt;
     go(context, MirroringStep::FRESH, attempt)
 }
@@ -99,7 +100,7 @@ pub(super) fn on_fetch(
     };
     match event {
         FetchEvent::Succeeded => {
-            context.was_compared_again = false;
+            (context.may_discard, context.was_compared_again) = (false, false);
             let step = MirroringStep::Fetching { unreachable_since: None, requested_bump };
             (
                 PartitionMirror::Mirroring { context, step, attempt: 0 },
@@ -129,7 +130,11 @@ pub(super) fn on_fetch(
             effects.insert(0, MirrorEffect::StopFetching);
             (state, effects)
         }
-        FetchEvent::Outdated => go(context, MirroringStep::CopyingAgain, attempt),
+        FetchEvent::Outdated if !context.may_discard => failed::as_outdated(context),
+        FetchEvent::Outdated | FetchEvent::OutdatedWithConsent => {
+            context.may_discard = false;
+            go(context, MirroringStep::CopyingAgain, attempt)
+        }
         FetchEvent::OutOfRange { source_start, log_end } if source_start > log_end => {
             go(context, MirroringStep::Resetting { from: log_end, to: source_start }, attempt)
         }

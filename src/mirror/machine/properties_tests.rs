@@ -138,6 +138,7 @@ fn fetch() -> impl Strategy<Value = FetchEvent> {
         epoch().prop_map(|epoch| FetchEvent::EpochSeen { epoch }),
         epoch().prop_map(|epoch| FetchEvent::EpochTooHigh { epoch }),
         Just(FetchEvent::Outdated),
+        Just(FetchEvent::OutdatedWithConsent),
         Just(FetchEvent::Diverged),
         (offset(), offset())
             .prop_map(|(source_start, log_end)| FetchEvent::OutOfRange { source_start, log_end }),
@@ -476,8 +477,11 @@ fn stop_cancels_a_pending_truncation() {
         panic!("another event: {leadership:?}");
     };
     let (desired, record) = (DesiredState::Stopped, *record);
-    let events: [MirrorEvent; 3] =
-        [leadership.into(), StoreEvent::Read(Some(row)).into(), FetchEvent::Outdated.into()];
+    let events: [MirrorEvent; 3] = [
+        leadership.into(),
+        StoreEvent::Read(Some(row)).into(),
+        FetchEvent::OutdatedWithConsent.into(),
+    ];
     let mut machine = PartitionMirror::Following;
     for event in events {
         (machine, _) = next(&machine, event, TimestampMs(0)).unwrap();

@@ -257,6 +257,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
         "epoch-too-high" => FetchEvent::EpochTooHigh { epoch: words.epoch("epoch") }.into(),
         "diverged" => FetchEvent::Diverged.into(),
         "outdated" => FetchEvent::Outdated.into(),
+        "outdated-with-consent" => FetchEvent::OutdatedWithConsent.into(),
         "out-of-range" => FetchEvent::OutOfRange {
             source_start: words.offset("source-start"),
             log_end: words.offset("end"),

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::clients::{Consumer, Producer};
 use super::model::Model;
-use super::operator::Start;
+use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
 use super::site::{Site, TOPIC, batches, records, retry};
 use crate::client::Client;
 use crate::mover::Mover;
@@ -120,6 +120,10 @@ impl Story {
         retry("the offsets topic", async || sites[1].coordinator().await).await;
         sites[0].create_mirror(&sites[1]).await;
         sites[1].create_mirror(&sites[0]).await;
+        // A failback can leave a compacted copy outdated, which no dry run foresees.
+        for site in sites.iter().filter(|_| is_compacted) {
+            site.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
+        }
         sites[1].start(Start::Keep).await;
         let (trace, phase) = (trace.clone(), Phase::Mirroring);
         Story {
