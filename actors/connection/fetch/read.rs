@@ -64,12 +64,11 @@ pub(super) struct Room {
 pub(super) async fn read_partition(
     context: &RequestContext,
     options: &ReadOptions,
-    found: ServingReplica,
+    ServingReplica { handle, view, serving }: ServingReplica,
     due: &DuePartition,
     room: Room,
 ) -> Result<Read, ErrorCode> {
     let spec = &due.partition.spec;
-    let ServingReplica { handle, view, serving } = found;
     if options.replica.is_none() && handle.shared().is_truncating() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
@@ -79,11 +78,7 @@ pub(super) async fn read_partition(
         FetchStart::Readable if !leaves_hole(context, options, &handle, &view, spec) => {}
         FetchStart::Diverging(epoch, end) => {
             data.diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0 };
-            if options.replica.is_some_and(|(id, _)| !is_needed_to_commit(context, &handle, id)) {
-                // It takes over only if nothing was committed without it, and a new leader's high
-                // watermark may lag.
-                data.high_watermark = view.committed_at_most().0;
-            }
+            data.high_watermark = committed_for(context, options, &handle, &view).0;
             return Ok(Read::without_records(data));
         }
         FetchStart::Readable | FetchStart::OutOfRange => {
@@ -181,11 +176,20 @@ async fn read_batches(
     Ok(())
 }
 
-/// Whether a follower is in sync or eligible, so that no record was committed without it.
-fn is_needed_to_commit(context: &RequestContext, handle: &PartitionHandle, id: NodeId) -> bool {
+/// The high watermark for a fetcher whose log diverges. A follower takes over only if nothing was
+/// committed without it. That is possible outside the ISR and the ELR, and a new leader's high
+/// watermark may not show it yet.
+fn committed_for(
+    context: &RequestContext,
+    options: &ReadOptions,
+    handle: &PartitionHandle,
+    view: &ReadView,
+) -> Offset {
     let image = context.broker.host.image();
-    let partition = image.topics.partition(handle.shared().id());
-    partition.is_some_and(|it| it.is_in_sync(id) || it.eligibility.elr.contains(&id))
+    let follower = options.replica.zip(image.topics.partition(handle.shared().id()));
+    let is_outside = follower
+        .is_some_and(|((id, _), it)| !it.is_in_sync(id) && !it.eligibility.elr.contains(&id));
+    if is_outside { view.committed_at_most() } else { view.high_watermark() }
 }
 
 /// Whether a follower's empty log begins above this one, which a mirror may have restarted at a

@@ -94,12 +94,9 @@ pub async fn run(
     }
     let report = Report::new(&description, &source, &removals);
     outcome.notes.extend(report.loss_warnings().into_iter().chain(report.warnings()));
-    if mode == StopMode::Briefly {
-        outcome.notes.extend(report.details());
-    } else {
-        let terminal = terminal_width();
-        outcome.output.push_str(&report.table(terminal));
-        outcome.output.extend(report.details().iter().map(|line| paragraph(line, terminal)));
+    match mode == StopMode::Briefly {
+        true => outcome.notes.extend(report.details()),
+        false => outcome.output.push_str(&summary(&report)),
     }
     if matches!(mode, StopMode::Drain { .. }) && report.source_has_more() {
         let failure =
@@ -107,6 +104,14 @@ pub async fn run(
         outcome.failures.push(failure.to_owned());
     }
     Ok(Outcome { json: report.json(), ..outcome })
+}
+
+/// A report's table, and its details below it.
+fn summary(report: &Report<'_>) -> String {
+    let terminal = terminal_width();
+    let mut text = report.table(terminal);
+    text.extend(report.details().iter().map(|line| paragraph(line, terminal)));
+    text
 }
 
 async fn dry_run(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<Outcome> {

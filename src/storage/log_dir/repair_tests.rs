@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 
 use super::tests::{Bench, DIR, ask, batch_at, read, read_all, replica, small};
 use super::*;
-use crate::checkpoint::HIGH_WATERMARK_FILE;
+use crate::checkpoint::{HIGH_WATERMARK_FILE, read_offsets};
 use crate::config::CompactionConfig;
 use crate::disk::ReadMode;
 use crate::read_view::ReadUpTo;
@@ -299,8 +299,8 @@ fn committed_records_are_set_aside_before_the_high_watermark_falls() {
         memory.halt_at_change(change);
         let result = truncate_committed(&bench, &lease, 21);
         memory.resume();
-        let checkpoint = bench.dir.disk().read(&Path::new(DIR).join(HIGH_WATERMARK_FILE));
-        let is_lowered = checkpoint.is_ok_and(|text| text.ends_with(b" 21\n"));
+        let checkpoint = read_offsets(bench.dir.disk(), &Path::new(DIR).join(HIGH_WATERMARK_FILE));
+        let is_lowered = checkpoint.unwrap().into_values().eq([Offset(21)]);
         assert!(!is_lowered || truncated(&bench).len() == 2, "halted at change {change}");
         if result.is_ok() {
             return assert!(is_lowered);
