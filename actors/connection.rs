@@ -329,7 +329,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
             Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
             Box::pin(hold_until_unfenced(&context)).await?;
         }
-        if context.broker.host.lacks_metadata.load(Ordering::Relaxed) && is_client(&context) {
+        if has_outdated_metadata(&context) && is_client(&context) {
             return Err(Error::OutdatedMetadata);
         }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
@@ -357,6 +357,11 @@ async fn read_requests<R: AsyncRead + Unpin>(
     drop(queue);
     tokio::time::sleep(ANSWERS_AFTER_CLOSE).await;
     Ok(())
+}
+
+fn has_outdated_metadata(context: &RequestContext) -> bool {
+    let host = &context.broker.host;
+    host.is_unreachable.load(Ordering::Relaxed) && !host.has_quorum_leader()
 }
 
 fn is_client(context: &RequestContext) -> bool {

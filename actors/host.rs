@@ -115,8 +115,8 @@ pub struct Host {
     pub replica_reports: ReplicaReports,
     /// What its followers set aside, because their leaders lacked committed records.
     pub set_aside: Arc<SetAside>,
-    /// Whether this is a voter whose metadata stands still, because the controller cannot call it.
-    pub lacks_metadata: AtomicBool,
+    /// Whether this is a voter that no other one could call at the last check.
+    pub is_unreachable: AtomicBool,
     settings: ArcSwap<Settings>,
     image: ArcSwap<MetadataImage>,
     /// Orders the images of different sources.
@@ -175,7 +175,7 @@ impl Host {
         let host = Host {
             replica_reports: ReplicaReports::new(parts.identity.node_id),
             set_aside: Arc::default(),
-            lacks_metadata: AtomicBool::new(false),
+            is_unreachable: AtomicBool::new(false),
             identity: parts.identity,
             config: parts.config,
             clock: parts.clock,

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use protocol::api::{Request, Response};
@@ -150,9 +149,7 @@ impl LifecycleState {
         if self.host.stopped.is_cancelled() {
             return;
         }
-        let lacks_metadata = self.lacks_metadata();
-        self.host.lacks_metadata.store(lacks_metadata, Ordering::Relaxed);
-        if lacks_metadata {
+        if self.lacks_metadata() {
             return self.step_after(self.host.config.timing.broker_heartbeat);
         }
         let host = Arc::clone(&self.host);

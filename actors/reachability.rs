@@ -2,6 +2,7 @@
 //! that itself: behind a firewall, or with a wrong address, its own calls still succeed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -93,6 +94,9 @@ pub async fn warn_while_unreachable(host: Arc<Host>, plane: Plane) {
         // The next two suffice while all is well, and one of them may be down.
         let asked = if has_failed { &peers[1..] } else { &peers[1..peers.len().min(3)] };
         let failures = failures(&host, plane, asked, 1).await;
+        if plane == Plane::Control {
+            host.is_unreachable.store(failures.is_some(), Ordering::Relaxed);
+        }
         // One failure may only mean that a peer has yet to learn a new address.
         if std::mem::replace(&mut has_failed, failures.is_some())
             && let Some(failures) = failures
