@@ -194,6 +194,14 @@ async fn outdated_copy_with_records_that_the_source_lost_is_not_emptied() {
     assert!(row.reason.as_ref().unwrap().contains("at offset 11,"), "{row:?}");
     copy.wait_for_copy("t", &records(&[0, 5, 7, 10, 15])).await;
     let request = StartMirrorTopicsRequest { discard_local_records: true, ..start(MIRROR, "t") };
+    let _: StartMirrorTopicsResponse = copy.ask(1, request.clone()).await;
+    // That consent was for the lost record. Emptying the log needs its own.
+    eventually("the copy is found outdated", async || {
+        let row = copy.wait_for_mirror_state("t", 0, "FAILED").await;
+        row.reason.is_some_and(|reason| reason.contains("may lack some keys"))
+    })
+    .await;
+    copy.wait_for_copy("t", &records(&[0, 5, 7, 10])).await;
     let _: StartMirrorTopicsResponse = copy.ask(1, request).await;
     copy.wait_for_copy("t", &records(&[0, 3, 5, 7, 10, 60])).await;
     copy.cluster.stop().await;
