@@ -321,6 +321,13 @@ async fn permit_truncation(nodes: &mut TestNodes, id: TopicIdPartition) {
 async fn a_new_leader_of_a_mirror_knows_how_far_the_source_was_compacted() {
     for (epoch, is_kept) in [(0, true), (1, false)] {
         let mut nodes = TestNodes::start(2, "log.cleanup.policy=compact").await;
+        // Otherwise the log is emptied only once an operator consents.
+        nodes.agree(&[MetadataRecord::Config(raft::ConfigRecord {
+            resource: raft::ResourceKind::Mirror,
+            name: "m".to_owned(),
+            key: "mirror.follow.truncation".to_owned(),
+            value: Some("true".to_owned()),
+        })]);
         let id = create_mirrored(&mut nodes).await;
         let first = nodes.node(1).partitions.get(&id).unwrap();
         begin_mirroring(&first, LeaderEpoch(0)).await;

@@ -80,8 +80,9 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 10] = [
+const OUR_FIELDS: [(&str, &str); 11] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
+    ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
     ("CreateTopicsRequest", "MirrorInfo"),
     ("FetchRequest", "CompareFrom"),
