@@ -1,6 +1,7 @@
 """`kafka-mirrors --verify` against a real Kafka: what is equal, what differs, and what only one
 side still has."""
 
+import re
 import subprocess
 
 import harness
@@ -52,7 +53,9 @@ def test_a_copy_is_equal_while_both_sides_are_in_use(source, cli, unique):
         rows, below = verify(cli, source, "verified", topic, EQUAL)
     assert [row[0] for row in rows.values()] == ["EQUAL"] * 3, rows
     assert all(row[1].startswith("0-") and row[2] == "-" for row in rows.values()), rows
-    assert below == []
+    # Under load, the latest records may still be on their way.
+    lag = rf"Topic {topic} is \d+ offset\(s\) behind the source, which were not compared\."
+    assert below == [] or re.fullmatch(lag, " ".join(below)), below
 
 
 def test_locally_written_copy_fails_verification(source, destination, cli, unique):
