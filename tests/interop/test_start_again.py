@@ -84,7 +84,7 @@ def assert_mirrored_again(source, destination, cli, topic):
     cuts = [line for line in log if "truncated records to match the source" in line]
     assert len(cuts) == PARTITIONS, cuts
     # Each follower truncates its log only once, and keeps what came from the source.
-    of_followers = [line for line in log if " truncated " in line and " why=" in line]
+    of_followers = [line for line in log if " truncated to match the leader " in line]
     truncated = [line for line in of_followers if f"topic={topic} " in line]
     assert 0 < len(truncated) <= 2 * PARTITIONS, truncated
     cut = {row["partition"]: row["recordsTruncated"] for row in rows}
