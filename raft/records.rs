@@ -465,6 +465,8 @@ pub struct MirrorStop {
     pub last_mirrored_offset: Offset,
     /// Where the source's log ended, as far as was known then; [`Offset::NONE`] if it was not.
     pub source_end: Offset,
+    /// Where the log started; [`Offset::NONE`] for a partition that was never mirrored.
+    pub log_start: Offset,
     /// Where the log ended after the stop's control records. Everything below was committed;
     /// [`Offset::NONE`] for a partition that was never mirrored.
     pub log_end: Offset,

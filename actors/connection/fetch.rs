@@ -44,6 +44,11 @@ const ENDPOINTS_FROM: i16 = 16;
 /// Longer names are truncated, because sessions keep them. They are still too long for a topic.
 const NAME_BYTES_MAX: usize = 256;
 
+/// How long a follower's fetch waits after it has reported new records. The response tells it that
+/// they are committed, and only then does it protect them from a leader that has lost them. Under
+/// load the next records arrive sooner, so this costs one more fetch only when writes pause.
+const COMMIT_WAIT: Duration = Duration::from_millis(20);
+
 /// Everything read for one request, in response order.
 #[derive(Default)]
 struct Reads {
@@ -51,6 +56,8 @@ struct Reads {
     records_len: usize,
     urgent: usize,
     throttled: usize,
+    /// When the response is due at the latest, if a follower waits to learn of a commit.
+    commit_deadline: Option<Instant>,
 }
 
 impl Reads {
@@ -58,6 +65,9 @@ impl Reads {
         self.records_len += read.records_len;
         self.urgent += usize::from(read.ends_wait());
         self.throttled += usize::from(read.is_throttled);
+        if read.awaits_commit {
+            self.commit_deadline.get_or_insert_with(|| Instant::now() + COMMIT_WAIT);
+        }
         self.by_turn.insert(due.turn, (due, read));
     }
 
@@ -142,6 +152,7 @@ pub(super) async fn fetch_except(
     loop {
         let image_version = context.broker.host.image_version();
         read_all(&context, &options, &session, due, subscribes, &mut reads).await;
+        let deadline = reads.commit_deadline.map_or(deadline, |sooner| sooner.min(deadline));
         if !may_wait || reads.are_enough(min_bytes) || Instant::now() >= deadline {
             break;
         }

@@ -212,6 +212,7 @@ impl MirrorServices for NodeMirrorServices {
             last_mirror_epoch: stop.last_mirror_epoch.0,
             last_mirrored_offset: stop.last_mirrored_offset.0,
             source_end: lag.map_or(-1, |lag| lag.source_offset),
+            log_start: stop.log_start.0,
             log_end: stop.log_end.0,
         };
         let (stops, mirror) = (self.stops.clone(), mirror.clone());

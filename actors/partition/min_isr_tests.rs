@@ -72,6 +72,7 @@ async fn high_watermark_advances_to_the_end_of_a_failover_and_no_further() {
         last_mirror_epoch: LeaderEpoch(0),
         last_mirrored_offset: Offset(0),
         source_end: Offset(1),
+        log_start: Offset::ZERO,
         log_end: Offset(2),
     };
     let stopped = MirrorPartitionStopped { topic_id: id.topic_id, partition: id.partition, stop };

@@ -102,6 +102,7 @@ impl MetadataImage {
             last_mirror_epoch: LeaderEpoch(stopped.last_mirror_epoch),
             last_mirrored_offset: Offset(stopped.last_mirrored_offset),
             source_end: Offset(stopped.source_end),
+            log_start: Offset(stopped.log_start),
             log_end: Offset(stopped.log_end),
         };
         let history = image.history.after_stop(stop.log_end, now).into_record(topic_id, partition);

@@ -116,6 +116,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 last_mirror_epoch: LeaderEpoch(6),
                 last_mirrored_offset: Offset(99),
                 source_end: Offset(101),
+                log_start: Offset(7),
                 log_end: Offset(103),
             },
         }),

@@ -683,6 +683,7 @@ fn stopped(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
                 last_mirror_epoch: args.get("lme").unwrap_or(-1),
                 last_mirrored_offset: args.get("lmo").unwrap_or(-1),
                 source_end: args.get("source-end").unwrap_or(-1),
+                log_start: 0,
                 log_end: args.get("offset").unwrap_or(-1),
             }],
         }],

@@ -175,6 +175,7 @@ fn new_partition_records(
                 last_mirror_epoch: LeaderEpoch::NONE,
                 last_mirrored_offset: Offset::NONE,
                 source_end: Offset::NONE,
+                log_start: Offset::NONE,
                 log_end: Offset::NONE,
             },
         })

@@ -3,6 +3,7 @@
 
 use actors::mirrors::sync_status::{NO_GROUPS, UncopiedOffsets};
 use actors::peers::LinkMode;
+use futures_util::future::join_all;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, Offset};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -29,7 +30,7 @@ over_local_links! {
     group_of_a_drill_is_rewound_once_its_members_are_gone,
     truncation_lowers_only_earlier_commits,
     copied_offset_below_the_log_start_is_read_as_the_log_start,
-    consumer_retries_while_the_log_start_is_unknown,
+    offline_partition_delays_offsets_only_until_the_stop,
     offsets_that_vanish_at_the_source_are_kept_and_named,
     streams_groups_are_copied_and_other_group_types_are_reported,
 }
@@ -300,7 +301,7 @@ async fn copied_offset_below_the_log_start_is_read_as_the_log_start(links: LinkM
     pair.stop().await;
 }
 
-async fn consumer_retries_while_the_log_start_is_unknown(links: LinkMode) {
+async fn offline_partition_delays_offsets_only_until_the_stop(links: LinkMode) {
     let mut source = Fixture::start("source", 1, links, &SETTINGS).await;
     let settings = [&SETTINGS[..], &[("default.replication.factor", "1")]].concat();
     let mut standby = Fixture::start("standby", 3, links, &settings).await;
@@ -334,7 +335,23 @@ async fn consumer_retries_while_the_log_start_is_unknown(links: LinkMode) {
     let refused = fetch_position(&standby, coordinator, "billing").await;
     assert_eq!(refused, Err(ErrorCode::CoordinatorLoadInProgress));
     standby.cluster.start_node(leader).await.unwrap();
+    standby.cluster.wait_until_ready(PATIENCE).await.unwrap();
+    standby.reconnect().await;
     assert_eq!(position(&standby, coordinator, "billing").await, 3);
+
+    delete_records(&source, 5).await;
+    eventually("the log start follows the source's", async || {
+        position(&standby, coordinator, "billing").await == 5
+    })
+    .await;
+    standby.stop_mirroring("t").await;
+    standby.wait_for_mirror_state("t", 0, "STOPPED").await;
+    standby.cluster.stop_node(leader).await;
+    eventually("the offset is served without the leader", async || {
+        let positions = others.iter().map(|node| fetch_position(&standby, *node, "billing"));
+        join_all(positions).await.contains(&Ok(5))
+    })
+    .await;
     standby.cluster.stop().await;
     source.cluster.stop().await;
 }

@@ -17,7 +17,7 @@ use crate::mover::Mover;
 use crate::nemesis::{self, Options};
 use crate::reader::records_of;
 use crate::simulation::{self, Crash, PATIENCE, Simulation, log_directory, seeds};
-use crate::writer::{Acknowledged, Writer};
+use crate::writer::{Acknowledged, Writer, write_once};
 
 const TOPIC: &str = "restored";
 
@@ -107,6 +107,29 @@ async fn restore_the_last_leader(simulation: &mut Simulation, min_isr: &str, reb
     assert!(nodes.iter().all(|node| set_aside(simulation, *node).is_empty()));
 }
 
+/// No later write tells the follower that the last one is committed.
+async fn stop_right_after_a_write(simulation: &mut Simulation) {
+    create_on_brokers(simulation).await;
+    let early = write_everywhere(simulation, "early").await;
+    let image = simulation.running.lock().unwrap()[&NodeId(1)].host.image();
+    let leader = image.topics.partitions().find_map(|(_, partition)| partition.leader).unwrap();
+    let follower = if leader == FOURTH { FIFTH } else { FOURTH };
+    let snapshot = simulation.snapshot(leader);
+    let last = write_once(&client(simulation, "last"), TOPIC, 0).await;
+    sleep(Duration::from_millis(100)).await;
+    simulation.stop(follower).await;
+    simulation.stop(leader).await;
+    simulation.restore(&snapshot);
+    simulation.restart(leader).await;
+    wait_until(simulation, |partition| partition.leader == Some(leader)).await;
+    simulation.heal().await;
+    wait_until(simulation, |partition| partition.isr.len() == 2).await;
+    for replica in [leader, follower] {
+        let log = check::read(&simulation.running.lock().unwrap()[&replica], TOPIC, 0);
+        [&early, &last].iter().for_each(|records| check::holds(&log, records).unwrap());
+    }
+}
+
 /// Creates the topic with replicas only on the two nodes that do not vote.
 async fn create_on_brokers(simulation: &Simulation) {
     create(simulation, "1").await;
@@ -186,6 +209,11 @@ fn complete_replica_takes_over_from_a_restored_leader() {
         let story = restore_the_last_leader;
         simulation::run(41, 3, async |it| Box::pin(story(it, min_isr, reboots)).await);
     }
+}
+
+#[test]
+fn follower_protects_the_last_write_before_its_stop() {
+    simulation::run(44, 5, async |it| Box::pin(stop_right_after_a_write(it)).await);
 }
 
 #[test]

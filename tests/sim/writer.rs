@@ -67,6 +67,14 @@ impl Writer {
     }
 }
 
+/// Writes a single batch.
+pub async fn write_once(client: &Client, topic: &str, partition: i32) -> Acknowledged {
+    let id = client.producer_id().await;
+    let values = vec![format!("p{id} 0")];
+    write(client, topic, partition, &batch(id, 0, &values)).await;
+    Acknowledged { values }
+}
+
 async fn run(
     client: Client,
     topic: String,

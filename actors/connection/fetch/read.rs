@@ -49,6 +49,8 @@ pub(super) struct Read {
     pub(super) has_more: bool,
     /// Whether the leader's throttle held records back.
     pub(super) is_throttled: bool,
+    /// Whether the fetcher is a follower with records that it does not know to be committed.
+    pub(super) awaits_commit: bool,
     /// Whether it has a new high watermark for a follower that serves consumers.
     commits: bool,
 }
@@ -139,9 +141,10 @@ pub(super) async fn read_partition(
     let urgent = only_compares
         || options.replica.is_some()
             && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
-    let is_below = |last: LastReported| last.high_watermark.0 < data.high_watermark;
-    let commits = options.serves_consumers && due.partition.last_reported.is_some_and(is_below);
-    Ok(Read { data, records_len, urgent, has_more, is_throttled, commits })
+    let knows_less = |than| due.partition.last_reported.is_some_and(|it| it.high_watermark < than);
+    let awaits_commit = options.replica.is_some() && knows_less(spec.offset);
+    let commits = options.serves_consumers && knows_less(Offset(data.high_watermark));
+    Ok(Read { data, records_len, urgent, has_more, is_throttled, awaits_commit, commits })
 }
 
 /// Reads batches into `data`, with the offsets that belong to them.
@@ -354,6 +357,7 @@ impl Read {
             urgent: true,
             has_more: true,
             is_throttled: false,
+            awaits_commit: false,
             commits: false,
         }
     }

@@ -24,8 +24,8 @@ use protocol::messages::offset_fetch_response::{
 use protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
-use raft::MetadataImage;
 use raft::acl::{Operation, ResourceType};
+use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
 use super::{CALL_DEADLINE, call_coordinator};
@@ -207,7 +207,8 @@ async fn fetch_group(
 /// deleted what a group read there after its offset was last copied. That offset is then out of
 /// range, and a consumer that resets to the latest one would skip all its unread records.
 ///
-/// Returns false if a log's start is unknown.
+/// Where no leader responds, the log start at the stop counts, so that after a failover one offline
+/// partition does not hold up a consumer's others. Returns false if a log's start is unknown.
 async fn raise_to_log_starts(
     context: &RequestContext,
     offsets: &mut OffsetFetchResponseGroup,
@@ -217,8 +218,13 @@ async fn raise_to_log_starts(
     if mirrored.is_empty() || context.peer.is_some() || context.is_from_node() {
         return true;
     }
-    let host = &context.broker.host;
-    let starts = leader_offsets::query(host, &host.image(), mirrored, EARLIEST).await;
+    let (host, image) = (&context.broker.host, context.broker.host.image());
+    let mut starts = leader_offsets::query(host, &image, mirrored, EARLIEST).await;
+    for &id in mirrored {
+        if let Some(StopState::Stopped(stop)) = image.topics.partition(id).map(|it| &it.stop) {
+            starts.entry(id).or_insert(stop.log_start.0);
+        }
+    }
     for topic in &mut offsets.topics {
         for committed in &mut topic.partitions {
             let partition = PartitionIndex(committed.partition_index);

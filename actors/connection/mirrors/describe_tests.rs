@@ -14,6 +14,7 @@ fn stop() -> Arc<MirrorStop> {
         last_mirror_epoch: LeaderEpoch(5),
         last_mirrored_offset: Offset(41),
         source_end: Offset(45),
+        log_start: Offset::ZERO,
         log_end: Offset::NONE,
     })
 }

@@ -135,8 +135,13 @@ impl MirrorRunner {
         }
         crash_point_of("mirror-stop-record", &self.shared.topic);
         let answer = self.answer();
-        let log_end = self.lease.view.log_end();
-        let stop = StopRecord { leader_epoch, last_mirror_epoch, last_mirrored_offset, log_end };
+        let stop = StopRecord {
+            leader_epoch,
+            last_mirror_epoch,
+            last_mirrored_offset,
+            log_start: self.lease.view.log_start(),
+            log_end: self.lease.view.log_end(),
+        };
         let recorded = self.services.record_stop(&self.mirror, self.shared.id(), stop);
         let recording = self.host.runtimes.spawn_data(async move {
             if let Err(error) = recorded.await {

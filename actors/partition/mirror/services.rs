@@ -42,6 +42,8 @@ pub struct StopRecord {
     pub last_mirror_epoch: LeaderEpoch,
     /// The last offset copied from the source.
     pub last_mirrored_offset: Offset,
+    /// Where the log starts.
+    pub log_start: Offset,
     /// Where the log ends, after the stop's control records.
     pub log_end: Offset,
 }
