@@ -207,8 +207,8 @@ async fn fetch_group(
 /// deleted what a group read there after its offset was last copied. That offset is then out of
 /// range, and a consumer that resets to the latest one would skip all its unread records.
 ///
-/// Where no leader responds, the log start at the stop counts, so that after a failover one offline
-/// partition does not hold up a consumer's others. Returns false if a log's start is unknown.
+/// For an offline partition, the log start at its stop counts, so that after a failover it does
+/// not hold up a consumer's other partitions. Returns false if a log's start is unknown.
 async fn raise_to_log_starts(
     context: &RequestContext,
     offsets: &mut OffsetFetchResponseGroup,
@@ -221,8 +221,9 @@ async fn raise_to_log_starts(
     let (host, image) = (&context.broker.host, context.broker.host.image());
     let mut starts = leader_offsets::query(host, &image, mirrored, EARLIEST).await;
     for &id in mirrored {
-        if let Some(StopState::Stopped(stop)) = image.topics.partition(id).map(|it| &it.stop) {
-            starts.entry(id).or_insert(stop.log_start.0);
+        let offline = image.topics.partition(id).filter(|it| it.leader.is_none());
+        if let Some(StopState::Stopped(stop)) = offline.map(|it| &it.stop) {
+            starts.insert(id, stop.log_start.0);
         }
     }
     for topic in &mut offsets.topics {
