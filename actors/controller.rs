@@ -249,7 +249,9 @@ impl Actor for Controller {
                 bootstrap::run(host, consensus).await;
                 older_cluster::watch(host, folder).await
             };
-            if let Err(why) = tokio::try_join!(joined, membership.run(), formats::watch(host))
+            let diverged = catch_up::watch_for_divergence(consensus, &store_path, &progress_path);
+            if let Err(why) =
+                tokio::try_join!(joined, diverged, membership.run(), formats::watch(host))
                 && actor.cast(ControllerMsg::GiveUp(why)).is_err()
             {
                 tracing::debug!("the controller part is gone");

@@ -43,6 +43,7 @@ mod progress;
 mod proposer;
 mod published;
 
+mod divergence;
 mod frozen;
 mod log_storage;
 mod network;
@@ -148,8 +149,8 @@ impl Consensus {
                  another one has supplied them"
             );
         }
-        // Unlike the log, the receiver does not keep the store open.
-        let lost = log.lost_entry();
+        // Unlike the log, these do not keep the store open.
+        let (lost, accepted) = (log.lost_entry(), log.accepted());
         // Check this before the start, which may complete the store by purging its log up to a
         // snapshot.
         let was_outdated = log.is_outdated();
@@ -176,7 +177,7 @@ impl Consensus {
         let election_max = options.timing.election_max;
         tokio::spawn(leadership::track(raft.clone(), leadership_sender, stopping, election_max));
         tokio::spawn(proposer::serve(raft.clone(), queue));
-        let server = Server::new(options.raft_id, raft.clone(), lost);
+        let server = Server::new(options.raft_id, raft.clone(), lost, accepted);
         let (raft_id, node_id) = (options.raft_id, options.node_id);
         let shared = Shared {
             followers: followers::track(&raft),
@@ -214,6 +215,12 @@ impl Consensus {
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         self.shared.server.is_outdated()
+    }
+
+    /// Returns once a leader turns out to lack entries that this member knows to be committed,
+    /// because a voter was restored from an older copy. This member then refuses all calls.
+    pub async fn diverged(&self) {
+        self.shared.server.diverged().await;
     }
 
     /// Whether this member leads with a quorum, or a leader has called it recently.

@@ -1,6 +1,8 @@
 //! A node whose metadata store lost its newest entries waits here for a leader to supply them, and
-//! gives up if there is none: the other voters may be outdated too. Changes nothing itself.
+//! gives up if there is none: the other voters may be outdated too. It also gives up if it is the
+//! leader that lacks entries. Changes nothing itself.
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -42,6 +44,25 @@ pub async fn run(
         }
     }
     Ok(())
+}
+
+/// Waits until this node's metadata turns out to contradict the leader's.
+///
+/// # Errors
+/// Always. The message tells the operator what to do.
+pub async fn watch_for_divergence(
+    consensus: &Consensus,
+    store: &str,
+    progress: &Path,
+) -> Result<Infallible, String> {
+    consensus.diverged().await;
+    Err(format!(
+        "this node and the active controller have committed different metadata: a voter was \
+         restored from an older copy, and helped to elect a controller that lacks changes. To \
+         give those up, move {store} and {} away and start the node again; its partitions are \
+         kept. If most voters have ended like this, do that on the others instead",
+        progress.display()
+    ))
 }
 
 #[cfg(test)]

@@ -183,8 +183,30 @@ impl PartitionState {
             self.on_epoch_started(epoch, Ok(()));
         } else {
             self.start_epoch(epoch);
+            self.bump_outdated_epoch(epoch);
         }
         self.serve(ServingRole::Leader, epoch);
+    }
+
+    /// Controllers that were restored from older copies hand out epochs that the log has passed,
+    /// and in which it accepts no write.
+    fn bump_outdated_epoch(&self, epoch: LeaderEpoch) {
+        let (id, last_epoch) = (self.shared.id(), self.lease.view.last_epoch());
+        if last_epoch <= epoch {
+            return;
+        }
+        tracing::warn!(
+            partition = %id, topic = %self.shared.topic, %epoch, %last_epoch,
+            "the metadata is older than the log: raising the leader epoch"
+        );
+        let bumped = self.mirror_services.bump_leader_epoch(id, last_epoch);
+        let myself = self.myself.clone();
+        drop(self.host.runtimes.spawn_data(async move {
+            if let Err(error) = bumped.await {
+                // The next incarnation tries again.
+                myself.stop(Some(format!("the leader epoch was not raised: {error}")));
+            }
+        }));
     }
 
     fn serve(&self, role: ServingRole, leader_epoch: LeaderEpoch) {

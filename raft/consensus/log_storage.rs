@@ -24,6 +24,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::divergence::Accepted;
 use super::error::Error;
 use super::frozen::{Freeze, Frozen};
 use super::options::{APPEND_BYTES_MAX, ENTRY_BYTES_MAX};
@@ -133,6 +134,16 @@ impl LogStorage {
     /// The last entry that was lost; `None` once nothing is missing.
     pub(crate) fn lost_entry(&self) -> watch::Receiver<Option<LogId>> {
         self.lost.subscribe()
+    }
+
+    /// Returns a function that tells what has been accepted so far. It does not keep the store
+    /// open.
+    pub(crate) fn accepted(&self) -> impl Fn() -> Accepted + Send + Sync + use<> {
+        let state = Arc::clone(&self.state);
+        move || {
+            let state = state.lock();
+            Accepted { vote: state.vote, committed: state.committed.max(state.purged) }
+        }
     }
 
     /// The index of the last entry, and of the last one before the store lost some.

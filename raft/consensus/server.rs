@@ -1,12 +1,13 @@
 //! Passes incoming Raft calls to openraft and buffers the snapshot being received. It refuses
-//! calls meant for another member, and refuses to vote for candidates that lack the entries this
-//! member lost.
+//! calls meant for another member or from a leader with another history, and refuses to vote for
+//! candidates that lack the entries this member lost.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::divergence::Accepted;
 use super::frozen::Frozen;
 use super::options::SNAPSHOT_BYTES_MAX;
 use super::raft_id::RaftId;
@@ -19,6 +20,9 @@ pub(crate) struct Server {
     raft: Raft,
     /// The last entry that this member acknowledged but has lost.
     lost: watch::Receiver<Option<LogId>>,
+    accepted: Box<dyn Fn() -> Accepted + Send + Sync>,
+    /// Set for good once a leader has contradicted what this member accepted.
+    has_diverged: watch::Sender<bool>,
     incoming: Mutex<Option<IncomingSnapshot>>,
     last_leader_call: Mutex<Option<Instant>>,
 }
@@ -32,8 +36,38 @@ struct IncomingSnapshot {
 }
 
 impl Server {
-    pub(crate) fn new(own: RaftId, raft: Raft, lost: watch::Receiver<Option<LogId>>) -> Server {
-        Server { own, raft, lost, incoming: Mutex::new(None), last_leader_call: Mutex::new(None) }
+    pub(crate) fn new(
+        own: RaftId,
+        raft: Raft,
+        lost: watch::Receiver<Option<LogId>>,
+        accepted: impl Fn() -> Accepted + Send + Sync + 'static,
+    ) -> Server {
+        Server {
+            own,
+            raft,
+            lost,
+            accepted: Box::new(accepted),
+            has_diverged: watch::Sender::new(false),
+            incoming: Mutex::new(None),
+            last_leader_call: Mutex::new(None),
+        }
+    }
+
+    /// Returns once a leader has contradicted what this member accepted.
+    pub(crate) async fn diverged(&self) {
+        let mut has_diverged = self.has_diverged.subscribe();
+        has_diverged.wait_for(|it| *it).await.expect("the sender is borrowed");
+    }
+
+    /// Checks a leader's entries. A snapshot needs no check: it replaces the whole state.
+    fn has_diverged(&self, call: &Call) -> bool {
+        if let Call::Append(Frozen(call)) = call {
+            let entries = call.entries.iter().map(|entry| entry.log_id);
+            if (self.accepted)().contradicts(&call.vote, entries.chain(call.prev_log_id)) {
+                self.has_diverged.send_replace(true);
+            }
+        }
+        *self.has_diverged.borrow()
     }
 
     pub(crate) fn is_outdated(&self) -> bool {
@@ -76,8 +110,11 @@ impl Server {
     }
 
     async fn answer(&self, request: Request) -> Response {
+        let own = self.own;
+        if self.has_diverged(&request.call) {
+            return Response::Failed(format!("member {own} has committed other entries"));
+        }
         if self.forbids(&request.call) {
-            let own = self.own;
             return Response::Failed(format!("member {own} lost entries that you lack too"));
         }
         match request.call {

@@ -207,7 +207,7 @@ fn with_advice(error: Error, without: &str) -> Error {
     let Error::CorruptFile { path, reason } = error else {
         return error;
     };
-    let reason = format!("{reason}; restore the file from a backup, or remove it: then {without}");
+    let reason = format!("{reason}; remove the file: then {without}");
     Error::CorruptFile { path, reason }
 }
 

@@ -1,6 +1,7 @@
 """A node is put back from a snapshot that was taken while it ran. Nothing on its disk shows that
 it lacks records, so it leads; its followers know better."""
 
+import re
 import shutil
 import signal
 
@@ -13,24 +14,38 @@ from test_mirror import produce
 pytestmark = pytest.mark.promise_acknowledged_is_kept
 
 
+def take_snapshot(cluster, node):
+    snapshot = cluster.folder / "snapshot"
+    cluster.signal(signal.SIGSTOP, node)
+    shutil.copytree(cluster.data(node), snapshot)
+    cluster.signal(signal.SIGCONT, node)
+    cluster.wait_in_sync()
+    return snapshot
+
+
+def restore(cluster, node, snapshot):
+    cluster.lose_disk(node)
+    snapshot.rename(cluster.data(node))
+
+
+def assert_records(cluster, topic, count):
+    values = [value for _, _, _, value in load.read_all(cluster.bootstrap, topic, 1)]
+    assert [int(value.split()[0]) for value in values] == list(range(count))
+
+
 def test_followers_keep_their_records_when_a_restored_node_leads():
     # A single controller of its own sees the brokers stop, and is not restored with one.
     with servers.Cluster([servers.CONTROLLER] + [servers.BROKER] * 3) as cluster:
         topic, last = harness.create_topic(cluster, "restored", 1), 4
-        snapshot = cluster.folder / "snapshot"
         produce(cluster, topic, 600)
-        cluster.signal(signal.SIGSTOP, last)
-        shutil.copytree(cluster.data(last), snapshot)
-        cluster.signal(signal.SIGCONT, last)
-        cluster.wait_in_sync()
+        snapshot = take_snapshot(cluster, last)
         # Followers learn that records are committed with the next ones, at the latest.
         for first in (600, 800):
             produce(cluster, topic, 200, first=first)
         cluster.wait_in_sync()
         for node in cluster.having(servers.BROKER):
             cluster.stop(node)
-        cluster.lose_disk(last)
-        snapshot.rename(cluster.data(last))
+        restore(cluster, last, snapshot)
 
         cluster.start(last)
 
@@ -40,5 +55,49 @@ def test_followers_keep_their_records_when_a_restored_node_leads():
         harness.eventually(lambda: leaders() == [last], what="the restored node leading")
         cluster.start()
         cluster.wait_in_sync()
-        values = [value for _, _, _, value in load.read_all(cluster.bootstrap, topic, 1)]
-        assert [int(value.split()[0]) for value in values] == list(range(1000))
+        assert_records(cluster, topic, 1000)
+
+
+def test_voter_that_a_restored_one_has_outvoted_ends_and_rejoins_with_its_records():
+    with servers.Cluster(overrides={"min.insync.replicas": 2}) as cluster:
+        topic = harness.create_topic(cluster, "restored", 1)
+        produce(cluster, topic, 600)
+        snapshot = take_snapshot(cluster, 3)
+        produce(cluster, topic, 400, first=600)
+        cluster.stop(1)
+        harness.create_topic(cluster, "forgotten", 1, [[2, 3]])
+        cluster.stop(2)
+        cluster.stop(3)
+        restore(cluster, 3, snapshot)
+        # Twice, so that their term is above that of node 2, which could otherwise win.
+        cluster.start(1, 3).stop()
+        cluster.start(1, 3)
+
+        cluster.start(2, wait=False)
+
+        assert cluster.wait_exit(2) != [0]
+        advice = re.search(r"move (\S+) and (\S+) away", cluster.history[-1].logged())
+        for path in advice.groups():
+            shutil.move(path, cluster.folder)
+        cluster.start(2).wait_in_sync()
+        assert_records(cluster, topic, 1000)
+
+
+def test_partitions_accept_writes_after_the_only_controller_was_restored():
+    with servers.Cluster([servers.CONTROLLER, servers.BROKER]) as cluster:
+        topic = harness.create_topic(cluster, "restored", 1)
+        snapshot = take_snapshot(cluster, 1)
+        for first in range(0, 30, 10):
+            cluster.stop(2)
+            produce(cluster.start(2), topic, 10, first=first)
+        cluster.stop(2)
+        cluster.stop(1)
+        restore(cluster, 1, snapshot)
+
+        cluster.start()
+
+        def has_raised_epoch():
+            return "raising the leader epoch" in cluster.processes[2].logged()
+        harness.eventually(has_raised_epoch, what="the warning")
+        produce(cluster, topic, 10, first=30)
+        assert_records(cluster, topic, 40)

@@ -45,7 +45,12 @@ struct Pair {
 impl Pair {
     async fn start() -> Pair {
         let source = Fixture::start("source", 1, LinkMode::Local, &[]).await;
-        let settings = [("mirror.topic.num.partitions", "3")];
+        let settings = [
+            ("mirror.topic.num.partitions", "3"),
+            // A follower that leaves the ISR on a busy machine could not succeed the leader.
+            ("replica.lag.time.max.ms", "30000"),
+            ("broker.session.timeout.ms", "3000"),
+        ];
         let here = Fixture::start("here", 3, LinkMode::Local, &settings).await;
         here.create_mirror(&source.cluster.bootstrap()).await;
         Pair { source, here, written: BTreeMap::new() }

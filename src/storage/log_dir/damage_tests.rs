@@ -385,6 +385,18 @@ fn changed_digit_in_a_checkpoint_is_detected() {
     assert!(silent.is_empty(), "{} silent:\n{}", silent.len(), silent.join("\n"));
 }
 
+#[test]
+fn log_start_of_an_earlier_topic_does_not_empty_the_log() {
+    use crate::checkpoint::{LOG_START_FILE, write_offsets};
+    let (bench, _) = filled(true);
+    let log = protocol::ids::TopicPartition { topic: id().topic, partition: id().partition };
+    let (disk, path) = (Disk::Memory(bench.disk.clone()), Path::new(DIR).join(LOG_START_FILE));
+    write_offsets(&disk, &path, &[(log, LOG_END.next())].into()).unwrap();
+    let dir = try_open(&bench.disk).unwrap();
+    let view = ask(&dir, |reply| dir.lease(id(), small(), reply)).unwrap().view;
+    assert_eq!((view.log_start(), view.log_end()), (Offset::ZERO, LOG_END));
+}
+
 /// The segment file and position of each batch.
 fn batches(disk: &Disk) -> Vec<(PathBuf, usize)> {
     let mut found = Vec::new();

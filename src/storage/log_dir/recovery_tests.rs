@@ -338,7 +338,7 @@ fn corrupt_log_start_is_refused_with_advice() {
     stop(&bench);
     corrupt(&disk(&bench), crate::checkpoint::LOG_START_FILE);
     let refused = try_open(&bench.disk).map(drop).unwrap_err().to_string();
-    assert!(refused.contains("restore the file"), "{refused}");
+    assert!(refused.contains("remove the file"), "{refused}");
 }
 
 #[test]

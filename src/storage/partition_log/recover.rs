@@ -89,6 +89,14 @@ impl RecoveredLog {
                     walk.start_over(first, &Error::invalid(reason));
                     suspect = Some(first);
                 }
+                // An old copy of the checkpoint, from an earlier topic of this name.
+                Ok(_) if walk.clean_end.is_some_and(|end| end < log_start) => {
+                    let dir_name = dir.display();
+                    tracing::warn!(dir = %dir_name, %log_start, "ignoring a start above the end");
+                    let checkpoint = LogCheckpoint { log_start: None, ..*checkpoint };
+                    let epochs = Some(walk.epochs);
+                    return Self::of(files, dir, config, &checkpoint, bases, epochs, rewrite);
+                }
                 Ok(active) => return walk.finish(Some(active), true),
                 // The last segment is not as the clean stop left it.
                 Err(error @ Error::CorruptBatch { .. }) => walk.start_over(first, &error),
