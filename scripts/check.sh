@@ -50,7 +50,7 @@ prerequisites() {
     ruff | shell | js) echo linters ;;
     fmt | tidy | clippy | doc | build) echo crates ;;
     deny) echo crates setup ;;
-    rust | release) echo build ;;
+    rust | sim | release) echo build ;;
     java | kafka) echo build setup ;;
     interop) echo build setup release ;;
   esac
@@ -139,6 +139,18 @@ cargo_test() {
   cargo test --workspace --exclude heliograph-tidy --features failpoints --locked "$@"
 }
 
+# All Rust tests but the simulation: Cargo can leave out a test target only by a pattern.
+rust() {
+  local status=0
+  cargo_test --no-fail-fast --lib --test '[!s]*' || status=$?
+  cargo_test --doc && return "$status"
+}
+
+# It runs in virtual time, so it can use the processors whenever the other tests wait.
+simulation() {
+  cargo_test --no-fail-fast --test 's*'
+}
+
 # sources PATTERN…: the files that git tracks or would add.
 sources() {
   git ls-files --cached --others --exclude-standard "$@"
@@ -218,7 +230,8 @@ deny() {
   cargo deny --offline --all-features check licenses bans sources
 }
 
-export -f cargo_test sources ignored documentation build_failpoints kafka interop deny
+export -f cargo_test rust simulation sources ignored documentation build_failpoints
+export -f kafka interop deny
 export root quick long SKIPPED
 trap 'kill $(jobs -p) 2>/dev/null' EXIT
 
@@ -247,11 +260,13 @@ else
   step deny 120 bash -c deny
   step build 1200 bash -c 'cargo_test -q --no-run'
   [ -n "$quick" ] || start release 2400 nice -n 19 cargo build --locked -q --release
-  step rust 1500 bash -c 'cargo_test --no-fail-fast'
+  step rust 1500 bash -c rust
   step java 600 bash -c 'ignored java'
   [ -n "$quick" ] || step kafka 900 bash -c kafka
   [ -n "$quick" ] || finish release
+  start sim 2400 nice -n 19 bash -c simulation
   step interop 2400 bash -c interop
+  finish sim
 fi
 
 for name in "${only[@]}"; do

@@ -63,7 +63,7 @@ def test_one_run_names_the_failures_of_different_steps(tmp_path):
 
 
 @pytest.mark.parametrize("arguments, failing, not_run", [
-    ([], "--no-run", ["rust", "java", "kafka", "release", "interop"]),
+    ([], "--no-run", ["rust", "java", "kafka", "release", "interop", "sim"]),
     ([], "setup.sh --check", ["setup", "deny", "java", "kafka", "interop"]),
     ([], "setup.sh linters", ["ruff", "shell", "js"]),
     (["--long"], "--no-run", ["rust", "interop", "kafka"]),

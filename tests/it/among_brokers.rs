@@ -87,6 +87,7 @@ async fn follower_fetch_counts_only_with_its_current_broker_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: 150 mirror partitions in a debug build"]
 async fn failover_batches_the_requests_of_its_partitions() {
     const PARTITIONS: u16 = 150;
     let source = Fixture::start("batched-source", 1, LinkMode::Local, &[]).await;

@@ -17,9 +17,15 @@ use protocol::messages::{
     FetchRequest, FetchResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
 
-use crate::fixture::{Fixture, eventually, over_both_links, segments};
+use crate::fixture::{Fixture, eventually, over_local_links, segments};
 
-over_both_links! { replica_that_missed_a_mirror_restart_converges }
+over_local_links! { replica_that_missed_a_mirror_restart_converges }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: large records, and the gate has the same over local links"]
+async fn replica_that_missed_a_mirror_restart_converges_over_tcp() {
+    replica_that_missed_a_mirror_restart_converges(LinkMode::Tcp).await;
+}
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const LOCAL: i64 = 5;

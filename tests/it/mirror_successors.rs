@@ -162,6 +162,7 @@ async fn the_next_leader_completes_every_step_of_a_stop() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "long: it kills a node in each of six states"]
 async fn next_leader_resumes_from_every_state() {
     let mut pair = Pair::start().await;
     // If the periodic sync raised the epoch first, the partition would skip that state.

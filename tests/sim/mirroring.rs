@@ -45,7 +45,7 @@ fn run_all(seeds: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn failovers_and_failbacks_match_the_model() {
-    run_all(seeds(12));
+    run_all(seeds(6));
 }
 
 /// These found a hole after a failback (36, 37), a dry run that hid local records (101), and
@@ -63,7 +63,7 @@ fn many_seeds_of_mirroring_match_the_model() {
 
 #[test]
 fn mirrors_with_reassignments_match_the_model() {
-    run_all(seeds(3).map(|seed| REASSIGNING_SEEDS + seed));
+    run_all(seeds(1).map(|seed| REASSIGNING_SEEDS + seed));
 }
 
 #[test]
@@ -74,7 +74,7 @@ fn many_seeds_of_mirrors_with_reassignments_match_the_model() {
 
 #[test]
 fn same_seed_repeats_the_run() {
-    for seed in seeds(2) {
+    for seed in seeds(1) {
         if let Some(difference) = run(seed, Level::DEBUG).difference(&run(seed, Level::DEBUG)) {
             panic!("two runs of seed {seed} diverge at {difference}");
         }

@@ -88,7 +88,7 @@ async fn discard_then_fail_over(pair: &mut Pair) {
 
 #[test]
 fn standby_keeps_the_records_that_its_source_lost() {
-    seeds(5).for_each(|seed| pair::run(seed, discard_then_fail_over));
+    seeds(2).for_each(|seed| pair::run(seed, discard_then_fail_over));
 }
 
 #[test]

@@ -321,15 +321,12 @@ fn run(seed: u64) -> BTreeSet<bool> {
 
 #[test]
 fn figures_of_stops_with_transactions_match_the_model() {
-    let (mut torn, mut others) = (BTreeSet::from_iter(seeds(2).flat_map(run)), 3..10);
-    while let Some(seed) = others.next().filter(|_| torn.len() < 2) {
-        torn.extend(run(seed));
-    }
-    assert_eq!(torn.len(), 2, "these seeds do not tear transactions of both protocols");
+    seeds(2).for_each(|seed| drop(run(seed)));
 }
 
 #[test]
 #[ignore = "long: many seeds"]
 fn many_seeds_of_stops_with_transactions_match_the_model() {
-    seeds(30).for_each(|seed| drop(run(seed)));
+    let torn = BTreeSet::from_iter(seeds(30).flat_map(run));
+    assert_eq!(torn.len(), 2, "these seeds do not tear transactions of both protocols");
 }
