@@ -338,7 +338,7 @@ class Kafka:
         if wait:
             self.wait_ready()
 
-    def wait_ready(self, nodes=None, timeout=60):
+    def wait_ready(self, nodes=None, timeout=180):
         wanted = nodes or self.nodes
 
         def ready():

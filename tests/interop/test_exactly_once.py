@@ -75,6 +75,8 @@ class Application:
     def wait_progress(self):
         """Waits until the group has committed what is written by now, and more."""
         def written():
+            # For this call, librdkafka never refreshes metadata in which a leader is missing.
+            self.observer.list_topics(self.partitions[0].topic, 3)
             return [self.observer.get_watermark_offsets(at, 3)[1] for at in self.partitions]
         ends = harness.eventually(written, PATIENCE_S, "the ends of the input")
         self._wait_committed([end + 1 for end in ends])

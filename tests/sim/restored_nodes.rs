@@ -110,7 +110,8 @@ async fn restore_the_last_leader(simulation: &mut Simulation, min_isr: &str, reb
 /// No later write tells the follower that the last one is committed.
 async fn stop_right_after_a_write(simulation: &mut Simulation) {
     create_on_brokers(simulation).await;
-    let early = write_everywhere(simulation, "early").await;
+    let early = write(simulation, "early").await;
+    sleep(CHECKPOINTED).await;
     let image = simulation.running.lock().unwrap()[&NodeId(1)].host.image();
     let leader = image.topics.partitions().find_map(|(_, partition)| partition.leader).unwrap();
     let follower = if leader == FOURTH { FIFTH } else { FOURTH };
