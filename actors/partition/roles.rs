@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use protocol::ids::{LeaderEpoch, NodeId, TopicIdPartition};
 use raft::{MetadataImage, MirrorRole, PartitionImage, ReplicaFault};
@@ -12,6 +13,9 @@ use super::leader::LeaderState;
 use super::min_isr::MinIsr;
 use super::{PartitionMsg, PartitionState, Role};
 use crate::error::{Error, Refusal};
+
+/// The pause after the controller has failed to raise an outdated leader epoch.
+const BUMP_RETRY: Duration = Duration::from_secs(10);
 
 impl PartitionState {
     /// Compares this replica with the image, and takes the role that the image assigns to it.
@@ -203,7 +207,8 @@ impl PartitionState {
         let myself = self.myself.clone();
         drop(self.host.runtimes.spawn_data(async move {
             if let Err(error) = bumped.await {
-                // The next incarnation tries again.
+                // The next incarnation tries again, and would be started without a pause.
+                tokio::time::sleep(BUMP_RETRY).await;
                 myself.stop(Some(format!("the leader epoch was not raised: {error}")));
             }
         }));

@@ -59,13 +59,20 @@ impl Server {
         has_diverged.wait_for(|it| *it).await.expect("the sender is borrowed");
     }
 
-    /// Checks a leader's entries. A snapshot needs no check: it replaces the whole state.
+    /// Whether this call of a leader, or an earlier one, contradicts what this member accepted.
     fn has_diverged(&self, call: &Call) -> bool {
-        if let Call::Append(Frozen(call)) = call {
-            let entries = call.entries.iter().map(|entry| entry.log_id);
-            if (self.accepted)().contradicts(&call.vote, entries.chain(call.prev_log_id)) {
-                self.has_diverged.send_replace(true);
+        let contradicts = match call {
+            Call::Append(Frozen(call)) => {
+                let entries = call.entries.iter().map(|entry| entry.log_id);
+                (self.accepted)().contradicts(&call.vote, entries.chain(call.prev_log_id))
             }
+            Call::Snapshot(chunk) => {
+                (self.accepted)().contradicts(&chunk.vote, chunk.meta.last_log_id.into_iter())
+            }
+            Call::Vote(_) | Call::PreVote(_) | Call::TransferLeader(_) => false,
+        };
+        if contradicts {
+            self.has_diverged.send_replace(true);
         }
         *self.has_diverged.borrow()
     }

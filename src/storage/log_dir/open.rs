@@ -35,9 +35,9 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     make_directory(&disk, path)?;
     let lock = last_use::take_lock(&disk, path)?;
     let (last_use, sync_failed) = last_use::read(&disk, path)?;
+    let checkpoints = Checkpoints::read(&disk, path)?;
     // From here on, every stop is unclean unless the writer records a clean one.
     let previous_broker_epoch = take_clean_shutdown(&disk, path)?;
-    let checkpoints = Checkpoints::read(&disk, path)?;
     let files = Files::new(disk.clone(), Arc::clone(&options.open_files));
     let stop = match previous_broker_epoch {
         Some(_) => Stop::Clean,
