@@ -137,8 +137,7 @@ pub(super) async fn read_partition(
     throttle.iter().for_each(|throttle| throttle.spend(records_len));
     // A follower must not lead with records that are deleted here. And one that only compares
     // these records does not learn the high watermark from this response, but from the next.
-    let only_compares = from != spec.offset && records_len > 0;
-    let urgent = only_compares
+    let urgent = (from != spec.offset && records_len > 0)
         || options.replica.is_some()
             && (Offset::ZERO..Offset(data.log_start_offset)).contains(&spec.log_start);
     let knows_less = |than| due.partition.last_reported.is_some_and(|it| it.high_watermark < than);
