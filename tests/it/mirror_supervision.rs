@@ -52,8 +52,13 @@ async fn killed_mirror_actors_resume_where_they_left_off(links: LinkMode) {
         }
     }
     let id = destination.id("t", 0);
-    let leader = destination.leader(id).await;
-    let refused = destination.produce_to(leader, id, "a client's", -1).await;
+    let mut refused = None;
+    // Leaderships are still moving back to the restarted nodes.
+    eventually("a leader that knows the state responds", async || {
+        refused = destination.produce_to(destination.leader(id).await, id, "a client's", -1).await;
+        refused != Some(Err(ErrorCode::NotLeaderOrFollower))
+    })
+    .await;
     assert_eq!(refused, Some(Err(ErrorCode::PolicyViolation)), "it is still read-only");
     destination.cluster.stop().await;
     source.cluster.stop().await;
