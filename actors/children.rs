@@ -304,7 +304,10 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
             verdict = Verdict::GiveUp;
         }
         entry.offline = verdict == Verdict::GiveUp;
-        log_ending(&self.branch.path_of(&entry.incarnation), &ending, &verdict);
+        // While a node ends, its actors fail because others have gone first.
+        if !self.stopped.is_cancelled() {
+            log_ending(&self.branch.path_of(&entry.incarnation), &ending, &verdict);
+        }
         let start = entry.start;
         match verdict {
             Verdict::Restart(pause) => self.pause(key.clone(), start, pause),
