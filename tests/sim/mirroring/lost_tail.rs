@@ -24,6 +24,8 @@ async fn lose_tail(pair: &mut Pair) -> (Records, i64) {
             pair.standby.cluster.to_source.cut();
         }
         restart(&mut pair.source, Crash::PowerCut).await;
+        // A follower with more committed records may replace the first leader.
+        tokio::time::sleep(Duration::from_millis(100)).await;
         let end = pair.source.leader(0).await.1.log_end().0;
         // The source may be shorter than the copy, or longer, when the standby next sees it.
         pair.write(pair.below(2) * pair.below(12)).await;
