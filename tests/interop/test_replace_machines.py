@@ -48,6 +48,7 @@ def throttles(cluster, topic):
 @pytest.mark.promise_acknowledged_is_kept
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("timeouts", TIMEOUTS)
+@pytest.mark.long
 def test_all_machines_are_replaced_under_load(timeouts, source, unique, tmp_path):
     with servers.Cluster(overrides=CLUSTER_SETTINGS, timeouts=timeouts, dynamic=True) as cluster:
         with Workload(cluster, source, unique("replaced")) as workload:

@@ -122,7 +122,7 @@ def kinds_on_disk(destination):
 @pytest.mark.promise_stop_never_needs_the_source
 @pytest.mark.promise_mirrored_is_byte_equal
 @pytest.mark.parametrize("step", [
-    pytest.param(step, marks=pytest.mark.long if index % 6 else ())
+    pytest.param(step, marks=pytest.mark.long if index != 6 else ())
     for index, step in enumerate(steps())])
 def test_stop_completes_after_a_crash_in_any_step(step):
     assert step != "none", "actors/ names no fail point of the stop flow"
