@@ -50,7 +50,10 @@ impl SourceLog {
         log: &Arc<ReadView>,
         epoch: LeaderEpoch,
     ) -> Result<CommonPrefix, Failure> {
-        let (end, is_proven) = self.prefix_end(log, epoch).await?;
+        let (end, is_proven) = match epoch {
+            LeaderEpoch::NONE => (log.log_end(), false),
+            _ => self.prefix_end(log, epoch).await?,
+        };
         let SourceLog { client, partition, leader, deadline, .. } = self;
         let source_start =
             source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;

@@ -229,7 +229,8 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         false => truncation::limit(&log, &context.lead.record, &facts),
     };
     match limit {
-        Some((limit, LeaderEpoch::NONE)) => {
+        // Records that stay need the source's log start, even without an epoch to compare.
+        Some((limit, LeaderEpoch::NONE)) if truncation::point(limit, limit) <= log.start => {
             truncate_to(context, &log, source_epoch, (limit, limit))
         }
         Some((limit, epoch)) => {
