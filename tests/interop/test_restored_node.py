@@ -90,14 +90,17 @@ def test_partitions_accept_writes_after_the_only_controller_was_restored():
         for first in range(0, 30, 10):
             cluster.stop(2)
             produce(cluster.start(2), topic, 10, first=first)
+
+        def leader_epoch():
+            return servers.metadata(cluster.address(2)).partitions[topic, 0].epoch
+        last_written = leader_epoch()
         cluster.stop(2)
         cluster.stop(1)
         restore(cluster, 1, snapshot)
 
         cluster.start()
 
-        def has_raised_epoch():
-            return "raising the leader epoch" in cluster.processes[2].logged()
-        harness.eventually(has_raised_epoch, what="the warning")
+        harness.eventually(lambda: leader_epoch() > last_written, what="a higher leader epoch")
+        assert "raising the leader epoch" in cluster.processes[2].logged()
         produce(cluster, topic, 10, first=30)
         assert_records(cluster, topic, 40)
