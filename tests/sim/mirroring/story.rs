@@ -364,6 +364,16 @@ impl Story {
         local
     }
 
+    /// The records that only the standby has, in the replica of each partition with the fewest.
+    fn fewest_local_records(&self) -> i64 {
+        let standby = 1 - self.primary;
+        let fewest = |Partition { index, model, .. }: &Partition| {
+            let replicas = self.sites[standby].replicas(*index).into_iter();
+            replicas.map(|(_, log)| model.local(standby, records(&log)).len()).min()
+        };
+        self.partitions.iter().filter_map(fewest).sum::<usize>().try_into().unwrap()
+    }
+
     /// For each partition, how many of the standby's other records are not past the retention and
     /// below the source's log start, and how many are not below it.
     async fn common_records(&self) -> Vec<(i64, i64)> {
@@ -397,10 +407,19 @@ impl Story {
             let local = i64::try_from(self.local_values().await.concat().len()).unwrap();
             [local, common.iter().map(|(deleted, _)| deleted).sum(), copied_again]
         };
-        let (before, it, after) =
-            (figures().await, standby.preview_start().await, figures().await);
-        let found =
-            [it.records_to_truncate, it.records_deleted_at_source, it.records_copied_again];
+        let (before, found, after) = loop {
+            let leaders = self.leaders(1 - self.primary).await;
+            let (before, it, after) =
+                (figures().await, standby.preview_start().await, figures().await);
+            let found =
+                [it.records_to_truncate, it.records_deleted_at_source, it.records_copied_again];
+            if leaders == self.leaders(1 - self.primary).await {
+                break (before, found, after);
+            }
+            // Each replica cleans its log at its own time, and any of them may have counted.
+            let least = self.fewest_local_records();
+            assert!(found[0] >= least, "at least {least} local records are counted as {found:?}");
+        };
         for (at, kind) in ["local", "deleted", "copied again"].into_iter().enumerate() {
             let expected = before[at].min(after[at])..=before[at].max(after[at]);
             assert!(

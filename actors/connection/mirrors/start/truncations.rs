@@ -55,17 +55,41 @@ pub(super) async fn add(
     });
     let answers = join_all(answers).await;
     for result in results.iter_mut().filter(|result| result.error_code == 0) {
+        let Some(topic) = image.topics.by_name(&result.name) else { continue };
         for (leader, names, answer) in &answers {
             if !names.contains(&result.name) {
                 continue;
             }
             match answer.iter().flatten().find(|part| part.name == result.name) {
-                Some(topic) => topic.partitions.iter().for_each(|part| merge(result, part)),
+                Some(previews) => {
+                    let led = topic.led_by(*leader).map(|(at, _)| at.partition);
+                    merge_all(result, led, &previews.partitions);
+                }
                 None if result.error_code == 0 => {
                     refuse(result, &format!("node {leader} does not answer"));
                 }
                 None => {}
             }
+        }
+    }
+}
+
+/// Adds the previews of the partitions that one broker was expected to lead. If a leadership has
+/// moved meanwhile, a partition would otherwise be counted twice or not at all.
+fn merge_all(
+    result: &mut MirrorTopicResult,
+    led: impl Iterator<Item = PartitionIndex>,
+    previews: &[PartitionPreview],
+) {
+    let previews: BTreeMap<_, _> = previews.iter().map(|it| (it.partition, it)).collect();
+    for index in led {
+        match previews.get(&index.0) {
+            Some(preview) if preview.error_code == 0 && preview.offset < 0 => {}
+            Some(preview) => merge(result, preview),
+            None if result.error_code == 0 => {
+                refuse(result, &format!("the leader of partition {index} has just changed"));
+            }
+            None => {}
         }
     }
 }
@@ -146,7 +170,9 @@ async fn of_topic(
     let previews = led.map(|(at, _)| of_partition(broker, mirror, topic, at.partition, until));
     for (index, preview) in join_all(previews).await {
         match preview {
-            Ok(None) => {}
+            Ok(None) => {
+                partitions.push(PartitionPreview { partition: index.0, ..Default::default() });
+            }
             Ok(Some(truncation)) => partitions.push(partition_preview(index, truncation)),
             Err(Obstacle { reason, is_final }) => {
                 let code = if is_final {
@@ -225,4 +251,36 @@ async fn of_partition(
         blockage,
     };
     (index, preview(&services, &broker.host, previewed, until).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn merged(led: &[i32], previews: &[(i32, i64)]) -> MirrorTopicResult {
+        let preview = |&(partition, records_to_truncate): &(i32, i64)| PartitionPreview {
+            partition,
+            offset: records_to_truncate,
+            records_to_truncate,
+            ..PartitionPreview::default()
+        };
+        let mut result = MirrorTopicResult { records_to_truncate: 0, ..Default::default() };
+        let previews: Vec<_> = previews.iter().map(preview).collect();
+        merge_all(&mut result, led.iter().copied().map(PartitionIndex), &previews);
+        result
+    }
+
+    #[test]
+    fn partition_that_its_former_leader_leaves_out_makes_the_count_unknown() {
+        let result = merged(&[0, 1], &[(0, 5)]);
+        assert_eq!(result.error_code, ErrorCode::LeaderNotAvailable.code());
+        assert_eq!(result.records_to_truncate, -1);
+    }
+
+    #[test]
+    fn only_expected_partitions_that_lose_records_are_counted() {
+        let result = merged(&[0, 1], &[(0, 5), (1, -1), (2, 7)]);
+        assert_eq!((result.error_code, result.records_to_truncate), (0, 5));
+        assert_eq!(result.truncations.len(), 1);
+    }
 }
