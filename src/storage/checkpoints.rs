@@ -121,9 +121,9 @@ impl Checkpoints {
             "every high watermark rises again from the start of its log",
         )?;
         let log_starts = CheckpointFile::read(disk, dir.join(LOG_START_FILE))
-            .map_err(|error| with_advice(error, WITHOUT_LOG_STARTS))?;
+            .map_err(|error| with_advice(error, LOG_STARTS_ADVICE))?;
         let lost_ends = CheckpointFile::read(disk, dir.join(LOST_RECORDS_FILE))
-            .map_err(|error| with_advice(error, WITHOUT_LOST_ENDS))?;
+            .map_err(|error| with_advice(error, LOST_ENDS_ADVICE))?;
         let suspect = recovery_points.corrupt;
         Ok(Self {
             recovery_points,
@@ -197,17 +197,18 @@ impl Checkpoints {
 
 /// Only this file says where a log starts above its first segment. A lower start would bring back
 /// deleted records, so the operator must decide.
-const WITHOUT_LOG_STARTS: &str = "every log starts at its first segment, and deleted records \
-                                  may become readable again";
+const LOG_STARTS_ADVICE: &str = "remove the file: then every log starts at its first segment, \
+                                 and deleted records may become readable again";
 
 /// A log with lost records could become leader, and other replicas would lose them too.
-const WITHOUT_LOST_ENDS: &str = "logs that lost records may become leaders without them";
+const LOST_ENDS_ADVICE: &str = "restore the file from a backup, or remove it: then logs that \
+                                lost records may become leaders without them";
 
-fn with_advice(error: Error, without: &str) -> Error {
+fn with_advice(error: Error, advice: &str) -> Error {
     let Error::CorruptFile { path, reason } = error else {
         return error;
     };
-    let reason = format!("{reason}; remove the file: then {without}");
+    let reason = format!("{reason}; {advice}");
     Error::CorruptFile { path, reason }
 }
 
