@@ -304,10 +304,8 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
             verdict = Verdict::GiveUp;
         }
         entry.offline = verdict == Verdict::GiveUp;
-        // While a node ends, its actors fail because others have gone first.
-        if !self.stopped.is_cancelled() {
-            log_ending(&self.branch.path_of(&entry.incarnation), &ending, &verdict);
-        }
+        let child = self.branch.path_of(&entry.incarnation);
+        log_ending(&child, &ending, &verdict, self.stopped.is_cancelled());
         let start = entry.start;
         match verdict {
             Verdict::Restart(pause) => self.pause(key.clone(), start, pause),
@@ -417,9 +415,11 @@ pub fn why_not_started(error: &SpawnErr) -> String {
     }
 }
 
-fn log_ending(child: &str, ending: &Ending, verdict: &Verdict) {
+fn log_ending(child: &str, ending: &Ending, verdict: &Verdict, node_is_ending: bool) {
     match ending {
         Ending::Stopped => tracing::debug!(%child, "child stopped on request"),
+        // Actors then fail because others have gone first.
+        _ if node_is_ending => tracing::debug!(%child, ?ending, "child ended with its node"),
         Ending::Failed(why) | Ending::Killed(why) | Ending::StartFailed(why) => {
             tracing::warn!(%child, why, ?verdict, "child ended");
         }
