@@ -42,7 +42,7 @@ use mirrors::summary::Summary;
 use records::{delete_records, describe_log_dirs, epochs, fetch, list_offsets, produce};
 use security::{acls, delegation_tokens, sasl, scram_credentials};
 use special::Split;
-use transactions::{add_partitions, listing};
+use transactions::{add_partitions, copied_commits, listing};
 use transactions::{describe_producers, init_producer_id, write_txn_markers};
 
 /// Who may call an API, and so which listeners serve it.
@@ -349,6 +349,8 @@ apis! {
         also_needs(mirror_rights::nothing):
             mirrors::pause::resume(&context, request).await.summarized();
 
+        FindTransaction, Brokers, Cluster(ClusterAction):
+            copied_commits::find_transaction(&context.broker, &request);
         LocateOffsets, Brokers, Cluster(ClusterAction):
             locate_offsets::locate_offsets(&context.broker, &request).await;
         PreviewMirrorStart, Brokers, Cluster(ClusterAction):

@@ -78,6 +78,9 @@ pub enum Refusal {
     /// The producer has to send an earlier batch again first.
     #[error("an earlier batch of this transaction could not be verified yet")]
     EarlierBatchUnverified,
+    /// The same around a mirror's stop.
+    #[error("an earlier batch of this producer was refused, and has to be sent again first")]
+    EarlierBatchRefused,
     /// Only the mirror writes this topic.
     #[error(
         "topic {topic} is read-only: it is {state} in mirror {mirror}; stop mirroring it to write"
@@ -156,9 +159,9 @@ impl Refusal {
             Refusal::IncompleteLeader(_) | Refusal::OutsideOfLeadersLog { .. } => {
                 ErrorCode::OffsetOutOfRange
             }
-            Refusal::TooFewInSync { .. } | Refusal::EarlierBatchUnverified => {
-                ErrorCode::NotEnoughReplicas
-            }
+            Refusal::TooFewInSync { .. }
+            | Refusal::EarlierBatchUnverified
+            | Refusal::EarlierBatchRefused => ErrorCode::NotEnoughReplicas,
             Refusal::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Refusal::MirrorTopic { .. }
             | Refusal::NothingDeleted { .. }

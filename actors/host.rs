@@ -6,6 +6,7 @@
 //! node's directory, and injected faults.
 
 pub mod controller_client;
+pub(crate) mod demotions;
 pub mod directory;
 pub(crate) mod faults;
 pub(crate) mod leader_client;
@@ -44,6 +45,7 @@ use crate::runtime::entropy::Entropy;
 use crate::runtime::runtimes::RuntimeHandles;
 use crate::supervision::part::Part;
 use crate::supervision::tree::ActorTree;
+use demotions::Demotions;
 use peers::Peers;
 use replica_reports::{ReplicaReports, SetAside};
 use security::NodeSecurity;
@@ -118,6 +120,8 @@ pub struct Host {
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
     pub follower_rate: ThrottledRate,
+    /// When writable topics became mirror topics.
+    pub(crate) demotions: Demotions,
     /// Its actors.
     pub tree: Arc<ActorTree>,
     /// Limits the log lines that clients can cause.
@@ -195,6 +199,7 @@ impl Host {
             mirror_permits: MirrorPermits::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
+            demotions: Demotions::default(),
             tree,
             log_limits: LogLimits::default(),
             last_heartbeat_response: SharedMoment::default(),
@@ -257,6 +262,10 @@ impl Host {
         let has_other_names = !delta.topics.is_empty()
             || !delta.removed_topics.is_empty()
             || !Arc::ptr_eq(&image.acls, &self.image.load().acls);
+        // A starting broker replays old changes, and has served no client yet.
+        if self.was_unfenced.load(Ordering::Acquire) {
+            self.demotions.update(&self.image.load(), &image, delta, self.clock.now());
+        }
         // Store settings and addresses first: tasks woken by the new image must see them.
         self.image.store(image);
         self.was_unfenced.store(self.has_been_unfenced(), Ordering::Release);

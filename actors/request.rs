@@ -4,6 +4,7 @@
 pub(crate) mod access;
 pub mod broker;
 pub mod context;
+pub(crate) mod displaced;
 pub(crate) mod fetch_session_cache;
 pub mod listener_purpose;
 pub(crate) mod login;

@@ -114,6 +114,11 @@ pub fn deletion_delay_ms(settings: &BTreeMap<String, String>) -> i64 {
     settings.get("mirror.deletion.delay.ms").and_then(|raw| raw.trim().parse().ok()).unwrap_or(0)
 }
 
+/// Whether `mirror.pid.reset` is `on-write` in a mirror's validated settings.
+pub fn defers_pid_reset(settings: &BTreeMap<String, String>) -> bool {
+    settings.get("mirror.pid.reset").is_some_and(|raw| raw.trim() == "on-write")
+}
+
 /// `mirror.follow.truncation` in a mirror's validated settings.
 pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
     let raw = settings.get("mirror.follow.truncation");

@@ -3,6 +3,7 @@
 //! responds when there is none here; the coordinator's state machine does the rest.
 
 pub(crate) mod add_partitions;
+pub(crate) mod copied_commits;
 pub(crate) mod describe_producers;
 pub(crate) mod init_producer_id;
 pub(crate) mod listing;
@@ -124,7 +125,10 @@ pub async fn end(context: &RequestContext, request: EndTxnRequest) -> EndTxnResp
         Ok(Producer { id, epoch }) => {
             EndTxnResponse { producer_id: id.0, producer_epoch: epoch.0, ..Default::default() }
         }
-        Err(code) => {
+        Err(mut code) => {
+            if code == ErrorCode::InvalidProducerIdMapping && request.committed {
+                code = Box::pin(copied_commits::error_code(&context.broker.host, &request)).await;
+            }
             let error_code = versioned(code, context.version >= FENCED_FROM).code();
             EndTxnResponse { error_code, ..EndTxnResponse::default() }
         }

@@ -14,16 +14,20 @@ use storage::ReadView;
 
 use super::mirror::{EpochQuery, MirrorMsg, UnfetchedPartition};
 use super::shared::MirrorShared;
-use super::source::TopicSettings;
 use super::source::survey::TopicListing;
+use super::source::{CallError, TopicSettings, check_cluster};
 use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
 use crate::error::Error;
+use crate::host::Host;
 use crate::partition::mirror::services::SourcePartition;
 use crate::runtime::mailbox::{self, NoReply};
 
 /// How long to wait for the source's end offsets; the mirror gives up a little earlier.
 const ENDS_DEADLINE: Duration = Duration::from_secs(1);
+
+/// How long a refused write waits for a sign of life from the source.
+const RESPONSE_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How long a delay by the source's quota is still shown as a problem: another delay may follow.
 const QUOTA_SHOWN_FOR_MS: i64 = 5_000;
@@ -168,6 +172,30 @@ impl MirrorHandle {
     pub(crate) async fn source_client(&self, deadline: Duration) -> Option<net::Client> {
         let message = |reply| MirrorMsg::SourceClient { reply };
         mailbox::call(&self.actor, Some(deadline), message).await.ok()
+    }
+
+    /// Whether the source responds right now, if only to refuse the login. Fetches would notice
+    /// a frozen source late, and a paused mirror sends none.
+    pub(crate) async fn source_responds(&self, host: &Host) -> bool {
+        let shared = &self.shared;
+        if shared.unreachable_since().is_some() || !shared.offsets.may_query(shared.clock.now()) {
+            self.probe_soon();
+            return false;
+        }
+        if shared.refusal.load().is_some() {
+            return true;
+        }
+        let Some(client) = self.source_client(RESPONSE_DEADLINE).await else { return false };
+        match client.refresh(RESPONSE_DEADLINE).await.map_err(CallError::from) {
+            // An operator may have pointed the source's name at another cluster.
+            Ok(view) => check_cluster(host, &shared.name, view.cluster_id.as_deref()).is_ok(),
+            Err(CallError::Source(_)) => true,
+            Err(CallError::Link(_)) => {
+                shared.offsets.note_silence(shared.clock.now());
+                self.send(MirrorMsg::ProbeSoon);
+                false
+            }
+        }
     }
 
     /// If the source is unreachable, probes it again soon.

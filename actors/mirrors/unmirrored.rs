@@ -161,6 +161,7 @@ mod tests {
                 incarnation: MirrorIncarnation(1),
                 log_incarnation: MirrorIncarnation(1),
                 keeps_local_records: false,
+                is_drained: false,
             }),
             MetadataRecord::MirrorTopicListing(MirrorTopicListing {
                 mirror,
@@ -211,6 +212,7 @@ mod tests {
                 incarnation: MirrorIncarnation(2),
                 log_incarnation: MirrorIncarnation(2),
                 keeps_local_records: false,
+                is_drained: false,
             }),
         ];
         records.iter().for_each(|record| image.replay(record).unwrap());

@@ -118,6 +118,7 @@ impl PartitionState {
             now: self.host.clock.wall_time(),
             compacted: append.compacted,
             crc_verified: false,
+            reset: None,
             guard: TransactionGuard::None,
         };
         let appended = Arc::clone(&reply);

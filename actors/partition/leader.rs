@@ -6,15 +6,17 @@ mod isr_requests;
 mod verifications;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ::mirror::FetchEvent;
 use bytes::Bytes;
-use protocol::batch;
+use protocol::batch::{self, BatchHeader};
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs};
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
+use raft::MirrorStop;
 use storage::epochs::EpochStart;
-use storage::{CompactionReach, Origin};
+use storage::{CompactionReach, DeferredReset, Origin};
 
 use super::isr::ReplicaSet;
 use super::min_isr::MinIsr;
@@ -55,6 +57,8 @@ pub struct LeaderState {
     pub min_isr: MinIsr,
     /// Whether the controller allows a member of the ISR to truncate committed records.
     pub members_may_truncate: bool,
+    /// The stop that made the partition writable, also if its mirror has been deleted since.
+    pub last_stop: Option<Arc<MirrorStop>>,
     /// Where this epoch begins in the log; followers below it may not join the ISR. `None` until
     /// the log has recorded the epoch.
     epoch_start: Option<Offset>,
@@ -108,6 +112,7 @@ impl LeaderState {
             first_batches: FirstBatches::default(),
             min_isr,
             members_may_truncate: false,
+            last_stop: None,
             epoch_start: None,
             truncations: 0,
             isr_request: 0,
@@ -208,7 +213,13 @@ pub(super) fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
 
 impl PartitionState {
     pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
-        let leader_epoch = match self.admit(&append) {
+        let mut admitted = self.admit(&append);
+        if let Some(mirror) = &mut self.mirror
+            && let Ok(batch) = BatchHeader::parse(&append.batches)
+        {
+            admitted = mirror.refused.keep_order(&batch, admitted, self.host.clock.now());
+        }
+        let leader_epoch = match admitted {
             Ok(leader_epoch) => leader_epoch,
             Err(error) => {
                 if let Role::Leader(leader) = &mut self.role {
@@ -248,6 +259,16 @@ impl PartitionState {
         Ok(leader.epoch)
     }
 
+    /// The reset that a stop may have left to the first write. The log decides whether it is due:
+    /// only it knows which write is the first to be accepted.
+    fn deferred_reset(&self) -> Option<DeferredReset> {
+        let Role::Leader(leader) = &self.role else { return None };
+        let stop =
+            leader.last_stop.as_ref().filter(|it| it.log_end == self.lease.view.log_end())?;
+        let source_cluster_id = stop.source_cluster_id.clone().unwrap_or_default();
+        Some(DeferredReset { log_end: stop.log_end, source_cluster_id })
+    }
+
     fn submit(&self, append: AppendRequest, leader_epoch: LeaderEpoch, reply: AppendReply) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
@@ -265,6 +286,7 @@ impl PartitionState {
             now,
             compacted: Vec::new(),
             crc_verified: true,
+            reset: self.deferred_reset(),
             guard,
         };
         log_dir.append(
@@ -341,7 +363,7 @@ impl PartitionState {
             Err(error) => return respond(reply, Err(error)),
         };
         let now = self.host.clock.wall_time();
-        let view = std::sync::Arc::clone(&self.lease.view);
+        let view = Arc::clone(&self.lease.view);
         if batches.is_empty() {
             return respond(reply, Ok(FollowerPosition::of(&view)));
         }
@@ -353,7 +375,7 @@ impl PartitionState {
             return respond(reply, Err(Refusal::LogUnderRepair.into()));
         }
         let myself = self.myself.clone();
-        let (shared, bytes) = (std::sync::Arc::clone(&self.shared), batches.len() as u64);
+        let (shared, bytes) = (Arc::clone(&self.shared), batches.len() as u64);
         let origin = Origin::Mirror;
         let command = storage::Append {
             batches,
@@ -364,6 +386,7 @@ impl PartitionState {
             now,
             compacted: vec![source.compacted()],
             crc_verified: false,
+            reset: None,
             guard: TransactionGuard::None,
         };
         log_dir.append(

@@ -10,6 +10,7 @@ pub(crate) mod totals;
 
 mod effects;
 mod log_start;
+mod refused_batches;
 mod remote;
 mod stop;
 mod truncate;
@@ -26,13 +27,14 @@ use mirror::{
     MirroringState, PartitionMirror, StopEvent, StoredState, WriteAccess,
 };
 use protocol::backoff::Backoff;
-use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, TimestampMs};
+use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId, TimestampMs};
 use protocol::messages::describe_mirrors_response::DelayedDeletion;
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 use storage::Lease;
 
 use self::log_start::SourceStart;
+use self::refused_batches::RefusedBatches;
 use self::services::{MirrorServices, SourcePartition};
 use super::{PartitionMsg, PartitionShared, PartitionState};
 use crate::error::{Error, Refusal};
@@ -92,6 +94,8 @@ pub enum MirrorInput {
     RetryNow,
     /// An operator lets a partition that cannot follow its source discard the records in the way.
     Discard,
+    /// A producer got an error that it does not retry.
+    WriteFailed(ProducerId),
     /// Request for a report on the partition.
     Describe(RpcReplyPort<MirrorReport>),
 }
@@ -161,6 +165,8 @@ pub struct MirrorRunner {
     record: ControllerRecord,
     awaited: AwaitedConditions,
     source_start: SourceStart,
+    /// The writes that producers will send again.
+    pub(super) refused: RefusedBatches,
     truncation: Option<truncate::PendingTruncation>,
     /// Number of this leadership: outcomes of an earlier one's effects are dropped.
     generation: u64,
@@ -201,6 +207,7 @@ impl MirrorRunner {
             awaited: AwaitedConditions::default(),
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
+            refused: RefusedBatches::default(),
             truncation: None,
             timer: 0,
             stopping_since: None,
@@ -406,6 +413,7 @@ impl MirrorRunner {
                 true => self.feed(partition, MirrorEvent::TimerFired),
                 false => self.feed(partition, LeadershipEvent::DiscardAllowed),
             },
+            MirrorInput::WriteFailed(producer_id) => self.refused.forget(producer_id),
             MirrorInput::Describe(reply) => respond(reply, self.report()),
         }
     }

@@ -117,6 +117,8 @@ impl PartitionState {
             }
         }
         if let Role::Leader(leader) = &mut self.role {
+            leader.last_stop =
+                registration.stop.last().filter(|_| !mirror_role.is_read_only()).cloned();
             leader.members_may_truncate =
                 registration.isr.iter().any(|id| registration.truncation_cause(*id).is_some());
         }

@@ -205,6 +205,7 @@ fn mirror(nodes: &mut TestNodes, topic_id: TopicId) {
         incarnation: MirrorIncarnation(1),
         log_incarnation: MirrorIncarnation(1),
         keeps_local_records: false,
+        is_drained: false,
     })]);
 }
 

@@ -65,6 +65,7 @@ async fn a_follower_starts_over_with_its_leader_before_there_is_another_record()
         incarnation: protocol::ids::MirrorIncarnation(1),
         log_incarnation: protocol::ids::MirrorIncarnation::NONE,
         keeps_local_records: false,
+        is_drained: false,
     })]);
     let leader = nodes.node(1).partitions.get(&id).unwrap();
     let lease =

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicBool;
 use net::ByteBudget;
 use tokio::sync::OnceCell;
 
+use super::displaced::DisplacedProducers;
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
 use super::login::SaslListener;
@@ -41,6 +42,8 @@ pub struct Broker {
     pub fetch_sessions: FetchSessions,
     /// What clients have used of their quotas here.
     pub quota_usage: QuotaUsage,
+    /// Producers whose topics have become mirror topics.
+    pub(crate) displaced_producers: DisplacedProducers,
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
@@ -84,6 +87,7 @@ impl Broker {
             mirrors,
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
             quota_usage: QuotaUsage::new(network.quota_windows),
+            displaced_producers: DisplacedProducers::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
             append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),

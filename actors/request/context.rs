@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::AccessCache;
 use super::broker::Broker;
+use super::displaced::Arrival;
 use super::listener_purpose::ListenerPurpose;
 use super::login::Login;
 use super::session::Session;
@@ -21,6 +22,8 @@ pub struct RequestContext {
     pub broker: Arc<Broker>,
     /// Shared by the requests of a connection, if ACLs are enforced.
     pub(crate) access_cache: Option<Arc<Mutex<AccessCache>>>,
+    /// Shared by the requests of a connection; `None` on a local link.
+    pub(crate) arrival: Option<Arc<Arrival>>,
     /// The listener the request came in on.
     pub listener: ListenerPurpose,
     /// That listener's name: responses give the brokers' endpoints on listeners of this name.
@@ -55,6 +58,7 @@ impl RequestContext {
     ) -> RequestContext {
         RequestContext {
             access_cache: broker.host.config.authorizer.is_some().then(Arc::default),
+            arrival: Some(Arrival::new(broker.host.clock.now())),
             broker,
             listener,
             listener_name,
@@ -77,6 +81,7 @@ impl RequestContext {
             listener: ListenerPurpose::Controller,
             listener_name: Arc::from(listener_name),
             access_cache: None,
+            arrival: None,
             broker,
             version,
             login: None,

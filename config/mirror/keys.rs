@@ -67,6 +67,15 @@ pub(crate) const MIRROR: &[Key] = &[
     )
     .valid(Valid::Replicas),
     Key::new(
+        "mirror.pid.reset",
+        String,
+        Some("always"),
+        "When a stopped partition gets the control record that expires the source's producers: \
+         always at the stop, or on-write with its first write. Applications that wait for the \
+         record at a partition's last offset need on-write.",
+    )
+    .valid(Valid::OneOf(&["always", "on-write"])),
+    Key::new(
         "mirror.topic.properties.exclude",
         List,
         Some(TOPIC_PROPERTIES_EXCLUDE),

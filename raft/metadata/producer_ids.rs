@@ -26,6 +26,11 @@ fn first_id(instance_id: Uuid) -> i64 {
 }
 
 impl MetadataImage {
+    /// Whether a producer id is in one of the blocks that this cluster has allocated.
+    pub fn has_issued(&self, producer_id: ProducerId) -> bool {
+        (first_id(self.cluster.instance_id)..self.next_producer_id.0.0).contains(&producer_id.0)
+    }
+
     /// Allocates the next block of producer ids to a registered broker.
     ///
     /// # Errors

@@ -410,6 +410,8 @@ pub struct MirrorTopicState {
     pub log_incarnation: MirrorIncarnation,
     /// Whether a partition fails rather than lose records that were written here.
     pub keeps_local_records: bool,
+    /// Whether the topic was stopped at the end of a drain.
+    pub is_drained: bool,
 }
 
 /// What must outlive deleted mirror topics, because they may be recreated under the same id.
@@ -470,6 +472,8 @@ pub struct MirrorStop {
     /// Where the log ended after the stop's control records. Everything below was committed;
     /// [`Offset::NONE`] for a partition that was never mirrored.
     pub log_end: Offset,
+    /// Whether the log is known to have had all of the source's records.
+    pub is_complete: bool,
 }
 
 impl MirrorStop {

@@ -11,6 +11,10 @@ pub const THRESHOLD: i32 = 3;
 /// A bump requests an epoch more than this far above the source's.
 pub const INCREMENT: i32 = 10;
 
+/// How far a stop raises the leader epoch. The source may have held elections that were never seen
+/// here, and the clients that come from there ignore a leader with a lower epoch.
+pub const STOP_INCREMENT: i32 = 1_000;
+
 /// The largest jump of a leader epoch that BumpLeaderEpochs accepts.
 pub const JUMP_MAX: i32 = 1_000_000;
 

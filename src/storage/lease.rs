@@ -74,6 +74,18 @@ pub struct Append {
     pub crc_verified: bool,
     /// What keeps a late batch or marker out of its producer's next transaction.
     pub guard: TransactionGuard,
+    /// The reset that precedes these batches, if they are the first after a mirror's stop.
+    pub reset: Option<DeferredReset>,
+}
+
+/// A MIRROR_PID_RESET that is appended together with the first accepted batch after a stop. It is
+/// left out if the log has no producers, as when the stop itself has appended one.
+#[derive(Debug, Clone)]
+pub struct DeferredReset {
+    /// Where the stop left the log. The reset is due only while the log ends there.
+    pub log_end: Offset,
+    /// The cluster that the log was copied from; empty if unknown.
+    pub source_cluster_id: String,
 }
 
 /// The result of an append.

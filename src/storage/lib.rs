@@ -47,7 +47,7 @@ pub use compaction::reach::CompactionReach;
 pub use config::{CleanupConfig, CompactionConfig, LogConfig, RetentionConfig, TimestampKind};
 pub use disk::{Disk, MemoryDisk, ReadMode, Remains};
 pub use error::Error;
-pub use lease::{Append, Appended, Follows, Lease, Reply, Truncated};
+pub use lease::{Append, Appended, DeferredReset, Follows, Lease, Reply, Truncated};
 pub use log_dir::{Driver, LogDir, LogDirOptions};
 pub use log_id::LogId;
 pub use open_files::OpenFiles;

@@ -18,10 +18,11 @@
 //! - verified with its coordinator: no marker of the producer may have arrived since;
 //! - `transaction.version` 2: even an unknown producer must begin with sequence 0.
 //!
-//! A marker ends the producer's transaction and may raise its epoch. MIRROR_PID_RESET removes
-//! every producer; open transactions remain until their markers arrive.
+//! A marker ends the producer's transaction and may raise its epoch. MIRROR_PID_RESET retires
+//! every producer: the rules treat it as unknown, but it may follow the failover and repeat what
+//! it last sent to the source. Open transactions remain until their markers arrive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::{EndTransactionMarker, TransactionEnd};
@@ -65,6 +66,15 @@ pub struct CompletedTransaction {
     pub end: TransactionEnd,
 }
 
+/// A producer's latest transaction in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastTransaction {
+    /// The epoch of its marker, or else of its batches.
+    pub producer_epoch: ProducerEpoch,
+    /// False if it is open or aborted.
+    pub is_committed: bool,
+}
+
 /// The producers of a log, up to [`Self::end`].
 ///
 /// Invariant: every entry with a transaction start has an open transaction there.
@@ -72,6 +82,10 @@ pub struct CompletedTransaction {
 pub struct ProducerStates {
     /// Boxed, because a map allocates room for eleven at once and most logs have one producer.
     entries: BTreeMap<ProducerId, Box<ProducerEntry>>,
+    /// The entries that a reset has removed, until they expire.
+    retired: BTreeMap<ProducerId, Box<ProducerEntry>>,
+    /// The producers, retired or not, whose last marker is an ABORT.
+    aborted_last: BTreeSet<ProducerId>,
     /// Transactions without a marker, by first offset.
     open: BTreeMap<Offset, OpenTransaction>,
     /// Transactions with a marker at or above the high watermark, by first offset.
@@ -89,6 +103,8 @@ impl ProducerStates {
     pub fn new(start: Offset) -> ProducerStates {
         ProducerStates {
             entries: BTreeMap::new(),
+            retired: BTreeMap::new(),
+            aborted_last: BTreeSet::new(),
             open: BTreeMap::new(),
             unreplicated: BTreeMap::new(),
             last_markers: BTreeMap::new(),
@@ -134,6 +150,24 @@ impl ProducerStates {
         self.entries.get(&header.producer_id)?.duplicate(header)
     }
 
+    /// A batch from before a reset that has the producer, epoch and sequences of this one. Its
+    /// producer may be another cluster's with the same id.
+    #[must_use]
+    pub fn retired_duplicate(&self, header: &BatchHeader) -> Option<SequencedBatch> {
+        self.retired.get(&header.producer_id)?.duplicate(header)
+    }
+
+    /// The latest transaction of a producer, also of a retired one.
+    #[must_use]
+    pub fn last_transaction(&self, producer_id: ProducerId) -> Option<LastTransaction> {
+        let entry = self.entries.get(&producer_id).or_else(|| self.retired.get(&producer_id))?;
+        let is_open = entry.transaction_start.is_some();
+        (is_open || entry.coordinator_epoch >= 0).then(|| LastTransaction {
+            producer_epoch: entry.epoch,
+            is_committed: !is_open && !self.aborted_last.contains(&producer_id),
+        })
+    }
+
     /// Starts checking an append.
     #[must_use]
     pub fn begin(&self, origin: Origin) -> ProducerUpdate<'_> {
@@ -144,10 +178,18 @@ impl ProducerStates {
     /// transactions for the segment's index.
     pub fn commit(&mut self, changes: Changes, end: Offset) -> SmallVec<[AbortedTransaction; 1]> {
         if changes.reset {
-            self.entries.clear();
+            self.retired.append(&mut self.entries);
+            // An open transaction would keep its entry from expiring.
+            self.retired.retain(|_, entry| entry.transaction_start.is_none());
         }
         self.entries.extend(changes.entries);
-        self.last_markers.extend(changes.markers);
+        for (producer_id, offset, end) in changes.markers {
+            self.last_markers.insert(producer_id, offset);
+            match end {
+                TransactionEnd::Abort => self.aborted_last.insert(producer_id),
+                TransactionEnd::Commit => self.aborted_last.remove(&producer_id),
+            };
+        }
         self.open.extend(changes.started.into_iter().map(|open| (open.first_offset, open)));
         let mut aborted = SmallVec::new();
         for completed in changes.completed {
@@ -214,11 +256,15 @@ impl ProducerStates {
     pub fn expire(&mut self, now: TimestampMs, expiration_ms: i64) -> usize {
         let before = self.entries.len();
         self.checked_at = now;
-        for entry in self.entries.values_mut().filter(|entry| entry.is_recent) {
-            entry.is_recent = false;
-            entry.last_timestamp = entry.last_timestamp.max(now);
+        for entries in [&mut self.entries, &mut self.retired] {
+            for entry in entries.values_mut().filter(|entry| entry.is_recent) {
+                entry.is_recent = false;
+                entry.last_timestamp = entry.last_timestamp.max(now);
+            }
+            entries.retain(|_, entry| !expired(entry, now, expiration_ms));
         }
-        self.entries.retain(|_, entry| !expired(entry, now, expiration_ms));
+        self.aborted_last
+            .retain(|id| self.entries.contains_key(id) || self.retired.contains_key(id));
         self.last_markers.retain(|producer_id, _| self.entries.contains_key(producer_id));
         before - self.entries.len()
     }

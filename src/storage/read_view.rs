@@ -25,7 +25,7 @@ use crate::compaction::reach::CompactionReach;
 use crate::epochs::{EpochStart, Epochs};
 use crate::log_id::LogId;
 use crate::open_files::Files;
-use crate::producers::{OpenTransaction, ProducerEntry, ProducerStates};
+use crate::producers::{LastTransaction, OpenTransaction, ProducerEntry, ProducerStates};
 use crate::segment::Segment;
 
 pub(crate) use self::change::LogState;
@@ -428,6 +428,12 @@ impl ReadView {
         // Not the published end: the state also has the batches that are being written.
         let log_end = producers.end();
         (producers.get(producer_id).cloned(), TransactionGuard::Verified { log_end, truncations })
+    }
+
+    /// A producer's latest transaction here, until the producer expires.
+    #[must_use]
+    pub fn last_transaction(&self, producer_id: ProducerId) -> Option<LastTransaction> {
+        self.producers.lock().last_transaction(producer_id)
     }
 
     /// The state of every producer, by id.

@@ -8,6 +8,7 @@ mod clients;
 mod delayed_deletion;
 mod lost_tail;
 mod model;
+mod moving_clients;
 mod operator;
 mod pair;
 mod site;

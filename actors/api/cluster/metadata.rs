@@ -71,6 +71,9 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
         if creates {
             create_missing(&context, &image, topics).await;
         }
+        if must_rebootstrap(&context, &image, topics) {
+            response.error_code = ErrorCode::RebootstrapRequired.code();
+        }
     }
     let describe = |topic: &TopicImage| topic_response(&context, view, topic);
     let mut topics: Vec<MetadataResponseTopic> = match selection {
@@ -105,6 +108,18 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             access.authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
     }
     response
+}
+
+/// Whether one of the client's topics has become a mirror topic since it connected. The response
+/// is complete anyway, for clients that ignore the error.
+fn must_rebootstrap(
+    context: &RequestContext,
+    image: &MetadataImage,
+    topics: &BTreeSet<TopicKey>,
+) -> bool {
+    let mirrored = topics.iter().filter_map(|it| find(image, it)).filter(|it| it.mirror.is_some());
+    let started_at = mirrored.filter_map(|it| context.broker.host.demotions.time_of(it.id)).max();
+    context.arrival.as_ref().zip(started_at).is_some_and(|(it, at)| it.take_rebootstrap(at))
 }
 
 /// Checks the rights to a requested topic; `creates` says whether a missing one would be created.

@@ -2,17 +2,17 @@
 //! results. It never waits for one partition before it starts the next, and copies no records.
 //! Only the first batches of a transaction wait, for their coordinator.
 
+mod early_writes;
 mod transactional;
 pub(crate) mod validation;
 
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use protocol::batch::{ProduceRules, RefusedBatch};
+use protocol::batch::{ProduceRules, RecordBatch, RefusedBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition, TopicName};
+use protocol::ids::{PartitionIndex, ProducerId, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -28,11 +28,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::serving_replica::is_current;
 use crate::api::cluster::listener_view::leader_endpoints;
-use crate::error::Error;
+use crate::error::{Error, Refusal};
 use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};
+use early_writes::EarlyWrites;
 use transactional::TransactionalBatch;
 use validation::Validation;
 
@@ -94,8 +95,10 @@ enum Pending {
     Refused(Box<PartitionProduceResponse>),
     /// Part of a transaction, and not verified yet.
     Unverified(Box<TransactionalBatch>),
+    /// Its verification has failed.
+    Failed(ProducerId, Box<Error>),
     /// The partition is still appending.
-    Append(PendingAppend),
+    Append(ProducerId, PendingAppend),
 }
 
 /// An append that the partition has not completed.
@@ -211,7 +214,7 @@ async fn begin_partition(
         let batch = TransactionalBatch { partition: handle, batch: produced.batch };
         return Pending::Unverified(Box::new(batch));
     }
-    append(context, &handle, produced.batch.bytes, acks, TransactionGuard::None).await
+    append(context, &handle, produced.batch, acks, TransactionGuard::None).await
 }
 
 /// Verifies the request's transactional batches, and hands them to their partitions.
@@ -229,17 +232,15 @@ async fn append_transactional(
     }
     let mut guards = transactional::verify(context, transactional_id, &batches).await.into_iter();
     for topic in topics {
-        for (index, pending) in &mut topic.partitions {
+        for (_, pending) in &mut topic.partitions {
             if let Pending::Unverified(it) = pending
                 && let Some(guard) = guards.next()
             {
-                let batches = it.batch.bytes.clone();
                 *pending = match guard {
-                    Ok(guard) => append(context, &it.partition, batches, acks, guard).await,
-                    Err(error) => {
-                        let id = it.partition.shared().id();
-                        Pending::Refused(Box::new(failed(*index, id, &error, context)))
+                    Ok(guard) => {
+                        append(context, &it.partition, it.batch.clone(), acks, guard).await
                     }
+                    Err(error) => Pending::Failed(it.batch.header.producer_id, Box::new(error)),
                 };
             }
         }
@@ -249,14 +250,14 @@ async fn append_transactional(
 async fn append(
     context: &RequestContext,
     handle: &PartitionHandle,
-    batches: Bytes,
+    batch: RecordBatch,
     acks: Acks,
     guard: TransactionGuard,
 ) -> Pending {
-    let permit = context.broker.append_budget.acquire(batches.len()).await;
+    let permit = context.broker.append_budget.acquire(batch.bytes.len()).await;
     let (sender, taken) = oneshot::channel();
     let append = AppendRequest {
-        batches,
+        batches: batch.bytes,
         origin: Origin::Client,
         acks,
         expected_epoch: None,
@@ -264,7 +265,8 @@ async fn append(
         permit,
         taken: (acks == Acks::All).then_some(sender),
     };
-    Pending::Append(PendingAppend { outcome: Box::pin(handle.append(append)), taken })
+    let pending = PendingAppend { outcome: Box::pin(handle.append(append)), taken };
+    Pending::Append(batch.header.producer_id, pending)
 }
 
 async fn gather(
@@ -272,7 +274,7 @@ async fn gather(
     timeout: Option<Duration>,
     context: &RequestContext,
 ) -> ProduceResponse {
-    let started_at = Instant::now();
+    let (started_at, mut early) = (Instant::now(), EarlyWrites::default());
     let mut responses = Vec::with_capacity(topics.len());
     for topic in topics {
         let mut partition_responses = Vec::with_capacity(topic.partitions.len());
@@ -285,14 +287,19 @@ async fn gather(
                     let code = ErrorCode::TransactionalIdAuthorizationFailed;
                     error_response(index, &Error::with_message(code, why))
                 }
-                Pending::Append(append) => {
+                Pending::Failed(producer_id, error) => {
+                    Box::pin(failed(context, &mut early, id, producer_id, *error)).await
+                }
+                Pending::Append(producer_id, append) => {
                     let outcome = match timeout {
                         Some(timeout) => append.finish(started_at, timeout).await,
                         None => append.outcome.await,
                     };
                     match outcome {
                         Ok(result) => appended(index, result),
-                        Err(error) => failed(index, id, &error, context),
+                        Err(error) => {
+                            Box::pin(failed(context, &mut early, id, producer_id, error)).await
+                        }
                     }
                 }
             });
@@ -324,14 +331,18 @@ fn appended(index: PartitionIndex, result: AppendResult) -> PartitionProduceResp
     }
 }
 
-fn failed(
-    index: PartitionIndex,
-    id: TopicIdPartition,
-    error: &Error,
+async fn failed(
     context: &RequestContext,
+    early: &mut EarlyWrites,
+    id: TopicIdPartition,
+    producer_id: ProducerId,
+    error: Error,
 ) -> PartitionProduceResponse {
+    if matches!(error, Error::Refused(Refusal::MirrorTopic { .. })) {
+        return error_response(id.partition, &early.error(context, id, producer_id, error).await);
+    }
     let code = error.code();
-    let mut response = error_response(index, error);
+    let mut response = error_response(id.partition, &error);
     if context.version >= ENDPOINTS_FROM
         && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
         && let Some(partition) = context.broker.host.image().topics.partition(id)

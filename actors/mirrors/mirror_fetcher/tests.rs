@@ -171,6 +171,7 @@ async fn copy_compacted(host: &Host, lease: &Lease, offset: i64) {
         now: TimestampMs(1),
         compacted: vec![CompactionReach::new(Offset(50), LeaderEpoch(2), true)],
         crc_verified: false,
+        reset: None,
         guard: Default::default(),
     };
     let dir = host.log_dir().unwrap();

@@ -91,8 +91,9 @@ impl PartitionState {
         let Role::Leader(leader) = &mut self.role else {
             return Err(Refusal::NotLeader.into());
         };
-        if let Some(mirror) = &self.mirror {
-            mirror.check_writable()?;
+        if let Some(mirror) = &mut self.mirror {
+            let writable = mirror.check_writable();
+            mirror.refused.keep_order(batch, writable, self.host.clock.now())?;
         }
         let (known, _) = self.lease.view.producer(batch.producer_id);
         leader.first_batches.begin(batch, known.as_ref(), self.host.clock.now())

@@ -249,6 +249,7 @@ mod tests {
             now: TimestampMs(9),
             compacted: Vec::new(),
             crc_verified: false,
+            reset: None,
             guard: Default::default(),
             log_end: None,
         };

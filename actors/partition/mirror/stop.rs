@@ -10,6 +10,7 @@ use protocol::control::{ControlRecord, end_transaction_marker, mirror_pid_reset}
 use protocol::ids::{LeaderEpoch, Offset};
 use protocol::transaction::TransactionGuard;
 use ractor::RpcReplyPort;
+use raft::ResourceKind;
 use storage::{Origin, ReadView};
 
 use super::{MirrorRunner, own_log};
@@ -73,6 +74,9 @@ impl MirrorRunner {
     pub(super) fn append_reset(&mut self, partition: &mut PartitionState) {
         crash_point_of("mirror-stop-reset", &self.shared.topic);
         let image = self.host.image();
+        if config::defers_pid_reset(image.configs.settings(ResourceKind::Mirror, &self.mirror)) {
+            return self.reporter_once_committed()(StopEvent::ResetAppended.into());
+        }
         let source = image.mirrors.source_cluster_id(&self.mirror).unwrap_or_default();
         let batch = mirror_pid_reset(source, self.host.clock.wall_time());
         let append = append_control(partition, batch);

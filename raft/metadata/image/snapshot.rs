@@ -127,6 +127,7 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             incarnation: mirror.incarnation,
             log_incarnation: topic.log_incarnation,
             keeps_local_records: mirror.keeps_local_records,
+            is_drained: mirror.is_drained,
         }));
     } else if topic.log_incarnation != MirrorIncarnation::NONE {
         let log_incarnation = topic.log_incarnation;

@@ -143,6 +143,7 @@ fn a_topic_that_came_back_under_its_id_is_another_one() {
                     MirrorIncarnation(incarnation)
                 },
                 keeps_local_records: false,
+                is_drained: false,
             })
         }));
         applied(&records)

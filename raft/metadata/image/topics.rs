@@ -65,6 +65,8 @@ pub struct MirrorTopic {
     pub incarnation: MirrorIncarnation,
     /// Whether a partition fails rather than lose records that were written here.
     pub keeps_local_records: bool,
+    /// Whether the topic was stopped at the end of a drain.
+    pub is_drained: bool,
 }
 
 impl MirrorTopic {
@@ -324,6 +326,7 @@ impl TopicImage {
             adopted,
             incarnation: MirrorIncarnation::NONE,
             keeps_local_records: true,
+            is_drained: false,
         };
         let stop = match &partition.stop {
             StopState::Stopped(stop) => StopState::Restarted(Arc::clone(stop)),
@@ -547,6 +550,7 @@ impl MetadataImage {
             adopted: record.adopted,
             incarnation: record.incarnation,
             keeps_local_records: record.keeps_local_records,
+            is_drained: record.is_drained,
         });
         topic.log_incarnation = record.log_incarnation;
         self.mirrors.note_incarnation(record.incarnation);

@@ -211,6 +211,7 @@ impl MetadataImage {
             incarnation,
             log_incarnation: incarnation,
             keeps_local_records: start.keeps_local_records,
+            is_drained: false,
         }));
         if !self.acl_rules(start.mirror).is_empty() {
             let (topic, mirror) =
@@ -273,6 +274,7 @@ impl MetadataImage {
             incarnation,
             log_incarnation: topic.log_incarnation,
             keeps_local_records: start.keeps_local_records,
+            is_drained: false,
         }));
         for (partition, image) in &topic.partitions {
             if matches!(image.stop, StopState::Stopped(_)) {

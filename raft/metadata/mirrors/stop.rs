@@ -59,6 +59,11 @@ impl MetadataImage {
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named.chain(matching), |_, _| Ok(MirrorDesired::Stopped));
+        for record in &mut records {
+            if let MetadataRecord::MirrorTopicState(stopped) = record {
+                stopped.is_drained = request.is_drained;
+            }
+        }
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after = patterns::without_included(before, &request.patterns);
         records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
@@ -183,5 +188,6 @@ pub(super) fn desired_record(
         incarnation: member.incarnation,
         log_incarnation: topic.log_incarnation,
         keeps_local_records: member.keeps_local_records,
+        is_drained: false,
     })
 }

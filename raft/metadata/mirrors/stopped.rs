@@ -1,6 +1,7 @@
 //! The end of a failover: leaders report partitions as STOPPED, which opens them for writes. Only
 //! a partition's current leader can do so, and only after a Stop.
 
+use mirror::epochs;
 use protocol::ids::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs, TopicId};
 use protocol::messages::{
     RecordMirrorStopsRequest, RecordMirrorStopsResponse,
@@ -13,12 +14,13 @@ use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, StopState};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop,
+    MetadataRecord, MirrorDesired, MirrorPartitionStopped, MirrorStop, PartitionChange, Truncation,
 };
 
 impl MetadataImage {
-    /// Records partitions as STOPPED, one error code per partition. A repeated report succeeds;
-    /// one from a deposed leader is fenced. `now` is the wall time.
+    /// Records partitions as STOPPED and raises their leader epochs; one error code per partition.
+    /// A repeated report succeeds, and one from a deposed leader is fenced. `now` is the wall
+    /// time.
     ///
     /// # Errors
     /// No such mirror (137).
@@ -61,6 +63,9 @@ impl MetadataImage {
             topic: topic.name.clone(),
             mirror: mirror.to_string(),
         })?;
+        if matches!(image.stop, StopState::Stopped(_)) && image.leader == Some(sender) {
+            return Ok(Vec::new());
+        }
         let (request, current) = (LeaderEpoch(stopped.leader_epoch), image.leader_epoch);
         if request < current {
             return Err(Error::FencedLeaderEpoch { request, current });
@@ -81,14 +86,13 @@ impl MetadataImage {
                 remedy: "it is no longer being stopped",
             });
         }
-        if matches!(image.stop, StopState::Stopped(_)) {
-            return Ok(Vec::new());
-        }
         // A start that never changed the log does not make the stop before it more recent.
         let repeated = image.stop.last().filter(|last| {
+            let is_that_stop =
+                |at: &Truncation| at.offset == last.log_end && at.time == TimestampMs::NONE;
             last.was_mirrored()
                 && last.last_mirrored_offset.0 == stopped.last_mirrored_offset
-                && image.history.truncations.last().is_some_and(|at| at.offset == last.log_end)
+                && image.history.truncations.last().is_some_and(is_that_stop)
         });
         let source = match repeated {
             Some(last) => last.source_cluster_id.as_deref(),
@@ -103,9 +107,25 @@ impl MetadataImage {
             source_end: Offset(stopped.source_end),
             log_start: Offset(stopped.log_start),
             log_end: Offset(stopped.log_end),
+            is_complete: membership.is_drained
+                && stopped.source_end <= stopped.last_mirrored_offset.saturating_add(1),
         };
         let history = image.history.after_stop(stop.log_end, now).into_record(topic_id, partition);
         let record = MirrorPartitionStopped { topic_id, partition, stop };
-        Ok(vec![history, MetadataRecord::MirrorPartitionStopped(record)])
+        let raised = raise_epoch(topic_id, partition, current);
+        Ok(vec![raised, history, MetadataRecord::MirrorPartitionStopped(record)])
     }
+}
+
+/// The leader epoch of a mirror partition is already above every source epoch that is known here.
+fn raise_epoch(
+    topic_id: TopicId,
+    partition: PartitionIndex,
+    current: LeaderEpoch,
+) -> MetadataRecord {
+    let raised = current.0.saturating_add(epochs::STOP_INCREMENT).min(epochs::BUMP_MAX);
+    MetadataRecord::PartitionChange(PartitionChange {
+        min_leader_epoch: Some(LeaderEpoch(raised - 1)),
+        ..PartitionChange::new(topic_id, partition)
+    })
 }

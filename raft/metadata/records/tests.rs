@@ -101,6 +101,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             incarnation: MirrorIncarnation(4),
             log_incarnation: MirrorIncarnation(3),
             keeps_local_records: true,
+            is_drained: false,
         }),
         MetadataRecord::MirrorTopicRemoved(MirrorTopicRemoved {
             topic_id,
@@ -118,6 +119,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 source_end: Offset(101),
                 log_start: Offset(7),
                 log_end: Offset(103),
+                is_complete: false,
             },
         }),
         MetadataRecord::MirrorPartitionStarted(MirrorPartitionStarted { topic_id, partition }),

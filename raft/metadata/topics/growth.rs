@@ -178,6 +178,7 @@ fn new_partition_records(
                 source_end: Offset::NONE,
                 log_start: Offset::NONE,
                 log_end: Offset::NONE,
+                is_complete: false,
             },
         })
     }));

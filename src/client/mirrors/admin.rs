@@ -198,13 +198,24 @@ impl MirrorAdmin {
     }
 
     pub async fn stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
-        let response = self.send::<StopMirrorTopicsResponse>(stop_request(request).into()).await?;
-        Ok(response.topics.into_iter().map(stop_outcome).collect())
+        self.send_stop(stop_request(request)).await
+    }
+
+    /// Like [`MirrorAdmin::stop`], for topics that a drain has found to be copied completely.
+    pub(super) async fn stop_drained(
+        &self,
+        request: &TopicRequest<'_>,
+    ) -> Result<Vec<TopicOutcome>> {
+        self.send_stop(StopMirrorTopicsRequest { is_drained: true, ..stop_request(request) }).await
     }
 
     /// What [`MirrorAdmin::stop`] would do. Stops nothing.
     pub async fn preview_stop(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicOutcome>> {
         let request = StopMirrorTopicsRequest { validate_only: true, ..stop_request(request) };
+        self.send_stop(request).await
+    }
+
+    async fn send_stop(&self, request: StopMirrorTopicsRequest) -> Result<Vec<TopicOutcome>> {
         let response = self.send::<StopMirrorTopicsResponse>(request.into()).await?;
         Ok(response.topics.into_iter().map(stop_outcome).collect())
     }

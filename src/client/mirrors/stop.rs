@@ -93,7 +93,10 @@ async fn stop(
     let window = if is_drained { Duration::ZERO } else { WRITE_WINDOW };
     let included = discovery::included(admin, request.mirror).await;
     let compared = source::mirroring_now(admin, request.mirror).await;
-    let outcomes = admin.stop(request).await?;
+    let outcomes = match is_drained {
+        true => admin.stop_drained(request).await?,
+        false => admin.stop(request).await?,
+    };
     let names = succeeded(&outcomes);
     let mut outcome = discovery::outcome(request, &outcomes, included, "are");
     outcome.notes.extend(drain_notes.unwrap_or_default());

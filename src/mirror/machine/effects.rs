@@ -95,7 +95,8 @@ pub enum MirrorEffect {
         from: Offset,
     },
     /// Append MIRROR_PID_RESET, with an empty source id if it is unknown, and wait until it is
-    /// committed. Works below min ISR too. Response: `StopEvent::ResetAppended`.
+    /// committed. Works below min ISR too. With `mirror.pid.reset=on-write`, leave it to the first
+    /// write. Response: `StopEvent::ResetAppended`.
     AppendReset,
     /// Record in the controller's log that the partition is STOPPED. It comes back as
     /// `ControllerChanged`.

@@ -167,6 +167,7 @@ pub(crate) fn client(batches: Bytes) -> Append {
         now: TimestampMs(1_000),
         compacted: Vec::new(),
         crc_verified: false,
+        reset: None,
         guard: Default::default(),
         log_end: None,
     }

@@ -3,17 +3,21 @@
 
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, PREFIX_BYTES, RecordBatch, TimestampType, prefix};
+use protocol::control::mirror_pid_reset;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+use protocol::record::Record;
 use smallvec::SmallVec;
 
 use super::PartitionLog;
 use crate::active_segment::{ActiveSegment, Chunk};
 use crate::config::TimestampKind;
+use crate::disk::ReadMode;
 use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::lease::{Append, Appended, Reply};
 use crate::origin::Origin;
 use crate::producers::SequencedBatch;
+use crate::read_view::ReadUpTo;
 
 /// A batch and its place in the log.
 pub(super) struct PlacedBatch {
@@ -42,12 +46,22 @@ impl PartitionLog {
         }
         let mut batches = split_batches(append)?;
         if append.origin.assigns_offsets() {
-            if let Some(duplicate) = self.find_duplicate(append.origin, &batches) {
-                return Ok(duplicate);
+            let reset = self.due_reset(append)?;
+            if append.origin == Origin::Client {
+                for placed in &batches {
+                    if let Some(earlier) = self.find_duplicate(&placed.batch, reset.is_some())? {
+                        return Ok(self.duplicate(earlier));
+                    }
+                }
             }
-            self.assign(append, &mut batches)?;
+            let first_offset =
+                reset.as_ref().map_or(self.next_offset, |it| it.header.next_offset());
+            self.assign(append, &mut batches, first_offset)?;
+            if let Some(reset) = reset {
+                batches.insert(0, reset);
+            }
             self.check_producers(append, &batches)?;
-            self.stage_assigned(append, &batches)
+            self.stage_assigned(append, &batches, first_offset)
         } else {
             self.check_kept(append, &batches)?;
             self.check_producers(append, &batches)?;
@@ -56,15 +70,45 @@ impl PartitionLog {
         }
     }
 
-    /// The result for a client's batch that the log already has.
-    fn find_duplicate(&self, origin: Origin, batches: &Batches) -> Option<Appended> {
-        if origin != Origin::Client {
-            return None;
+    fn due_reset(&self, append: &Append) -> Result<Option<PlacedBatch>, Error> {
+        let due = append.reset.as_ref().filter(|reset| {
+            reset.log_end == self.next_offset
+                && self.view.with_producers(|states| states.iter().next().is_some())
+        });
+        let Some(reset) = due else { return Ok(None) };
+        let bytes = mirror_pid_reset(&reset.source_cluster_id, append.now);
+        let batch = RecordBatch::parse(bytes).map_err(Error::corrupt)?;
+        let (base_offset, leader_epoch) = (self.next_offset, append.leader_epoch);
+        let header = BatchHeader { base_offset, leader_epoch, ..batch.header };
+        Ok(Some(PlacedBatch { batch, header }))
+    }
+
+    /// The earlier append of a client's batch. Producer ids are unique only within a cluster, so
+    /// across a reset the records must match too.
+    fn find_duplicate(
+        &self,
+        sent: &RecordBatch,
+        is_reset_due: bool,
+    ) -> Result<Option<SequencedBatch>, Error> {
+        let (current, retired) = self.view.with_producers(|states| {
+            (states.duplicate(&sent.header), states.retired_duplicate(&sent.header))
+        });
+        if current.is_some() && !is_reset_due {
+            return Ok(current);
         }
-        let earlier: SequencedBatch = self.view.with_producers(|states| {
-            batches.iter().find_map(|placed| states.duplicate(&placed.header))
-        })?;
-        Some(Appended {
+        let copied = current.or(retired).filter(|it| it.last_offset >= self.view.log_start());
+        let Some(copied) = copied else { return Ok(None) };
+        let read =
+            self.view.read(copied.last_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
+        let Some(Ok(stored)) = batch::split(read.bytes).next() else { return Ok(None) };
+        let is_same = stored.header.base_offset == copied.first_offset()
+            && (stored.header.crc == sent.header.crc || has_records_of(&stored, sent));
+        Ok(is_same.then_some(copied))
+    }
+
+    /// The result for a client's batch that the log already has.
+    fn duplicate(&self, earlier: SequencedBatch) -> Appended {
+        Appended {
             first_offset: earlier.first_offset(),
             last_offset: earlier.last_offset,
             log_append_time: match self.config.timestamp_type {
@@ -74,12 +118,17 @@ impl PartitionLog {
             log_start: self.view.log_start(),
             log_end: self.next_offset,
             duplicate: true,
-        })
+        }
     }
 
     /// Checks batches from a client or coordinator, and assigns their offsets and epoch.
-    fn assign(&self, append: &Append, batches: &mut Batches) -> Result<(), Error> {
-        let mut next = self.next_offset;
+    fn assign(
+        &self,
+        append: &Append,
+        batches: &mut Batches,
+        first_offset: Offset,
+    ) -> Result<(), Error> {
+        let mut next = first_offset;
         let (epoch, latest) = (append.leader_epoch, self.view.with_epochs(Epochs::latest));
         if epoch < latest {
             return Err(Error::EpochDecreased { base_offset: next, epoch, latest });
@@ -179,8 +228,12 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn stage_assigned(&mut self, append: &Append, batches: &Batches) -> Result<Appended, Error> {
-        let first_offset = self.next_offset;
+    fn stage_assigned(
+        &mut self,
+        append: &Append,
+        batches: &Batches,
+        first_offset: Offset,
+    ) -> Result<Appended, Error> {
         for placed in batches {
             self.admit(placed, append.now)?;
             let BatchHeader { base_offset, batch_length, leader_epoch, .. } = placed.header;
@@ -248,6 +301,22 @@ impl PartitionLog {
             duplicate: false,
         }
     }
+}
+
+/// Whether a stored batch can have come from this one, if a broker has recompressed it, set its
+/// time or compacted it.
+fn has_records_of(stored: &RecordBatch, sent: &RecordBatch) -> bool {
+    let keeps_times =
+        [stored, sent].iter().all(|it| it.header.timestamp_type() == TimestampType::CreateTime);
+    let content = |batch: &RecordBatch, it: Record| {
+        let index = it.offset.0.wrapping_sub(batch.header.base_offset.0);
+        (index, keeps_times.then_some(it.timestamp), it.key, it.value, it.headers)
+    };
+    let (Ok(mut kept), Ok(all)) = (stored.records(), sent.records()) else { return false };
+    let mut all = all.map_while(Result::ok).map(|record| content(sent, record));
+    kept.all(|record| {
+        record.map(|it| content(stored, it)).is_ok_and(|kept| all.any(|it| it == kept))
+    })
 }
 
 /// Splits an append into batches and verifies their CRCs.

@@ -20,8 +20,17 @@
 //! records again. Here each remembered batch has an entry, the newest last; Kafka uses a
 //! producer's last entry.
 //!
+//! Unless it would be empty, a part that Kafka ignores follows:
+//!
+//! | width | field |
+//! |---|---|
+//! | 4 | number of entries of retired producers |
+//! | 46 each | those entries |
+//! | 8 each | the ids of the producers whose last marker is an ABORT |
+//!
 //! The file need not be synced: the CRC reveals damage.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use protocol::batch::crc32c;
@@ -39,6 +48,8 @@ const CRC_AT: usize = size_of::<i16>();
 const ENTRIES_AT: usize = CRC_AT + size_of::<u32>();
 const ENTRY_BYTES: usize = 46;
 const SUFFIX: &str = ".snapshot";
+
+type Entries = BTreeMap<ProducerId, Box<ProducerEntry>>;
 
 /// Why a snapshot cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,27 +80,36 @@ impl ProducerStates {
     /// Encodes a snapshot.
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
-        let count: usize = self.entries.values().map(|entry| entry.batches.len().max(1)).sum();
-        let mut bytes = Vec::with_capacity(ENTRIES_AT + 4 + count * ENTRY_BYTES);
+        let mut bytes = Vec::new();
         bytes.extend_from_slice(&VERSION.to_be_bytes());
         bytes.extend_from_slice(&0u32.to_be_bytes());
+        self.write_entries(&mut bytes, &self.entries);
+        if !self.retired.is_empty() || !self.aborted_last.is_empty() {
+            self.write_entries(&mut bytes, &self.retired);
+            bytes.extend(self.aborted_last.iter().flat_map(|id| id.0.to_be_bytes()));
+        }
+        let crc = crc32c(&bytes[ENTRIES_AT..]);
+        bytes[CRC_AT..ENTRIES_AT].copy_from_slice(&crc.to_be_bytes());
+        bytes
+    }
+
+    fn write_entries(&self, bytes: &mut Vec<u8>, entries: &Entries) {
+        let count: usize = entries.values().map(|entry| entry.batches.len().max(1)).sum();
+        bytes.reserve(size_of::<i32>() + count * ENTRY_BYTES);
         let count = i32::try_from(count).expect("producers are fewer than 2^28");
         bytes.extend_from_slice(&count.to_be_bytes());
-        for (producer_id, entry) in &self.entries {
+        for (producer_id, entry) in entries {
             let earlier = entry.batches.split_last().map_or(&[][..], |(_, earlier)| earlier);
             for batch in earlier {
-                write_entry(&mut bytes, *producer_id, entry, Some(batch), batch.timestamp);
+                write_entry(bytes, *producer_id, entry, Some(batch), batch.timestamp);
             }
             let last = entry.batches.last();
             let active_at = match entry.is_recent {
                 true => entry.last_timestamp.max(self.checked_at),
                 false => entry.last_timestamp,
             };
-            write_entry(&mut bytes, *producer_id, entry, last, active_at);
+            write_entry(bytes, *producer_id, entry, last, active_at);
         }
-        let crc = crc32c(&bytes[ENTRIES_AT..]);
-        bytes[CRC_AT..ENTRIES_AT].copy_from_slice(&crc.to_be_bytes());
-        bytes
     }
 
     /// Decodes a snapshot taken at `end`.
@@ -108,30 +128,40 @@ impl ProducerStates {
         if stored != computed {
             return Err(SnapshotError::Checksum { stored, computed });
         }
-        let count = take(&mut rest).map(i32::from_be_bytes).ok_or_else(length)?;
-        if usize::try_from(count).ok().and_then(|count| count.checked_mul(ENTRY_BYTES))
-            != Some(rest.len())
-        {
-            return Err(length());
-        }
         let mut states = ProducerStates::new(end);
-        while let Some((producer_id, mut entry)) = read_entry(&mut rest) {
+        states.entries = read_entries(&mut rest).ok_or_else(length)?;
+        for (&producer_id, entry) in &states.entries {
             if let Some(first_offset) = entry.transaction_start {
                 let producer_epoch = entry.epoch;
                 let open = OpenTransaction { producer_id, producer_epoch, first_offset };
                 states.open.insert(first_offset, open);
             }
-            if let Some(mut known) = states.entries.remove(&producer_id) {
-                if known.batches.len() == REMEMBERED_BATCHES {
-                    known.batches.remove(0);
-                }
-                known.batches.append(&mut entry.batches);
-                entry.batches = known.batches;
-            }
-            states.entries.insert(producer_id, Box::new(entry));
+        }
+        if !rest.is_empty() {
+            states.retired = read_entries(&mut rest).ok_or_else(length)?;
+        }
+        while !rest.is_empty() {
+            let id = take(&mut rest).map(i64::from_be_bytes).ok_or_else(length)?;
+            states.aborted_last.insert(ProducerId(id));
         }
         Ok(states)
     }
+}
+
+fn read_entries(rest: &mut &[u8]) -> Option<Entries> {
+    let mut entries = Entries::new();
+    for _ in 0..take(rest).map(u32::from_be_bytes)? {
+        let (producer_id, mut entry) = read_entry(rest)?;
+        if let Some(mut known) = entries.remove(&producer_id) {
+            if known.batches.len() == REMEMBERED_BATCHES {
+                known.batches.remove(0);
+            }
+            known.batches.append(&mut entry.batches);
+            entry.batches = known.batches;
+        }
+        entries.insert(producer_id, Box::new(entry));
+    }
+    Some(entries)
 }
 
 fn write_entry(

@@ -20,7 +20,7 @@ pub struct Changes {
     pub(super) entries: BTreeMap<ProducerId, Box<ProducerEntry>>,
     pub(super) started: SmallVec<[OpenTransaction; 1]>,
     pub(super) completed: SmallVec<[CompletedTransaction; 1]>,
-    pub(super) markers: SmallVec<[(ProducerId, Offset); 1]>,
+    pub(super) markers: SmallVec<[(ProducerId, Offset, TransactionEnd); 1]>,
     pub(super) reset: bool,
 }
 
@@ -173,7 +173,7 @@ impl<'a> ProducerUpdate<'a> {
         entry.set_epoch(header.producer_epoch);
         entry.coordinator_epoch = coordinator_epoch;
         entry.set_last_timestamp(header);
-        self.changes.markers.push((producer_id, marker_offset));
+        self.changes.markers.push((producer_id, marker_offset, end));
         if let Some(first_offset) = entry.transaction_start.take() {
             let last_offset = marker_offset;
             self.changes.completed.push(CompletedTransaction {

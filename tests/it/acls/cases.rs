@@ -428,6 +428,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         };
     }
     let of_brokers = empty! {
+        FindTransactionRequest
         LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
         ProbeRequest

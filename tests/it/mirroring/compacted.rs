@@ -59,6 +59,7 @@ impl<'a> Log<'a> {
                 now: TimestampMs(1),
                 compacted: vec![CompactionReach::new(Offset(read_to), LeaderEpoch(2), true)],
                 crc_verified: false,
+                reset: None,
                 guard: Default::default(),
             };
             self.run(|reply| self.dir.append(&self.lease, append, reply)).await;

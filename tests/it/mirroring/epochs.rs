@@ -80,27 +80,27 @@ async fn failover_and_failback_have_the_expected_epochs_and_offsets() {
     assert_eq!((row.last_mirror_epoch, row.last_mirrored_offset), (5, 19), "{row:?}");
     assert_eq!(row.aborted_producers, [4001]);
     write(&b, 22..=30).await;
-    wait_for_log(&b, &[(0, 0), (5, 10), (16, 20)], 31).await;
+    wait_for_log(&b, &[(0, 0), (5, 10), (16, 20), (1016, 22)], 31).await;
 
     a.raise_leader_epoch(id, LeaderEpoch(6)).await;
     wait_for_epoch(&a, 6).await;
     write(&a, 25..=25).await;
     a.create_mirror(&b.cluster.bootstrap()).await;
     a.start_mirroring("t").await;
-    wait_for_log(&a, &[(0, 0), (5, 10), (16, 20)], 31).await;
-    wait_for_epoch(&a, 27).await;
+    wait_for_log(&a, &[(0, 0), (5, 10), (16, 20), (1016, 22)], 31).await;
+    wait_for_epoch(&a, 1027).await;
     let row = a.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!((row.records_truncated, row.truncation_offset), (6, 20), "{row:?}");
     assert_eq!(a.log(NODE, "t"), b.log(NODE, "t"));
 
     a.stop_mirroring("t").await;
     let row = a.wait_for_mirror_state("t", 0, "STOPPED").await;
-    assert_eq!(row.last_mirror_epoch, 16);
+    assert_eq!(row.last_mirror_epoch, 1016);
     write(&a, 32..=33).await;
-    wait_for_log(&a, &[(0, 0), (5, 10), (16, 20), (27, 31)], 34).await;
+    wait_for_log(&a, &[(0, 0), (5, 10), (16, 20), (1016, 22), (1027, 31), (2027, 32)], 34).await;
     b.start_mirroring("t").await;
-    wait_for_log(&b, &[(0, 0), (5, 10), (16, 20), (27, 31)], 34).await;
-    wait_for_epoch(&b, 38).await;
+    wait_for_log(&b, &[(0, 0), (5, 10), (16, 20), (1016, 22), (1027, 31), (2027, 32)], 34).await;
+    wait_for_epoch(&b, 2038).await;
     let row = b.wait_for_mirror_state("t", 0, "MIRRORING").await;
     assert_eq!(row.records_truncated, 0, "{row:?}");
     assert_eq!(a.log(NODE, "t"), b.log(NODE, "t"));

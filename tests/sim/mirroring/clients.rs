@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use protocol::batch::{self, BatchBuilder};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{NodeId, ProducerEpoch, ProducerId, Sequence};
@@ -50,20 +51,9 @@ impl Producer {
             self.sequence += 1;
         }
         retry("a write", async || {
-            let (leader, _) = site.leader(partition).await;
-            let data = PartitionProduceData { index: partition, records: Some(batch.build()) };
-            let topic_data = vec![TopicProduceData {
-                topic_id: site.topic_id()?.0,
-                partition_data: vec![data],
-                ..Default::default()
-            }];
-            let request =
-                ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data, ..Default::default() };
-            let response: ProduceResponse = site.call(leader, request).await?;
-            let result = &response.responses[0].partition_responses[0];
-            let code = ErrorCode::from_code(result.error_code);
+            let (code, offset) = site.produce(partition, batch.build(), None).await?;
             assert!(code == ErrorCode::None || code.is_retriable(), "a write got {code:?}");
-            accepted(result.error_code).map(|()| result.base_offset)
+            accepted(code.code()).map(|()| offset)
         })
         .await
     }
@@ -146,6 +136,26 @@ impl Consumer {
 }
 
 impl Site {
+    /// Sends a batch once with acks=all. Returns the error code and the first offset.
+    pub async fn produce(
+        &self,
+        partition: i32,
+        batch: Bytes,
+        transactional_id: Option<&str>,
+    ) -> Result<(ErrorCode, i64), String> {
+        let (leader, _) = self.leader(partition).await;
+        let topic_data = vec![TopicProduceData {
+            topic_id: self.topic_id()?.0,
+            partition_data: vec![PartitionProduceData { index: partition, records: Some(batch) }],
+            ..Default::default()
+        }];
+        let transactional_id = transactional_id.map(str::to_owned);
+        let request = ProduceRequest { transactional_id, acks: -1, timeout_ms: 5_000, topic_data };
+        let response: ProduceResponse = self.call(leader, request).await?;
+        let result = &response.responses[0].partition_responses[0];
+        Ok((ErrorCode::from_code(result.error_code), result.base_offset))
+    }
+
     /// Commits the group's offset.
     pub async fn commit(&self, partition_index: i32, committed_offset: i64) {
         retry("a commit", async || {

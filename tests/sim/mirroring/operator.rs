@@ -108,7 +108,13 @@ impl Site {
 
     /// Requests a stop of the topic.
     pub async fn stop(&self) {
+        self.stop_as(false).await;
+    }
+
+    /// The same, and says whether a drain came first.
+    pub async fn stop_as(&self, is_drained: bool) {
         let request = StopMirrorTopicsRequest {
+            is_drained,
             mirror_name: MIRROR.to_owned(),
             topics: vec![StopMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
             ..Default::default()

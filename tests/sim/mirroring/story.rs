@@ -33,7 +33,8 @@ const RETENTION_MS: i64 = 1_800_000;
 const TRANSIT: Duration = Duration::from_millis(100);
 
 /// The settings of both clusters.
-pub const SETTINGS: [(&str, &str); 6] = [
+pub const SETTINGS: [(&str, &str); 7] = [
+    ("transaction.state.log.num.partitions", "1"),
     ("mirror.topic.num.partitions", "1"),
     ("offsets.topic.num.partitions", "1"),
     ("mirror.metadata.refresh.interval.ms", "1000"),
@@ -89,7 +90,7 @@ pub struct Story {
 
 impl Story {
     /// Starts both clusters; site 1 mirrors site 0. One of them has three nodes in a quarter of
-    /// the seeds, and the topic is compacted in a fifth.
+    /// the seeds, the topic is compacted in a fifth, and resets are deferred in a third.
     pub async fn begin(seed: u64, trace: &Trace) -> Story {
         let reassigns = seed >= REASSIGNING_SEEDS;
         let site = async |index: u64, retention_ms: i64| {
@@ -123,6 +124,9 @@ impl Story {
         // A failback can leave a compacted copy outdated, which no dry run foresees.
         for site in sites.iter().filter(|_| is_compacted) {
             site.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
+        }
+        for site in sites.iter().filter(|_| seed % 3 == 1) {
+            site.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
         }
         sites[1].start(Start::Keep).await;
         let (trace, phase) = (trace.clone(), Phase::Mirroring);

@@ -155,10 +155,9 @@ struct Story {
 impl Story {
     /// The source has three nodes, and so has the standby in a quarter of the seeds.
     async fn begin(seed: u64, trace: &Trace) -> Story {
-        let settings = [&SETTINGS[..], &[("transaction.state.log.num.partitions", "1")]].concat();
         let site = async |index: u64, is_large: bool| {
             let nodes = if is_large { 3 } else { 1 };
-            Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &settings, trace)).await)
+            Site::new(Box::pin(Simulation::start(2 * seed + index, nodes, &SETTINGS, trace)).await)
         };
         let source = site(0, true).await;
         let standby = site(1, seed.is_multiple_of(4)).await;

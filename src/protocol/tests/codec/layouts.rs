@@ -22,6 +22,8 @@ pub const ONLY_OURS: &[&str] = &[
     "DescribeMirrorsResponse",
     "FetchMetadataRequest",
     "FetchMetadataResponse",
+    "FindTransactionRequest",
+    "FindTransactionResponse",
     "ForwardRequest",
     "ForwardResponse",
     "JoinQuorumRequest",

@@ -8,8 +8,10 @@ use protocol::control::{
     EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
 };
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use protocol::transaction::TransactionGuard;
 
 use super::{Bench, DIR, client, produced, records};
+use crate::lease::DeferredReset;
 use crate::log_dir::*;
 use crate::origin::Origin;
 
@@ -151,6 +153,23 @@ fn mirror_reset_clears_producer_state() {
     let lease = bench.lease();
     assert!(lease.view.producers().is_empty());
     send(&bench, &lease, 5).unwrap();
+}
+
+#[test]
+fn deferred_reset_is_appended_once_and_only_with_an_accepted_batch() {
+    let bench = Bench::new();
+    let lease = bench.lease();
+    bench.produce(&lease, transactional(1, 0, 1)).unwrap();
+    bench.append(&lease, marker(1, TransactionEnd::Commit)).unwrap();
+    let send = |sequence, count| {
+        let reset = Some(DeferredReset { log_end: Offset(2), source_cluster_id: String::new() });
+        let (guard, batch) = (TransactionGuard::OwnEpoch, transactional(1, sequence, count));
+        bench.append(&lease, Append { reset, guard, ..client(batch) }).map(|it| it.first_offset)
+    };
+    send(1, 1).expect_err("after the reset, the producer has to begin at sequence 0");
+    assert_eq!(lease.view.log_end(), Offset(2));
+    assert_eq!(send(0, 2).unwrap(), Offset(3));
+    assert_eq!(send(2, 1).unwrap(), Offset(5));
 }
 
 #[test]

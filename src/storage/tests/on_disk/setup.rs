@@ -48,6 +48,7 @@ pub fn append(dir: &LogDir, lease: &Lease, epoch: i32, origin: Origin, batches: 
         now: TimestampMs(1_700_000_000_000),
         compacted: Vec::new(),
         crc_verified: false,
+        reset: None,
         guard: Default::default(),
         log_end: None,
     };

@@ -1,0 +1,78 @@
+//! Chooses the error for a write to a mirror topic. Producers drop their records at
+//! POLICY_VIOLATION, so wherever a failover may be under way they get an error that they retry.
+
+use std::collections::BTreeMap;
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::{ProducerId, TopicId, TopicIdPartition};
+use raft::MirrorName;
+
+use crate::error::Error;
+use crate::host::demotions::is_mirrored;
+use crate::partition::mirror::MirrorInput;
+use crate::request::context::RequestContext;
+
+/// The refused writes of one request.
+#[derive(Default)]
+pub(super) struct EarlyWrites {
+    /// Whether the source of each mirror has responded.
+    sources: BTreeMap<MirrorName, bool>,
+}
+
+impl EarlyWrites {
+    /// The error for a write that a partition has refused with `refusal`, being read-only.
+    pub(super) async fn error(
+        &mut self,
+        context: &RequestContext,
+        id: TopicIdPartition,
+        producer_id: ProducerId,
+        refusal: Error,
+    ) -> Error {
+        let mut retry = retriable(context, id.topic_id);
+        if retry.is_none() {
+            retry = match self.source_responds(context, id).await {
+                // The stop may have begun meanwhile.
+                true => retriable(context, id.topic_id),
+                false => Some((ErrorCode::NotEnoughReplicas, "its source does not respond")),
+            };
+        }
+        if let Some((code, why)) = retry {
+            return Error::with_message(code, format!("{refusal} ({why}: try again)"));
+        }
+        if let Some(partition) = context.broker.partitions.get(&id) {
+            partition.mirror(MirrorInput::WriteFailed(producer_id));
+        }
+        refusal
+    }
+
+    async fn source_responds(&mut self, context: &RequestContext, id: TopicIdPartition) -> bool {
+        let (broker, image) = (&context.broker, context.broker.host.image());
+        let membership = image.topics.by_id(id.topic_id).and_then(|topic| topic.mirror.as_ref());
+        let mirror = membership.and_then(|it| broker.mirrors.get(&it.mirror));
+        let Some(mirror) = mirror.filter(|it| it.obstacle(id).is_none()) else { return false };
+        let name = &mirror.shared().name;
+        if !self.sources.contains_key(name) {
+            self.sources.insert(name.clone(), mirror.source_responds(&broker.host).await);
+        }
+        self.sources[name]
+    }
+}
+
+/// The code and the reason, if this cluster alone knows why the producer should retry.
+fn retriable(context: &RequestContext, topic: TopicId) -> Option<(ErrorCode, &'static str)> {
+    let host = &context.broker.host;
+    if is_mirrored(&host.image(), topic) != Some(true) {
+        return Some((ErrorCode::NotEnoughReplicas, "it is being stopped"));
+    }
+    let (arrival, started_at) = (context.arrival.as_ref()?, host.demotions.time_of(topic)?);
+    let client = (context.session.address, context.client_id.as_deref().unwrap_or_default());
+    let now = host.clock.now();
+    context.broker.displaced_producers.grants_grace(client, arrival, started_at, now).then(|| {
+        // Only Metadata can send a producer back, and NOT_ENOUGH_REPLICAS causes no such request.
+        let code = match arrival.take_refresh(now) {
+            true => ErrorCode::NotLeaderOrFollower,
+            false => ErrorCode::NotEnoughReplicas,
+        };
+        (code, "its clients are moving to the source")
+    })
+}
