@@ -18,6 +18,7 @@ use super::member::{
 };
 use super::{ConsumerLimits, Refusal, records};
 use crate::groups::commands::ConsumerHeartbeat;
+use crate::groups::mirrored::partition_id;
 use crate::groups::{Context, GroupMachine, GroupResponse, Groups};
 use crate::machine::{Effects, RequestId};
 
@@ -113,6 +114,16 @@ impl ConsumerHeartbeat {
         Some(topics.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect())
     }
 
+    /// Whether the sender may have joined at a mirror's source: it owns a partition that has been
+    /// mirrored, or its group has an offset in one.
+    fn follows_a_mirror(&self, cx: &Context<'_>) -> bool {
+        let offsets = cx.offsets.of(&self.request.group_id);
+        let committed = offsets.map(|((_, index), offset)| (offset.topic_id, *index));
+        committed.chain(self.owned().unwrap_or_default()).any(|(topic_id, index)| {
+            cx.mirrored.last_mirrored(partition_id(topic_id, index), cx.now) != TimestampMs::NONE
+        })
+    }
+
     /// A client sends every field when it joins, and after any error.
     fn is_full(&self) -> bool {
         let request = &self.request;
@@ -178,6 +189,12 @@ impl Groups {
             self.create_consumer_group(cx, &heartbeat)?;
         }
         let Some(group) = self.consumer.get_mut(&request.group_id) else {
+            // Clients give up on GROUP_ID_NOT_FOUND, but rejoin after this.
+            if request.member_epoch > JOIN_EPOCH && heartbeat.follows_a_mirror(cx) {
+                let (id, group_id) = (&request.member_id, &request.group_id);
+                let message = format!("Member {id} must join group {group_id} in this cluster.");
+                return Err(Refusal(ErrorCode::UnknownMemberId, message));
+            }
             return Err(self.not_a_consumer_group(cx, &request.group_id));
         };
         if request.member_epoch >= JOIN_EPOCH {

@@ -13,7 +13,8 @@ use super::*;
 use crate::record_form;
 
 fn topic_id(name: &str) -> Uuid {
-    Uuid::from_u128(name.as_bytes()[0].into())
+    // M is the topic that `FakeMirror` mirrors.
+    Uuid::from_u128(if name == "M" { 1 } else { name.as_bytes()[0].into() })
 }
 
 fn partitions(list: &str) -> impl Iterator<Item = (String, Vec<i32>)> {
