@@ -179,10 +179,8 @@ pub struct MirrorState {
     recorded_cluster_id: Option<String>,
     /// The last periodic sync, which may still run.
     sync: Option<AbortHandle>,
-    /// The last periodic copy of the groups' offsets, which may still run.
+    /// The periodic copy of the groups' offsets, and then the wait for the next one.
     offset_copy: Option<AbortHandle>,
-    /// The timer for the next one.
-    offset_copy_timer: Option<AbortHandle>,
     /// How often topics were started.
     starts: u64,
 }
@@ -215,7 +213,6 @@ impl Supervisor for MirrorState {
             recorded_cluster_id: None,
             sync: None,
             offset_copy: None,
-            offset_copy_timer: None,
             starts: 0,
         };
         state.refresh();

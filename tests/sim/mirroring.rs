@@ -6,6 +6,7 @@
 
 mod clients;
 mod delayed_deletion;
+mod group_offsets;
 mod lost_tail;
 mod model;
 mod operator;

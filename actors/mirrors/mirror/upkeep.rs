@@ -49,7 +49,7 @@ impl MirrorState {
         let reconnect = needs_reconnect(&self.settings, &settings);
         self.settings = settings;
         self.schedule_offset_copy();
-        for sync in self.sync.take().into_iter().chain(self.offset_copy.take()) {
+        if let Some(sync) = self.sync.take() {
             // It works with the old settings.
             sync.abort();
         }
@@ -181,43 +181,41 @@ impl MirrorState {
         self.sync = Some(self.spawn(sync::run(self.sync_context())));
     }
 
-    /// Schedules a copy of the groups' offsets, unless the periodic sync comes often enough.
+    /// Schedules a copy of the groups' offsets, and cancels a periodic one that still runs.
     pub(super) fn schedule_offset_copy(&mut self) {
-        if let Some(timer) = self.offset_copy_timer.take() {
-            timer.abort();
+        self.begin_offset_interval(None);
+    }
+
+    pub(super) fn on_offset_copy_timeout(&mut self) {
+        // A source that is down or refuses the login is probed at its own pace.
+        let is_usable =
+            self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none();
+        let copy = (is_usable && self.is_coordinator()).then(|| self.sync_context());
+        self.begin_offset_interval(copy);
+    }
+
+    /// Makes the `copy`, if any, and waits until the next one is due. Does nothing if the periodic
+    /// sync comes often enough.
+    fn begin_offset_interval(&mut self, copy: Option<SyncContext>) {
+        if let Some(task) = self.offset_copy.take() {
+            task.abort();
         }
-        let image = self.host.image();
+        let (image, myself) = (self.host.image(), self.myself.clone());
         let sync_interval =
             self.host.config.mirror.metadata_refresh_interval.max(super::REFRESH_MIN);
         if let Some(settings) = image.configs.mirror(&self.shared.name)
             && let Some(interval) = config::groups_sync_interval(settings)
             && interval < sync_interval
         {
-            let myself = self.myself.clone();
-            self.offset_copy_timer = Some(self.spawn(async move {
-                tokio::time::sleep(interval).await;
-                drop(myself.cast(MirrorMsg::OffsetCopyTimeout));
-            }));
-        }
-    }
-
-    pub(super) fn on_offset_copy_timeout(&mut self) {
-        self.schedule_offset_copy();
-        // A source that is down or refuses the login is probed at its own pace.
-        let is_usable =
-            self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none();
-        if is_usable
-            && self.is_coordinator()
-            && self.offset_copy.as_ref().is_none_or(|copy| copy.is_finished())
-        {
-            let context = self.sync_context();
             self.offset_copy = Some(self.spawn(async move {
                 let began_at = Instant::now();
-                drop(sync::copy_offsets(&context).await);
-                // No other copy starts at this interval until the task ends.
-                let pause = context.shared.syncs.pause_after_offset_copy(began_at.elapsed());
-                let sync_interval = context.host.config.mirror.metadata_refresh_interval;
-                tokio::time::sleep(pause.min(sync_interval)).await;
+                if let Some(context) = copy {
+                    drop(sync::copy_offsets(&context).await);
+                    let pause = context.shared.syncs.pause_after_offset_copy(began_at.elapsed());
+                    tokio::time::sleep(pause.min(sync_interval)).await;
+                }
+                tokio::time::sleep_until(began_at + interval).await;
+                drop(myself.cast(MirrorMsg::OffsetCopyTimeout));
             }));
         }
     }

@@ -1,11 +1,13 @@
 //! Selects the groups and topics to sync and reads their committed offsets from the source.
 //! `offsets.rs` commits them here.
 //!
-//! Each broker lists the groups it coordinates, so their offsets are fetched from it too.
+//! Each broker lists the groups it coordinates, so their offsets are fetched from it too. Requests
+//! overlap, because the longer a copy takes, the less often it is made.
 
 use std::collections::BTreeMap;
 
 use config::MirrorConfig;
+use futures_util::future::{join_all, try_join_all};
 use mirror::patterns::TopicPatterns;
 use net::Client;
 use protocol::api::ApiKey;
@@ -25,6 +27,9 @@ use super::{SOURCE_DEADLINE, expect};
 
 /// Groups per OffsetFetch request.
 const GROUPS_MAX: usize = 100;
+
+/// OffsetFetch requests in flight to one broker.
+const FETCHES_MAX: usize = 16;
 
 /// First version with several groups in a request.
 const MANY_GROUPS_VERSION: i16 = 8;
@@ -61,8 +66,11 @@ pub(super) async fn read(
     if patterns.include.is_empty() {
         return Ok(groups);
     }
-    for broker in client.view().brokers.into_keys() {
-        let listed = groups.or_note(list(client, broker).await);
+    let brokers: Vec<i32> = client.view().brokers.into_keys().collect();
+    let lists = join_all(brokers.iter().map(|broker| list(client, *broker))).await;
+    let mut fetches = Vec::new();
+    for (broker, listed) in brokers.into_iter().zip(lists) {
+        let listed = groups.or_note(listed);
         sees_groups |= !listed.is_empty();
         let mut names = Vec::new();
         for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
@@ -75,7 +83,10 @@ pub(super) async fn read(
                 groups.skipped.push(format!("{} ({})", group.group_id, group.protocol_type));
             }
         }
-        for group in groups.or_note(fetch(client, broker, &names).await) {
+        fetches.push(async move { fetch(client, broker, &names).await });
+    }
+    for fetched in join_all(fetches).await {
+        for group in groups.or_note(fetched) {
             match ErrorCode::from_code(group.error_code) {
                 ErrorCode::None => {
                     groups.offsets.insert(group.group_id, mirrored(group.topics, topics));
@@ -135,26 +146,30 @@ pub(in crate::mirrors) async fn fetch(
     let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
     let at_once = if version >= Some(MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
     let mut groups = Vec::with_capacity(names.len());
-    for part in names.chunks(at_once) {
-        let request = match (part, at_once) {
-            ([name], 1) => OffsetFetchRequest {
-                group_id: name.clone(),
-                topics: None,
-                ..OffsetFetchRequest::default()
-            },
-            _ => OffsetFetchRequest { groups: all_of(part), ..OffsetFetchRequest::default() },
-        };
-        let response = client.call(broker, request, SOURCE_DEADLINE).await;
-        let response: OffsetFetchResponse = expect(response)?;
-        match part {
-            [name] if at_once == 1 => groups.push(of_one(name, response)),
-            _ => {
-                let requested = |group: &OffsetFetchResponseGroup| part.contains(&group.group_id);
-                groups.extend(response.groups.into_iter().filter(requested));
-            }
-        }
+    for round in names.chunks(at_once * FETCHES_MAX) {
+        let parts = round.chunks(at_once).map(|part| fetch_part(client, broker, part, at_once));
+        groups.extend(try_join_all(parts).await?.into_iter().flatten());
     }
     Ok(groups)
+}
+
+/// Sends one request to a broker that takes `at_once` groups in each.
+async fn fetch_part(
+    client: &Client,
+    broker: i32,
+    names: &[String],
+    at_once: usize,
+) -> Result<Vec<OffsetFetchResponseGroup>, String> {
+    let call = |request: OffsetFetchRequest| client.call(broker, request, SOURCE_DEADLINE);
+    if let ([name], 1) = (names, at_once) {
+        let group_id = name.clone();
+        let request = OffsetFetchRequest { group_id, topics: None, ..Default::default() };
+        return Ok(vec![of_one(name, expect(call(request).await)?)]);
+    }
+    let request = OffsetFetchRequest { groups: all_of(names), ..Default::default() };
+    let mut response: OffsetFetchResponse = expect(call(request).await)?;
+    response.groups.retain(|group| names.contains(&group.group_id));
+    Ok(response.groups)
 }
 
 /// Requests all offsets of some groups.

@@ -28,8 +28,8 @@ use crate::host::leader_client;
 const LOADING_PATIENCE: Duration = Duration::from_secs(5);
 const LOADING_PAUSE: Duration = Duration::from_millis(100);
 
-/// Commits in progress at a time.
-const COMMITS_MAX: usize = 50;
+/// Commits in progress at a time. They leave room for other requests on a link.
+const COMMITS_MAX: usize = net::LINK_REQUESTS_MAX / 2;
 
 /// An offset that a group committed at the source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub(super) struct Committed {
     /// An error for each group or node that refused.
     pub(super) errors: Vec<String>,
     /// Groups with members here: only they may commit.
-    in_use: Vec<String>,
+    in_use: BTreeSet<String>,
     /// The same groups, by the topics in which their offsets were refused.
     pub(super) refused: BTreeMap<TopicId, BTreeSet<String>>,
     /// Groups that stay ahead of the source's, by topic.
@@ -61,7 +61,7 @@ pub(super) struct Committed {
 
 impl Committed {
     fn note_in_use(&mut self, group: &str, request: &OffsetCommitRequest) {
-        self.in_use.push(group.to_owned());
+        self.in_use.insert(group.to_owned());
         for topic in &request.topics {
             self.refused.entry(TopicId(topic.topic_id)).or_default().insert(group.to_owned());
         }
@@ -82,13 +82,16 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
     }
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
-    let commits: Vec<(&String, OffsetCommitRequest)> = due
+    let mut commits: Vec<(&String, OffsetCommitRequest)> = due
         .iter()
         .filter_map(|(group, offsets)| {
             let request = commit_request(group, offsets, &known[group], &located.offsets);
             (!request.topics.is_empty()).then_some((group, request))
         })
         .collect();
+    // Commits that reach a shard together are replicated together.
+    let image = context.host.image();
+    commits.sort_by_cached_key(|(group, _)| locate::group_partition(&image, group));
     let mut failed = BTreeSet::new();
     for part in commits.chunks(COMMITS_MAX) {
         let sent = part.iter().map(|(group, request)| send(context, group, request.clone()));
@@ -106,7 +109,7 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
     let (mut changes, now) =
         (context.shared.syncs.offset_changes.lock(), context.host.clock.now());
     for (group, offsets) in groups {
-        let is_in_use = committed.in_use.binary_search(group).is_ok();
+        let is_in_use = committed.in_use.contains(group);
         for (id, found) in offsets {
             let is_sent =
                 !failed.contains(group) && located.offsets.contains_key(&(*id, found.offset));

@@ -148,6 +148,11 @@ impl Consumer {
 impl Site {
     /// Commits the group's offset.
     pub async fn commit(&self, partition_index: i32, committed_offset: i64) {
+        self.commit_for(GROUP, partition_index, committed_offset).await;
+    }
+
+    /// Commits an offset of any group.
+    pub async fn commit_for(&self, group: &str, partition_index: i32, committed_offset: i64) {
         retry("a commit", async || {
             let partitions = vec![OffsetCommitRequestPartition {
                 partition_index,
@@ -156,10 +161,10 @@ impl Site {
             }];
             let topic_id = self.topic_id()?.0;
             let topic = OffsetCommitRequestTopic { topic_id, partitions, ..Default::default() };
-            let (group_id, topics) = (GROUP.to_owned(), vec![topic]);
+            let (group_id, topics) = (group.to_owned(), vec![topic]);
             let request = OffsetCommitRequest { group_id, topics, ..Default::default() };
             let response: OffsetCommitResponse =
-                self.call(self.coordinator().await?, request).await?;
+                self.call(self.coordinator_of(group).await?, request).await?;
             accepted(response.topics[0].partitions[0].error_code)
         })
         .await;
@@ -183,7 +188,11 @@ impl Site {
 
     /// The group's coordinator. The first lookup creates the offsets topic.
     pub async fn coordinator(&self) -> Result<NodeId, String> {
-        let coordinator_keys = vec![GROUP.to_owned()];
+        self.coordinator_of(GROUP).await
+    }
+
+    async fn coordinator_of(&self, group: &str) -> Result<NodeId, String> {
+        let coordinator_keys = vec![group.to_owned()];
         let request = FindCoordinatorRequest { coordinator_keys, ..Default::default() };
         let response: FindCoordinatorResponse = self.call_any(request).await?;
         let found = &response.coordinators[0];
