@@ -175,6 +175,7 @@ def test_drain_fails_at_once_below_the_minimum_isr(kind, destination, unique):
         harness.eventually(lambda: shows("--stop", "--dry-run", texts=["at least 900 record"]))
         (row,) = mirrored.json("--stop", "--wait")["partitions"]
         assert row["recordsLost"]["exact"] is None
+        assert row["rewindOffset"] == row["lastMirroredOffset"] + 1
 
 
 @pytest.mark.long
@@ -222,6 +223,7 @@ def test_interrupted_drain_stops_nothing(source, destination, unique, tmp_path):
     assert "group.protocol" not in "".join(report["notes"])
     [row] = report["partitions"]
     assert (row["recordsLost"], row["abortedProducers"]) == (EXACTLY_NONE, [])
+    assert row["rewindOffset"] == -1
 
 
 def test_drain_waits_for_members_that_block_the_offset_sync(source, destination, unique, tmp_path):

@@ -18,7 +18,8 @@ pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
 SHOWN = [
     ["ready in"],
     ["Created mirror from-main", "Started 1 mirror topic", CAUGHT_UP],
-    ["Stopped mirroring for 1 topic", "last heard at 2", r"orders +0 +999 +\d+ +at least 0\n"],
+    ["Stopped mirroring for 1 topic", "last heard at 2", r"orders +0 +999 +\d+ +at least 0\n",
+     r"rewind\s+orders-0\s+to\s+1000\s"],
     ["ready in"],
     ["Created mirror from-standby", r"(?s)1 record .*Nothing would be started",
      "Nothing was started, because that would discard them", "--export FILE"],

@@ -40,6 +40,12 @@ impl Loss {
     fn records(&self) -> Count {
         [self.uncopied, self.aborted].into_iter().sum()
     }
+
+    /// The first offset that may stand for one record at the source, and for another one here.
+    fn rewind_offset(&self) -> Option<i64> {
+        let end = if self.row.state.is_empty() { 0 } else { copied_end(&self.row)? };
+        (self.uncopied != Count::Exact(0)).then_some(end.max(self.row.log_start_offset))
+    }
 }
 
 impl Report {
@@ -120,7 +126,7 @@ impl Report {
         lines.collect()
     }
 
-    /// How current the figures are, the aborted transactions, and the age of the groups' offsets.
+    /// How current the figures are, the aborted transactions, and where consumers resume.
     pub fn details(&self) -> Vec<String> {
         let mut lines = Vec::new();
         let status = &self.source.status;
@@ -153,7 +159,23 @@ impl Report {
             lines.extend(self.aborted_line(topic, losses));
         }
         lines.extend(syncs::offset_copies(&self.description.rows));
+        lines.extend(self.rewind_line());
         lines
+    }
+
+    fn rewind_line(&self) -> Option<String> {
+        let rewinds = self.losses.iter().filter_map(|loss @ Loss { row, .. }| {
+            Some(format!("{}-{} to {}", row.topic, row.partition, loss.rewind_offset()?))
+        });
+        let rewinds: Vec<String> = rewinds.collect();
+        (!rewinds.is_empty()).then(|| {
+            format!(
+                "New records get the offsets of any lost ones, so applications that store their \
+                 own offsets, such as Spark, may skip them. If they have read further, rewind {} \
+                 (rewindOffset in --json).",
+                some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
+            )
+        })
     }
 
     fn aborted_line(&self, topic: &str, losses: &[Loss]) -> Option<String> {
@@ -275,6 +297,7 @@ impl Report {
                 "lastMirrorEpoch": if is_stopped { row.last_mirror_epoch } else { -1 },
                 "abortedProducers": is_stopped.then_some(&row.aborted_producers),
                 "recordsLost": loss.records().json(),
+                "rewindOffset": loss.rewind_offset().unwrap_or(-1),
                 "recordsAborted": loss.aborted.json(),
                 "recordsExpired": self.removals.expired(row).json(),
                 "recordsTruncated": row.records_truncated,
@@ -420,6 +443,25 @@ mod tests {
             assert_eq!(report(before[0].clone(), &seen).0, "at least 0");
             assert_eq!(report(stopped(0), &seen).0, "at least 0");
         }
+    }
+
+    #[test]
+    fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
+        let rewind = |row, source| {
+            let description = Description { rows: vec![row], ..Description::default() };
+            let report = Report::new(description, source, StopRemovals::default().into());
+            let offset = report.json()["partitions"][0]["rewindOffset"].as_i64().unwrap();
+            let text = report.details().concat();
+            assert_eq!(text.contains(&format!("rewind a-0 to {offset} ")), offset >= 0, "{text}");
+            assert_eq!(text.contains("rewind"), offset >= 0, "{text}");
+            offset
+        };
+        assert_eq!(rewind(stopped(0), source(&[100])), -1);
+        assert_eq!(rewind(stopped(7), source(&[100])), 93);
+        assert_eq!(rewind(stopped(0), Observation::default()), 100);
+        let empty = PartitionRow { last_mirror_epoch: -1, log_start_offset: 80, ..stopped(100) };
+        assert_eq!(rewind(empty, source(&[100])), 80);
+        assert!(report(stopped(0), &source(&[100, 8])).1.contains("rewind a-1 to 0 "));
     }
 
     #[test]
