@@ -22,10 +22,11 @@ use protocol::messages::{
     UpdateFeaturesResponse,
 };
 use raft::acl::{Operation, ResourceType};
-use raft::{ExplicitSettings, MetadataImage};
+use raft::{ExplicitSettings, MetadataImage, ResourceKind};
 use tokio::time::Instant;
 
 use super::cluster::await_topics::{SERVED_WAIT, wait_until_served};
+use super::configs::describe_configs::is_listed;
 use crate::controller::requests::ForController;
 use crate::error::Error;
 use crate::host::Host;
@@ -125,8 +126,9 @@ fn show_settings(context: &RequestContext, topic: &mut CreatableTopicResult) {
         .filter_map(|config| Some((config.name, config.value?)))
         .collect();
     let settings = context.broker.host.settings();
-    let shown = config::describe_topic(&own, settings.broker()).into_iter().map(shown_setting);
-    topic.configs = Some(shown.collect());
+    let all = config::describe_topic(&own, settings.broker()).into_iter();
+    let shown = all.filter(|setting| is_listed(ResourceKind::Topic.code(), setting));
+    topic.configs = Some(shown.map(shown_setting).collect());
 }
 
 fn shown_setting(described: Described) -> CreatableTopicConfigs {

@@ -53,4 +53,4 @@ pub use tcp_link::{AddressBook, LINK_REQUESTS_MAX, TcpLink, TcpLinkOptions};
 pub use tls::TlsConnector;
 pub use tls::authority::CertificateAuthority;
 pub use tls::context::TlsContext;
-pub use versions::{Dialect, PeerVersions};
+pub use versions::{Dialect, PeerVersions, last_version_without_mirroring};

@@ -46,6 +46,11 @@ pub(crate) fn request() -> ApiVersionsRequest {
     }
 }
 
+/// For an API of Kafka's that KIP-1279 extends, the version before that.
+pub fn last_version_without_mirroring(key: ApiKey) -> Option<i16> {
+    MIRRORING_VERSIONS.iter().find(|(api, _)| *api == key).map(|(_, added)| added - 1)
+}
+
 impl PeerVersions {
     /// From the peer's response.
     pub fn from_response(response: &ApiVersionsResponse) -> PeerVersions {
@@ -75,8 +80,8 @@ impl PeerVersions {
             if key.is_mirroring() {
                 return None;
             }
-            if let Some((_, added)) = MIRRORING_VERSIONS.iter().find(|(api, _)| *api == key) {
-                high = high.min(added - 1);
+            if let Some(last) = last_version_without_mirroring(key) {
+                high = high.min(last);
             }
         }
         let ours = key.versions();

@@ -41,11 +41,19 @@ pub fn api_versions(
     {
         return refused(ErrorCode::RebootstrapRequired);
     }
-    let is_listed =
-        |key: &ApiKey| !key.is_private() || request.client_software_name == SOFTWARE_NAME;
+    // Our followers and mirrors compare logs through the KIP's Fetch, over whichever listener.
+    let is_heliograph = request.client_software_name == SOFTWARE_NAME;
+    let offers_mirroring = is_heliograph || context.administers_mirrors();
+    let listed = served.iter().copied().filter(|key| is_heliograph || !key.is_private());
+    let offered = |key| match net::last_version_without_mirroring(key) {
+        Some(max_version) if !offers_mirroring => {
+            ApiVersion { max_version, ..supported_versions(key) }
+        }
+        Some(_) | None => supported_versions(key),
+    };
     let epoch = context.broker.host.image_version();
     ApiVersionsResponse {
-        api_keys: served.iter().copied().filter(is_listed).map(supported_versions).collect(),
+        api_keys: listed.map(offered).collect(),
         supported_features: supported_features(context.version),
         finalized_features_epoch: i64::try_from(epoch).unwrap_or(i64::MAX),
         finalized_features: finalized_features(&image),

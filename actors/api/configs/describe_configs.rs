@@ -45,14 +45,12 @@ pub fn describe_configs(
                     .configuration_keys
                     .as_ref()
                     .map(|keys| keys.iter().map(String::as_str).collect::<BTreeSet<&str>>());
-                // The tool of KIP-1279 loads a mirror's settings into Java's `Properties`, which
-                // cannot hold null.
-                let shows_null =
-                    keys.is_some() || resource.resource_type != ResourceKind::Mirror.code();
                 let configs: Vec<DescribeConfigsResourceResult> = described
                     .into_iter()
-                    .filter(|one| keys.as_ref().is_none_or(|keys| keys.contains(&*one.name)))
-                    .filter(|one| shows_null || one.value.is_some())
+                    .filter(|one| match &keys {
+                        Some(keys) => keys.contains(&*one.name),
+                        None => is_listed(resource.resource_type, one),
+                    })
                     .map(|one| config_result(one, &request))
                     .collect();
                 bytes += configs.iter().map(size_of_setting).sum::<usize>();
@@ -66,6 +64,19 @@ pub fn describe_configs(
         }
     });
     DescribeConfigsResponse { results: results.collect(), ..DescribeConfigsResponse::default() }
+}
+
+/// Whether a setting is shown to a client that has not requested it by name.
+pub fn is_listed(resource_type: i8, setting: &Described) -> bool {
+    match ResourceKind::from_code(resource_type) {
+        // The tool of KIP-1279 loads these into Java's `Properties`, which cannot hold null.
+        Some(ResourceKind::Mirror) => setting.value.is_some(),
+        // MirrorMaker 2 can pass defaults on to Kafka, which refuses all if it does not know one.
+        Some(ResourceKind::Topic) => {
+            !setting.name.starts_with("mirror.") || setting.source != Source::Default
+        }
+        Some(ResourceKind::Broker | ResourceKind::Group) | None => true,
+    }
 }
 
 fn describe(

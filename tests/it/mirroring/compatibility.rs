@@ -4,16 +4,22 @@ use std::collections::BTreeMap;
 use std::process::Command;
 
 use actors::host::peers::LinkMode;
+use client::admin::topics::new_topic;
+use client::admin::versions_request;
+use protocol::api::ApiKey;
 use protocol::ids::NodeId;
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DescribeConfigsRequest, DescribeConfigsResponse, DescribeMirrorsRequest,
     DescribeMirrorsResponse, PauseMirrorTopicsResponse, ResumeMirrorTopicsResponse,
     StartMirrorTopicsResponse, StopMirrorTopicsResponse,
 };
 
 use crate::fixture::{Fixture, eventually};
-use crate::mirroring::commands::{MIRROR, MIRROR_CONFIG, Start, pause, resume, start, stop};
+use crate::mirroring::commands::{
+    MIRROR, MIRROR_CONFIG, Start, TOPIC_CONFIG, pause, resume, start, stop,
+};
 use crate::mirroring::disguise::{Disguise, Implementation};
 
 const SETTINGS: [(&str, &str); 3] = [
@@ -71,10 +77,14 @@ async fn joined_partitions(cluster: &Fixture, nodes: &[i32], mirror: &str) -> Ve
     partitions
 }
 
-async fn settings(cluster: &Fixture, key: Option<&str>) -> BTreeMap<String, Option<String>> {
+async fn settings(
+    cluster: &Fixture,
+    (resource_type, name): (i8, &str),
+    key: Option<&str>,
+) -> BTreeMap<String, Option<String>> {
     let resources = vec![DescribeConfigsResource {
-        resource_type: MIRROR_CONFIG,
-        resource_name: MIRROR.to_owned(),
+        resource_type,
+        resource_name: name.to_owned(),
         configuration_keys: key.map(|key| vec![key.to_owned()]),
     }];
     let request = DescribeConfigsRequest { resources, ..Default::default() };
@@ -84,13 +94,53 @@ async fn settings(cluster: &Fixture, key: Option<&str>) -> BTreeMap<String, Opti
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn mirror_settings_of_a_topic_are_listed_only_if_set_or_named() {
+    const KEY: &str = "mirror.replication.throttled.replicas";
+    let mut here = Fixture::start("here", 1, LinkMode::Local, &[]).await;
+    let topics = vec![new_topic("t", 1, 1, &[])];
+    let created: CreateTopicsResponse =
+        here.call(1, CreateTopicsRequest { topics, ..Default::default() }).await;
+    let shown = created.topics[0].configs.as_ref().unwrap();
+    assert!(!shown.is_empty() && !shown.iter().any(|it| it.name.starts_with("mirror.")));
+    let listed = async |key| {
+        let names = settings(&here, (TOPIC_CONFIG, "t"), key).await.into_keys();
+        Vec::from_iter(names.filter(|name| name.starts_with("mirror.")))
+    };
+    assert_eq!(listed(Some(KEY)).await, [KEY]);
+    assert_eq!(listed(None).await, [""; 0]);
+    here.set(TOPIC_CONFIG, "t", KEY, Some("*")).await;
+    eventually("the setting is listed", async || listed(None).await == [KEY]).await;
+    here.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn listener_without_mirror_administration_offers_the_kips_versions_only_to_heliograph() {
+    for (listeners, for_java) in [("", [19, 8, 7]), ("CONTROLLER", [18, 7, 6])] {
+        let settings = [("mirror.admin.listeners", listeners)];
+        let mut here = Fixture::start("here", 1, LinkMode::Local, &settings).await;
+        let keys = [ApiKey::Fetch, ApiKey::CreateTopics, ApiKey::FindCoordinator];
+        let client_software_name = "apache-kafka-java".to_owned();
+        let request = ApiVersionsRequest { client_software_name, ..versions_request() };
+        let response: ApiVersionsResponse = here.call(1, request).await;
+        let offered = |key: ApiKey| response.api_keys.iter().find(|it| it.api_key == key.as_i16());
+        assert_eq!(keys.map(|key| offered(key).unwrap().max_version), for_java);
+        // Followers, mirrors and tools all negotiate through this kind of connection.
+        let admin = here.admin();
+        admin.brokers().await.unwrap();
+        assert_eq!(admin.version(1, 0, ApiKey::Fetch).await.unwrap(), 19);
+        here.cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn reference_client_gets_the_responses_it_expects() {
     let (mut source, mut here) = clusters(3).await;
     here.create_mirror(&source.cluster.bootstrap()).await;
-    let all = settings(&here, None).await;
+    let all = settings(&here, (MIRROR_CONFIG, MIRROR), None).await;
     assert_eq!(all["bootstrap.servers"], Some(source.cluster.bootstrap()));
     assert!(all.values().all(Option::is_some), "{all:?}");
-    assert_eq!(settings(&here, Some("sasl.jaas.config")).await["sasl.jaas.config"], None);
+    let named = settings(&here, (MIRROR_CONFIG, MIRROR), Some("sasl.jaas.config")).await;
+    assert_eq!(named["sasl.jaas.config"], None);
 
     let started: StartMirrorTopicsResponse = here.call(1, start(MIRROR, "missing")).await;
     let stopped: StopMirrorTopicsResponse = here.call(1, stop(MIRROR, "missing")).await;
