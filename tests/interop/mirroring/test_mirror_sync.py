@@ -6,6 +6,7 @@ import os
 import harness
 import pytest
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
+from confluent_kafka.admin import ConfigResource
 from harness import load, segments
 from harness.configs_tool import must
 from harness.mirror_sync import (
@@ -40,6 +41,16 @@ def test_group_offsets_are_synced_until_the_mirror_stops(source, synced, unique,
 
 def test_topics_partitions_and_settings_are_synced(source, synced, unique):
     check_following(source, synced, unique)
+
+
+def test_kafka_accepts_all_settings_that_a_topic_lists_here(source, synced, unique):
+    """MirrorMaker 2 passes them on with use.defaults.from=source."""
+    topic = harness.create_topic(synced, unique("compacted"), 1, **{"cleanup.policy": "compact"})
+    admin = harness.admin(synced.bootstrap)
+    [described] = admin.describe_configs([ConfigResource("topic", topic)]).values()
+    listed = {name: entry.value for name, entry in described.result(20).items()}
+    harness.create_topic(source, topic, 1, **listed)
+    wait_setting(source, topic, "cleanup.policy", "compact")
 
 
 class Catalog:
