@@ -355,6 +355,8 @@ apis! {
             mirrors::start::truncations::here(&context, &request).await;
         RetryMirrorTopics, Brokers, Cluster(ClusterAction):
             mirrors::retry::here(&context, &request);
+        LeaseMirrorDrain, Brokers, Cluster(ClusterAction):
+            mirrors::drain_lease::here(&context.broker.host, &request).await;
         AwaitTopics, Brokers, Cluster(ClusterAction):
             await_topics(&context.broker, &request).await;
         ReadMirrorStates, Brokers, Cluster(ClusterAction):

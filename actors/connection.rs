@@ -9,7 +9,7 @@ mod sasl;
 mod holding;
 mod link;
 mod response_writer;
-mod traffic;
+pub(crate) mod traffic;
 
 use std::net::SocketAddr;
 use std::pin::pin;

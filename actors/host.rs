@@ -7,6 +7,7 @@
 
 pub mod controller_client;
 pub mod directory;
+pub mod drains;
 pub(crate) mod faults;
 pub(crate) mod leader_client;
 pub mod peers;
@@ -114,6 +115,8 @@ pub struct Host {
     pub security: NodeSecurity,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
+    /// The topics that are being drained.
+    pub drains: drains::Drains,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
@@ -193,6 +196,7 @@ impl Host {
             peers: parts.peers.secured(to_controllers, to_brokers),
             security,
             mirror_permits: MirrorPermits::default(),
+            drains: drains::Drains::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
             tree,

@@ -47,10 +47,11 @@ pub use describe::{Described, Source, Synonym};
 pub use error::{Error, Fault};
 pub use group::{GroupSettings, check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
+pub use mirror::keys::BOOTSTRAP_PORT;
 pub use mirror::{
-    MirrorConfig, check_mirror_change, client_security, deletion_delay_ms, describe_mirror,
-    follows_truncation, groups_sync_interval, loggable, mirror_keys, needs_reconnect,
-    throttled_by_mirror,
+    MirrorConfig, bootstrap_port, check_mirror_change, client_security, deletion_delay_ms,
+    describe_mirror, follows_truncation, groups_sync_interval, loggable, mirror_keys,
+    needs_reconnect, source_protocol, source_servers, throttled_by_mirror,
 };
 pub use reference::settings_reference;
 pub use security::connection::{

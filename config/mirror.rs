@@ -13,6 +13,7 @@ use crate::describe::{Described, Source, Synonym, synonym};
 use crate::error::{Error, Fault};
 use crate::schema::{Function, Key, split_list};
 use crate::security::connection::{self, SourceSecurity};
+use crate::security::protocol::SecurityProtocol;
 use crate::syntax::host_port::HostPort;
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 use crate::topic::MIRROR_THROTTLED_REPLICAS;
@@ -64,10 +65,7 @@ impl MirrorConfig {
             split_list(settings.get(name).map_or_else(default, String::as_str))
         };
         let config = MirrorConfig {
-            bootstrap_servers: list("bootstrap.servers")
-                .iter()
-                .filter_map(|address| HostPort::parse_server(address).ok())
-                .collect(),
+            bootstrap_servers: source_servers(settings),
             topics_include: list("mirror.topics.include"),
             topics_exclude: list("mirror.topics.exclude"),
             topic_properties_exclude: list("mirror.topic.properties.exclude"),
@@ -100,6 +98,23 @@ fn combined_security(settings: &BTreeMap<String, String>) -> Result<SourceSecuri
 pub fn throttled_by_mirror(settings: &BTreeMap<String, String>) -> ThrottledReplicas {
     let entries = settings.get(MIRROR_THROTTLED_REPLICAS).map(|raw| split_list(raw));
     entries.and_then(|entries| ThrottledReplicas::parse(&entries).ok()).unwrap_or_default()
+}
+
+/// `mirror.bootstrap.port` in a mirror's validated settings.
+pub fn bootstrap_port(settings: &BTreeMap<String, String>) -> Option<u16> {
+    settings.get(keys::BOOTSTRAP_PORT)?.trim().parse().ok()
+}
+
+/// `bootstrap.servers` in a mirror's validated settings.
+pub fn source_servers(settings: &BTreeMap<String, String>) -> Vec<HostPort> {
+    let list = split_list(settings.get("bootstrap.servers").map_or("", String::as_str));
+    list.iter().filter_map(|address| HostPort::parse_server(address).ok()).collect()
+}
+
+/// `security.protocol` in a mirror's validated settings.
+pub fn source_protocol(settings: &BTreeMap<String, String>) -> SecurityProtocol {
+    let raw = settings.get("security.protocol");
+    raw.and_then(|raw| SecurityProtocol::from_name(raw.trim())).unwrap_or_default()
 }
 
 /// `mirror.groups.sync.interval.ms` in a mirror's validated settings.

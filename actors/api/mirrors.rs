@@ -6,12 +6,14 @@
 
 mod copies;
 pub(crate) mod describe;
+pub(crate) mod drain_lease;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
 pub(crate) mod retry;
 pub(crate) mod start;
 pub(crate) mod summary;
 
+mod bootstrap_ports;
 mod source_check;
 mod source_ends;
 mod states;
@@ -205,6 +207,10 @@ pub async fn stop(
     context: &RequestContext,
     request: StopMirrorTopicsRequest,
 ) -> StopMirrorTopicsResponse {
+    if request.drain_lease_ms >= 0 {
+        return Box::pin(drain_lease::everywhere(&context.broker.host, &request)).await;
+    }
+    let redirects = request.redirect_clients;
     let (mirror_name, validate_only) = (request.mirror_name.clone(), request.validate_only);
     let before = context.broker.host.image();
     let decided: StopMirrorTopicsResponse = admin::forward(context, request).await;
@@ -220,6 +226,11 @@ pub async fn stop(
     let done = response.topics.iter().filter(|topic| topic.error_code == 0);
     let stopped: Vec<&str> = done.map(|topic| topic.name.as_str()).collect();
     wait_for_desired(context, &stopped, MirrorDesired::Stopped).await;
+    if redirects && !stopped.is_empty() && stopped.len() == response.topics.len() {
+        let is_turned =
+            |image: &MetadataImage| image.mirrors.port_leads_here(&response.mirror_name);
+        admin::wait_until_seen(&context.broker.host, is_turned).await;
+    }
     response
 }
 
@@ -282,9 +293,13 @@ pub async fn describe_or_check(
     };
     let shows_operations = request.include_authorized_operations;
     let mut response = DescribeMirrorsResponse::default();
-    if !mirror_names.is_empty() {
+    let with_ports = request.include_bootstrap_ports;
+    if with_ports && request.led_here {
+        response = bootstrap_ports::here(&context.broker, mirror_names).await;
+    } else if !mirror_names.is_empty() {
         let request = DescribeMirrorsRequest { mirror_names, ..request };
         response = describe_after_stops(context, request).await;
+        bootstrap_ports::add(&context.broker.host, &mut response.mirrors, with_ports).await;
     }
     for mirror in response.mirrors.iter_mut().filter(|_| shows_operations) {
         mirror.authorized_operations = access.authorized_operations(of, &mirror.mirror_name);

@@ -14,7 +14,7 @@ const CHECKS: u32 = 4;
 
 /// Bytes transferred over a connection so far.
 #[derive(Debug, Default)]
-pub(super) struct Traffic {
+pub(crate) struct Traffic {
     read: AtomicU64,
     written: AtomicU64,
 }
@@ -36,7 +36,7 @@ impl Traffic {
 
     /// Waits until no byte has moved either way for about `idle_max`, even if a response is
     /// pending: a client that has vanished looks the same.
-    pub(super) async fn until_idle(&self, idle_max: Duration) {
+    pub(crate) async fn until_idle(&self, idle_max: Duration) {
         let mut idle_checks = 0;
         while idle_checks < CHECKS {
             let seen = self.total();
@@ -48,9 +48,9 @@ impl Traffic {
 
 /// A stream that counts its bytes.
 #[derive(Debug)]
-pub(super) struct Counted<S> {
-    pub(super) inner: S,
-    pub(super) traffic: Arc<Traffic>,
+pub(crate) struct Counted<S> {
+    pub(crate) inner: S,
+    pub(crate) traffic: Arc<Traffic>,
 }
 
 impl<S> Counted<S> {

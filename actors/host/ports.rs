@@ -45,6 +45,11 @@ impl Ports {
         Ok(socket)
     }
 
+    /// Gives up the port that the system chose for a listener that no longer exists.
+    pub(crate) fn release(&self, node: NodeId, listener: String) {
+        self.chosen.lock().remove(&(node, listener));
+    }
+
     /// The URL at which this machine reaches a node's HTTP port, if it has one.
     pub(crate) fn http(&self, node: NodeId) -> Option<String> {
         self.http.lock().get(&node).cloned()

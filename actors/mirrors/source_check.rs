@@ -19,12 +19,12 @@ use protocol::messages::describe_mirrors_response::{
 };
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, MetadataResponse};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use self::min_isr::Shortfall;
 use super::shared::MirrorShared;
 use super::source::survey::{Survey, TopicListing, metadata_request};
-use super::source::{EARLIEST, LATEST, check_cluster};
+use super::source::{EARLIEST, LATEST, check_cluster, loops};
 use super::sync::{expect, join_errors};
 use super::sync_status::UncopiedOffsets;
 use super::unmirrored;
@@ -76,7 +76,7 @@ impl SourceChecker<'_> {
         let patterns = PatternSet::new(&check.patterns).map_err(|error| error.to_string())?;
         let named: BTreeSet<&str> = check.topics.iter().map(String::as_str).collect();
         let image = self.host.image();
-        let topics: Topics = image
+        let mut topics: Topics = image
             .mirror_topics(&self.shared.name)
             .filter(|topic| named.contains(&*topic.name) || patterns.matches(&topic.name))
             .map(|topic| (topic.name.clone(), topic.id))
@@ -91,6 +91,13 @@ impl SourceChecker<'_> {
         status.heard_ms = began.0;
         let listing = Survey::new(metadata.clone()).listing();
         status.unmirrored_topics = self.unmirrored(&listing, &patterns);
+        if check.except_mirrored_back {
+            let names = topics.keys().map(ToString::to_string).collect();
+            let query = loops::mirrored_back(self.host, &self.client, &names);
+            let back = timeout_at(self.until, query).await;
+            let back = back.map_err(|_| "its mirrors were not described in time")?;
+            topics.retain(|name, _| !back.contains(&**name));
+        }
         self.add_ends(&metadata, &topics, check.only_below_min_isr, status).await;
         if check.include_groups {
             status.groups = self.groups(&metadata, &topics).await?;

@@ -3,8 +3,11 @@
 //!
 //! The node keeps the sockets, so they survive this actor. Connections are tasks of their own, and
 //! survive the end of their listener.
+//!
+//! The bootstrap ports of mirrors come and go with their setting, and never fail the node.
 
 mod address_gate;
+mod bootstrap_port;
 mod handshake;
 mod listener;
 pub(crate) mod sockets;
@@ -12,20 +15,31 @@ pub(crate) mod sockets;
 use std::sync::Arc;
 
 use ractor::ActorRef;
+use raft::{MetadataDelta, MirrorName};
 
 use crate::request::broker::Broker;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children};
 use crate::supervision::part::Part;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
+use bootstrap_port::{BootstrapPort, BootstrapPortArgs};
 use listener::{Listener, ListenerArgs};
 use sockets::{SocketSlot, Sockets};
 
 /// Messages to the supervisor.
 #[derive(Debug)]
 pub enum EdgeMsg {
-    /// A listener's start has finished, or its restart is due.
-    Child(ChildMsg<Arc<str>>),
+    /// The image changed; the host already has the new one.
+    ImageChanged(Arc<MetadataDelta>),
+    /// A child's start has finished, or its restart is due.
+    Child(ChildMsg<EdgeChild>),
+}
+
+/// What the edge supervises.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EdgeChild {
+    Listener(Arc<str>),
+    BootstrapPort(MirrorName),
 }
 
 /// What it is started with.
@@ -44,13 +58,13 @@ pub type Edge = SupervisorActor<EdgeState>;
 pub struct EdgeState {
     broker: Arc<Broker>,
     sockets: Arc<SocketSlot>,
-    children: Children<Arc<str>>,
+    children: Children<EdgeChild>,
 }
 
 impl Supervisor for EdgeState {
     type Msg = EdgeMsg;
     type Args = EdgeArgs;
-    type Child = Arc<str>;
+    type Child = EdgeChild;
 
     async fn start(myself: ActorRef<EdgeMsg>, args: Self::Args) -> ActorResult<Self> {
         let EdgeArgs { broker, sockets: slot } = args;
@@ -69,29 +83,49 @@ impl Supervisor for EdgeState {
         let addresses = sockets.addresses(&host.config);
         host.peers.neighbours().set_addresses(host.node_id(), addresses);
         host.set_advertised(sockets.endpoints());
-        let children = host
-            .children(Part::Edge.name(), &myself, EdgeMsg::Child, |_| RestartPolicy::ThenEscalate);
+        let children =
+            host.children(Part::Edge.name(), &myself, EdgeMsg::Child, |child| match child {
+                EdgeChild::Listener(_) => RestartPolicy::ThenEscalate,
+                EdgeChild::BootstrapPort(_) => RestartPolicy::Always,
+            });
         let mut state = EdgeState { broker, sockets: slot, children };
         for name in sockets.names() {
             let args = state.listener_args(&name);
             let actor = actor_name(&name);
-            state.children.spawn_required(name, &actor, Listener::default(), args).await?;
+            let child = EdgeChild::Listener(name);
+            state.children.spawn_required(child, &actor, Listener::default(), args).await?;
+        }
+        if state.broker.host.config.roles.broker {
+            state.broker.bootstrap_ports.lock().clear();
+            state.broker.host.subscribe(Part::Edge, &myself, EdgeMsg::ImageChanged);
+            let image = state.broker.host.image();
+            image.mirror_names().for_each(|mirror| state.reconcile_port(&mirror));
         }
         Ok(state)
     }
 
     async fn handle(&mut self, message: EdgeMsg) -> ActorResult {
-        let EdgeMsg::Child(message) = message;
-        self.on_child_message(message).await
+        match message {
+            EdgeMsg::ImageChanged(delta) => {
+                delta.mirrors.iter().for_each(|it| self.reconcile_port(it))
+            }
+            EdgeMsg::Child(message) => self.on_child_message(message).await?,
+        }
+        Ok(())
     }
 
-    fn children(&mut self) -> &mut Children<Arc<str>> {
+    fn children(&mut self) -> &mut Children<EdgeChild> {
         &mut self.children
     }
 
-    async fn restart(&mut self, name: Arc<str>) -> ActorResult {
-        let args = self.listener_args(&name);
-        self.children.spawn(Arc::clone(&name), &actor_name(&name), Listener::default(), args);
+    async fn restart(&mut self, child: EdgeChild) -> ActorResult {
+        match child.clone() {
+            EdgeChild::Listener(name) => {
+                let args = self.listener_args(&name);
+                self.children.spawn(child, &actor_name(&name), Listener::default(), args);
+            }
+            EdgeChild::BootstrapPort(mirror) => self.spawn_port(mirror),
+        }
         Ok(())
     }
 
@@ -108,6 +142,27 @@ fn actor_name(listener: &str) -> String {
 }
 
 impl EdgeState {
+    /// Starts or stops a mirror's bootstrap port. A running one follows the image by itself.
+    fn reconcile_port(&mut self, mirror: &MirrorName) {
+        let child = EdgeChild::BootstrapPort(mirror.clone());
+        let is_set = self.broker.host.image().bootstrap_port(mirror).is_some();
+        if is_set && !self.children.contains(&child) {
+            self.spawn_port(mirror.clone());
+        } else if !is_set {
+            self.children.stop_and_forget(&child);
+            bootstrap_port::forget(&self.broker, mirror);
+        }
+    }
+
+    fn spawn_port(&mut self, mirror: MirrorName) {
+        // A node without sockets is stopping.
+        let Some(sockets) = self.sockets.get() else { return };
+        let (child, name) =
+            (EdgeChild::BootstrapPort(mirror.clone()), bootstrap_port::name(&mirror));
+        let args = BootstrapPortArgs { broker: Arc::clone(&self.broker), sockets, mirror };
+        self.children.spawn(child, &name, BootstrapPort::default(), args);
+    }
+
     fn listener_args(&self, name: &Arc<str>) -> ListenerArgs {
         ListenerArgs {
             broker: Arc::clone(&self.broker),

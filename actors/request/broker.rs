@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use net::ByteBudget;
+use parking_lot::Mutex;
+use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
+use raft::MirrorName;
 use tokio::sync::OnceCell;
 
 use super::fetch_session_cache::FetchSessions;
@@ -37,6 +40,8 @@ pub struct Broker {
     pub shards: Shards,
     /// The mirrors that run here.
     pub mirrors: RunningMirrors,
+    /// The state of the mirrors' bootstrap ports here.
+    pub(crate) bootstrap_ports: Mutex<BTreeMap<MirrorName, BrokerBootstrapPort>>,
     /// Fetch sessions of clients and followers.
     pub fetch_sessions: FetchSessions,
     /// What clients have used of their quotas here.
@@ -82,6 +87,7 @@ impl Broker {
             partitions,
             shards,
             mirrors,
+            bootstrap_ports: Mutex::default(),
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
             quota_usage: QuotaUsage::new(network.quota_windows),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),

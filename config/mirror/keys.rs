@@ -4,6 +4,9 @@
 use crate::schema::Kind::{Boolean, Int, List, Long, Password, String};
 use crate::schema::{Key, Valid};
 
+/// The setting that gives clients one address for both clusters.
+pub const BOOTSTRAP_PORT: &str = "mirror.bootstrap.port";
+
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
 pub(crate) const TOPIC_PROPERTIES_EXCLUDE: &str = "follower.replication.throttled.replicas,\
 leader.replication.throttled.replicas,message.timestamp.difference.max.ms,\
@@ -20,6 +23,15 @@ pub(crate) const MIRROR: &[Key] = &[
         Some(""),
         "ACLs to copy: *, or resourceType;resourceName;operation;permissionType;principal each.",
     ),
+    Key::new(
+        BOOTSTRAP_PORT,
+        Int,
+        None,
+        "A port on every broker for the bootstrap.servers of clients. It leads to the source \
+         until a stop redirects them here. Brokers on one host count up from it; 0 picks free \
+         ports.",
+    )
+    .valid(Valid::Between(0, u16::MAX as i64)),
     Key::new(
         "mirror.deletion.delay.ms",
         Long,

@@ -202,6 +202,7 @@ impl MetadataImage {
             ResourceKind::Mirror => {
                 config::MirrorConfig::from_settings(&after)
                     .map_err(|error| invalid(error.to_string()))?;
+                self.check_bootstrap_port(name, &after)?;
             }
             ResourceKind::Topic => {
                 config::check_topic_settings(&after)

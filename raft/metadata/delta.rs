@@ -97,6 +97,9 @@ impl MetadataDelta {
             | MetadataRecord::Scram(_)
             | MetadataRecord::RequestCompleted(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}
+            MetadataRecord::MirrorClientsRedirected(r) => {
+                self.mirrors.insert(r.mirror.clone());
+            }
             MetadataRecord::MirrorSourceClusterId(r) => {
                 self.mirrors.insert(r.mirror.clone());
             }

@@ -101,6 +101,7 @@ impl MetadataImage {
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
+            MetadataRecord::MirrorClientsRedirected(r) => self.replay_clients_redirected(r),
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,
             MetadataRecord::MirrorTopicRemoved(r) => self.replay_mirror_topic_removed(r)?,

@@ -2,6 +2,7 @@
 //! their own files. The controller checks only desired states, not actual ones, and never connects
 //! to a source.
 
+mod bootstrap;
 mod history;
 pub(crate) mod patterns;
 mod start;
@@ -48,6 +49,7 @@ impl MetadataImage {
             return Err(Error::MirrorExists { mirror: request.mirror_name.clone() });
         }
         let settings = mirror_settings(request)?;
+        self.check_bootstrap_port(&mirror, &settings)?;
         let mut records =
             config_changes(ResourceKind::Mirror, &mirror, &ExplicitSettings::new(), &settings);
         if let Some(cluster_id) = request.source_cluster_id.as_deref().filter(|id| !id.is_empty())
@@ -64,7 +66,8 @@ impl MetadataImage {
     /// Deletes a mirror by removing all its settings. Its stopped topics become ordinary ones.
     ///
     /// # Errors
-    /// No such mirror (137); a partition of its topics is not STOPPED (143).
+    /// No such mirror (137); a partition of its topics is not STOPPED (143); it has a bootstrap
+    /// port (42).
     pub fn decide_delete_mirror(
         &self,
         request: &DeleteMirrorRequest,
@@ -77,6 +80,7 @@ impl MetadataImage {
             let topic = topic.name.clone();
             return Err(Error::MirrorNotEmpty { mirror: mirror.clone(), topic, state });
         }
+        self.check_without_bootstrap_port(&mirror)?;
         let stopped = self.mirror_topics(&mirror).map(|topic| {
             MetadataRecord::MirrorTopicRemoved(MirrorTopicRemoved {
                 topic_id: topic.id,

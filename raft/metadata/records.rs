@@ -69,6 +69,8 @@ pub enum MetadataRecord {
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.
     MirrorSourceClusterId(MirrorSourceClusterId),
+    /// Where a mirror's bootstrap port leads.
+    MirrorClientsRedirected(MirrorClientsRedirected),
     /// The desired state of a topic in a mirror.
     MirrorTopicState(MirrorTopicState),
     /// A topic no longer belongs to any mirror.
@@ -370,6 +372,14 @@ pub struct ProducerIds {
     pub broker_epoch: BrokerEpoch,
     /// The first id that is not allocated yet.
     pub next_producer_id: ProducerId,
+}
+
+/// An operator has turned a mirror's bootstrap port. At first it leads to the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorClientsRedirected {
+    pub mirror: MirrorName,
+    /// Whether it leads to this cluster from now on.
+    pub leads_here: bool,
 }
 
 /// The cluster id of a mirror's source, learned once and then fixed.

@@ -111,7 +111,8 @@ pub struct Arguments {
     until_stdin_closes: bool,
     /// Write bootstrap, cluster_id, http, console, nodes and ready_ms to this JSON file once the
     /// cluster serves every kind of request. With --tls or --user, also client_config and users
-    /// (files for Java and librdkafka), ca_certificate and http_token
+    /// (files for Java and librdkafka), ca_certificate and http_token. If mirrors have bootstrap
+    /// ports, also mirror_bootstrap
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
@@ -121,6 +122,10 @@ pub struct Arguments {
     /// Topics to mirror: names or regular expressions that match whole names, comma-separated
     #[arg(long, value_name = "LIST", requires = "mirror_from")]
     topics: Option<String>,
+    /// Open a port for clients that leads to --mirror-from until 'kafka-mirrors --stop
+    /// --redirect-clients'. The other nodes count up from it; 0 picks free ports
+    #[arg(long, value_name = "PORT", requires = "mirror_from")]
+    bootstrap_port: Option<u16>,
     /// How nodes talk to each other: inside the process, or over sockets as between machines
     #[arg(long, value_name = "KIND", default_value = "local")]
     links: Links,
@@ -216,7 +221,7 @@ async fn serve(
     started: Instant,
 ) -> Result<()> {
     wait_until_ready(cluster, &arguments.new_topics).await?;
-    let ready = Ready {
+    let mut ready = Ready {
         access: ReadyAccess::of(cluster),
         console: Some(console::address(cluster.http_url(), cluster.http_token())),
         ..Ready::of(cluster.nodes.brokers(), started.elapsed())
@@ -230,6 +235,8 @@ async fn serve(
         // ready.
         mirror::create(cluster, &bootstrap, mirror).await?;
     }
+    ready.mirror_bootstrap =
+        mirror::bootstrap_ports(cluster, &bootstrap, arguments.bootstrap_port).await?;
     let dev = running::Dev {
         url: cluster.http_url().to_owned(),
         token: cluster.http_token().map(str::to_owned),
@@ -243,7 +250,11 @@ async fn serve(
     if arguments.advertise.is_some() && arguments.listen.is_none() {
         tracing::warn!("only this machine can connect: add --listen 0.0.0.0 to serve others");
     }
+    let ports = ready.mirror_bootstrap.clone();
     say(&banner::text(&banner::Facts::of(cluster, ready)));
+    for (mirror, servers) in ports {
+        say(&format!("Clients that should follow mirror {mirror} connect to {servers}.\n"));
+    }
     if let Some(address) = &arguments.container_listener {
         say(&format!("Containers connect to {address}.\n"));
     }
@@ -279,6 +290,7 @@ fn check_ports(arguments: &Arguments, nodes: usize) -> Result<()> {
         ("--port", arguments.port),
         ("--http-port", arguments.http_port),
         ("--container-listener", containers),
+        ("--bootstrap-port", arguments.bootstrap_port.unwrap_or(0)),
     ];
     ranges.retain(|(_, first)| *first != 0);
     for (index, (option, first)) in ranges.iter().enumerate() {

@@ -32,6 +32,9 @@ pub struct Ready {
     pub nodes: Vec<ReadyNode>,
     /// From the start of the process until the nodes were ready, in milliseconds.
     pub ready_ms: u128,
+    /// Only for `dev`: the addresses of each mirror's bootstrap port, by the mirror's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub mirror_bootstrap: BTreeMap<String, String>,
     /// Only for a secured `dev`.
     #[serde(flatten)]
     pub access: Option<ReadyAccess>,
@@ -91,6 +94,7 @@ impl Ready {
             console: console.map(|url| console::address(&url, None)),
             nodes: hosts().filter_map(describe).collect(),
             ready_ms: elapsed.as_millis(),
+            mirror_bootstrap: BTreeMap::new(),
             access: None,
         }
     }
@@ -158,6 +162,7 @@ mod tests {
             console: None,
             nodes: vec![node(1, 9092), node(2, 9093)],
             ready_ms: 87,
+            mirror_bootstrap: BTreeMap::new(),
             access: None,
         }
     }

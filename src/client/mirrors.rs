@@ -2,6 +2,7 @@
 //! combine them into operations, whose result is an [`Outcome`].
 
 pub mod admin;
+pub mod bootstrap;
 pub mod catch_up;
 pub mod start;
 pub mod stop;
@@ -9,6 +10,7 @@ pub mod wait;
 
 pub mod count;
 pub mod dialect;
+mod growth;
 mod min_isr;
 pub mod outcome;
 pub mod problems;

@@ -252,6 +252,7 @@ fn take_mirror(all: &mut Description, mirror: &str) -> Description {
     Description {
         rows: all.rows.extract_if(.., |row| row.mirror == mirror).collect(),
         problems: all.problems.remove_entry(mirror).into_iter().collect(),
+        ports: all.ports.remove_entry(mirror).into_iter().collect(),
         syncs: all.syncs.remove_entry(mirror).into_iter().collect(),
     }
 }

@@ -93,7 +93,8 @@ impl Cluster {
         options: &StartOptions,
     ) -> Result<Vec<String>> {
         let topics = TopicSelector::parse(&topics.join(","));
-        let request = TopicRequest { mirror, topics: &topics, exclude: &options.exclude };
+        let request =
+            TopicRequest { exclude: &options.exclude, ..TopicRequest::new(mirror, &topics) };
         let policy = if options.discard_local_records {
             LocalRecordsPolicy::Discard
         } else {

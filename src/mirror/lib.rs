@@ -100,6 +100,7 @@
 //! queries the source about partitions that are paused or rarely fetched. The lag of a stopped one
 //! is what the source had at the stop and the copy had not.
 
+pub mod bootstrap;
 pub mod deletion;
 pub mod describe;
 pub mod epochs;

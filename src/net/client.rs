@@ -154,6 +154,12 @@ impl Client {
         }
     }
 
+    /// A client of the same cluster whose requests never wait behind this one's.
+    #[must_use]
+    pub fn with_own_connections(&self) -> Client {
+        Client::new(self.inner.options.clone())
+    }
+
     /// Sends a request to one broker, on lane 0.
     pub async fn call(
         &self,

@@ -52,9 +52,9 @@ where
 }
 
 /// The first connection that opens, or the last error.
-async fn race<S, C: Future<Output = io::Result<S>>>(
-    addresses: Vec<SocketAddr>,
-    connect: &impl Fn(SocketAddr) -> C,
+pub(crate) async fn race<A, S, C: Future<Output = io::Result<S>>>(
+    addresses: Vec<A>,
+    connect: &impl Fn(A) -> C,
 ) -> io::Result<S> {
     let mut untried = addresses.into_iter();
     let mut attempts = FuturesUnordered::new();

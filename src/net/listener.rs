@@ -50,6 +50,14 @@ pub struct Accepted {
 }
 
 impl Accepted {
+    /// Closes the connection with a reset. Some clients take an orderly close before the first
+    /// response for a wrong security protocol, and do not retry.
+    pub fn reset(self) {
+        if let Err(error) = socket2::SockRef::from(&self.stream).set_linger(Some(Duration::ZERO)) {
+            tracing::debug!(peer = %self.peer, %error, "the connection was closed already");
+        }
+    }
+
     /// Has another runtime than the one that accepted the socket wait for its events.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::dial::dial;
+use crate::dial::{dial, race};
 use crate::peer_link::BoxFuture;
 
 /// A stream of bytes in both directions.
@@ -27,6 +27,17 @@ impl std::fmt::Debug for dyn Connector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Connector")
     }
+}
+
+/// Connects to one of several `host:port`, preferring earlier ones. The caller limits the time.
+///
+/// # Errors
+/// That of the last attempt, if all have failed.
+pub async fn connect_any(
+    connector: &dyn Connector,
+    addresses: Vec<String>,
+) -> io::Result<BoxedStream> {
+    race(addresses, &|address: String| async move { connector.connect(&address).await }).await
 }
 
 /// Opens TCP connections.

@@ -21,7 +21,7 @@ use client::mirrors::admin::{Description, MirrorAdmin};
 use client::mirrors::outcome::{Change, Outcome};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::selection::Filter;
-use client::mirrors::{dialect, pause, problems, resume, start, syncs};
+use client::mirrors::{bootstrap, dialect, pause, problems, resume, start, syncs};
 use client::text::printable;
 
 use self::plan::{Action, Plan, StartMode, UsageError};
@@ -51,8 +51,9 @@ source.properties needs at least bootstrap.servers, the source's addresses.
 Patterns are Java's regular expressions without look-around and back-references.
 A started pattern discovers new topics until --stop is given it, or '.*'.
 
-On another implementation of KIP-1279, --dry-run, --export and --drain are
-refused, and a topic that exists starts only with --discard-local-records.
+On another implementation of KIP-1279, --dry-run, --export, --drain and
+--redirect-clients are refused, and a topic that exists starts only with
+--discard-local-records.
 
 --start never discards a record unasked. Nothing is started if a topic has
 records that the source does not have; or old ones that the source has deleted,
@@ -80,6 +81,12 @@ It also waits for groups whose members here prevent the copy of their offsets.
 It fails at once if the source is below its min.insync.replicas, because records
 written there with acks=1 cannot be copied. LAG and RECORDS-LOST then say
 'at least'.
+
+--redirect-clients turns the port that the mirror's setting
+mirror.bootstrap.port opens for clients, if the command succeeds for every
+topic. Nothing else does. With --drain, the port refuses connections until the
+stop, or until the drain fails. A source that is alive keeps the clients that
+are connected to it; --describe says if it has grown since the stop.
 
 --verify compares what both clusters have of each partition, batch by batch. Its
 columns are the equal offsets, those that one side has already deleted
@@ -176,6 +183,10 @@ pub struct Arguments {
     /// implies --wait
     #[arg(long)]
     drain: bool,
+    /// Let the mirror's bootstrap port lead clients to this cluster (with --stop), or to the
+    /// source again (with --start)
+    #[arg(long)]
+    redirect_clients: bool,
     /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
     /// twice the longest gap between its latest batches, from 1s to 1m]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -274,14 +285,16 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     let settings = cluster::read_settings(arguments.command_config.as_deref(), "kafka-mirrors")?;
     let admin = MirrorAdmin::new(settings.client(&plan.bootstrap.join(",")));
     check_options(&admin, arguments).await?;
+    let redirect_clients = arguments.redirect_clients;
     match &plan.action {
         Action::Create { mirror, config } => create(&admin, mirror, config).await,
         Action::Start { mirror, topics, exclude, mode, wait } => {
-            Box::pin(start_topics(&admin, &TopicRequest { mirror, topics, exclude }, mode, *wait))
-                .await
+            let request = TopicRequest { mirror, topics, exclude, redirect_clients };
+            Box::pin(start_topics(&admin, &request, mode, *wait)).await
         }
         Action::Stop { mirror, topics, mode } => {
-            Box::pin(stop::run(&admin, &TopicRequest::new(mirror, topics), *mode)).await
+            let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, topics) };
+            Box::pin(stop::run(&admin, &request, *mode)).await
         }
         Action::Pause { mirror, topics } => {
             Ok(Printout::new(mirror, pause(&admin, mirror, topics).await?))
@@ -310,6 +323,7 @@ async fn check_options(admin: &MirrorAdmin, arguments: &Arguments) -> Result<()>
         ("--dry-run", arguments.dry_run),
         ("--export", arguments.export.is_some()),
         ("--drain", arguments.drain),
+        ("--redirect-clients", arguments.redirect_clients),
     ];
     if let Some((option, _)) = options.into_iter().find(|(_, is_given)| *is_given)
         && dialect::is_foreign(admin.client()).await?
@@ -336,6 +350,9 @@ async fn start_topics(
         StartMode::Export(file) => Box::pin(export::start(admin, request, file)).await?,
         StartMode::DryRun { discard } => return dry_run::start(admin, request, *discard).await,
     };
+    if request.redirect_clients || !outcome.started.is_empty() {
+        outcome.notes.extend(bootstrap::start_note(admin, request).await);
+    }
     if !outcome.started.is_empty() {
         outcome.notes.extend(start::to_be_stopped(admin, request, "are").await);
         if waits {
@@ -383,6 +400,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
     let terminal = terminal_width();
     let mut text = render::table(&description.rows, terminal);
     let below = [
+        bootstrap::lines(&description),
         syncs::lines(&description.syncs),
         syncs::offset_copies(&description.rows),
         problems::all(&description),

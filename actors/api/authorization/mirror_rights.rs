@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use config::BOOTSTRAP_PORT;
 use config::schema::{Key, split_list};
 use mirror::patterns::PatternSet;
 use protocol::api::Request;
@@ -125,8 +126,9 @@ fn check_resource(
     change.check()?;
     if change.affects_connection() && !access.allows_on_cluster(Operation::Alter) {
         // None of these is set. The deletions ensure that even if another change comes first.
-        let guarded =
-            change.unnamed_keys().filter(|key| is_secret(key) || key.name == ACL_INCLUDE);
+        let guarded = change
+            .unnamed_keys()
+            .filter(|key| is_secret(key) || [ACL_INCLUDE, BOOTSTRAP_PORT].contains(&key.name));
         let deletions = Vec::from_iter(guarded.map(|key| AlterableConfig {
             name: key.name.to_owned(),
             config_operation: DELETE,
@@ -171,6 +173,10 @@ impl Change<'_> {
         let copies_acls = is_set(self.before, ACL_INCLUDE) || is_set(self.after, ACL_INCLUDE);
         if copies_acls && (self.named.contains(ACL_INCLUDE) || self.affects_connection()) {
             return Some(format!("With '{ACL_INCLUDE}', the source decides who has rights here."));
+        }
+        let has_port = is_set(self.before, BOOTSTRAP_PORT) || is_set(self.after, BOOTSTRAP_PORT);
+        if has_port && (self.named.contains(BOOTSTRAP_PORT) || self.affects_connection()) {
+            return Some(format!("With '{BOOTSTRAP_PORT}', the source gets clients' passwords."));
         }
         let kept = self.unnamed_keys().find(|key| is_secret(key) && is_set(self.after, key.name));
         if let Some(key) = kept.filter(|_| self.affects_connection()) {

@@ -40,7 +40,7 @@ async fn try_check(
     };
     let (host, check) = (&context.broker.host, &request.source_check);
     // As part of a stop it commits offsets, and shows what else the mirror's login sees.
-    let only_describes = check.only_below_min_isr
+    let only_describes = (check.only_below_min_isr || check.except_mirrored_back)
         && check.patterns.is_empty()
         && !(check.copy_offsets || check.include_groups);
     let operation = if only_describes { Operation::Describe } else { Operation::Alter };

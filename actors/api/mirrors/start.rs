@@ -111,7 +111,12 @@ async fn run(
         mirror_name: mirror.clone(),
         ..StartMirrorTopicsResponse::default()
     };
-    for part in parts(prepared.request, &context.broker.host.image()) {
+    let redirects = prepared.request.redirect_clients && prepared.refused.is_empty();
+    let all_succeeded = |topics: &[MirrorTopicResult]| topics.iter().all(|it| it.error_code == 0);
+    let mut parts = parts(prepared.request, &context.broker.host.image()).into_iter();
+    while let Some(mut part) = parts.next() {
+        // Clients move with the last part, if no topic has failed.
+        part.redirect_clients = redirects && parts.len() == 0 && all_succeeded(&response.topics);
         let names: Vec<String> = part.topics.iter().map(|t| t.topic_name.clone()).collect();
         let configs = names.iter().filter_map(|name| configs.remove(name)).collect();
         match forward(context, part, configs).await {
@@ -131,11 +136,13 @@ async fn run(
     }
     let done = response.topics.iter().filter(|topic| topic.error_code == 0);
     let started: BTreeSet<String> = done.map(|topic| topic.name.clone()).collect();
+    let turns_port = redirects && !started.is_empty() && all_succeeded(&response.topics);
     admin::wait_until_seen(&context.broker.host, |image| {
-        started.iter().all(|name| {
-            let held = image.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
-            held.is_some_and(|held| *held.mirror == *mirror)
-        })
+        !(turns_port && image.mirrors.port_leads_here(&mirror))
+            && started.iter().all(|name| {
+                let held = image.topics.by_name(name).and_then(|topic| topic.mirror.as_ref());
+                held.is_some_and(|held| *held.mirror == *mirror)
+            })
     })
     .await;
     // The controller may have refused some, for lack of a right.

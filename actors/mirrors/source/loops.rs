@@ -73,6 +73,18 @@ pub async fn find(
     found
 }
 
+/// Of `topics`, those that the cluster of `client` copies directly from here.
+pub async fn mirrored_back(
+    host: &Host,
+    client: &Client,
+    topics: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let mut active = active_mirrors(client, topics).await.unwrap_or_default();
+    let image = host.image();
+    active.retain(|(listed, _)| image.cluster.id() == Some(&listed.source_cluster_id));
+    active.into_iter().flat_map(|(_, copied)| copied).collect()
+}
+
 /// The cluster's id, or that it did not report one.
 async fn name(client: &Client) -> String {
     let view = client.refresh(CALL_DEADLINE).await.unwrap_or_else(|_| client.view());

@@ -229,7 +229,10 @@ impl Sockets {
     }
 }
 
-fn kind_of(config: &BrokerConfig, listener: &config::ListenerConfig) -> ListenerPurpose {
+pub(super) fn kind_of(
+    config: &BrokerConfig,
+    listener: &config::ListenerConfig,
+) -> ListenerPurpose {
     match listener.kind {
         config::ListenerKind::Controller => ListenerPurpose::Controller,
         config::ListenerKind::Broker

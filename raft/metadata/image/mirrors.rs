@@ -10,7 +10,8 @@ use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicName};
 use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Listing, MirrorSourceClusterId, MirrorTopicListing, ResourceKind,
+    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId,
+    MirrorTopicListing, ResourceKind,
 };
 
 /// The mirrors with data beyond their configuration.
@@ -27,6 +28,8 @@ pub struct MirrorImage {
     pub source_cluster_id: Option<Arc<str>>,
     /// Topics that discovery treats by name, before any pattern.
     pub listings: OrdMap<TopicName, Listing>,
+    /// Whether its bootstrap port leads to this cluster instead of the source.
+    pub port_leads_here: bool,
 }
 
 impl MirrorsImage {
@@ -38,6 +41,11 @@ impl MirrorsImage {
     /// The source's cluster id, once it is known.
     pub fn source_cluster_id(&self, mirror: &str) -> Option<&str> {
         self.get(mirror).and_then(|image| image.source_cluster_id.as_deref())
+    }
+
+    /// Whether a stop has redirected a mirror's clients to this cluster.
+    pub fn port_leads_here(&self, mirror: &str) -> bool {
+        self.get(mirror).is_some_and(|image| image.port_leads_here)
     }
 
     /// How a mirror's discovery treats a topic's name, if not by its patterns.
@@ -129,6 +137,15 @@ impl MetadataImage {
     pub(super) fn replay_source_cluster_id(&mut self, record: &MirrorSourceClusterId) {
         let mirror = self.mirrors.mirrors.entry(record.mirror.clone()).or_default();
         Arc::make_mut(mirror).source_cluster_id = Some(Arc::from(record.cluster_id.as_str()));
+    }
+
+    pub(super) fn replay_clients_redirected(&mut self, record: &MirrorClientsRedirected) {
+        let mirror = self.mirrors.mirrors.entry(record.mirror.clone()).or_default();
+        Arc::make_mut(mirror).port_leads_here = record.leads_here;
+        // A snapshot has no record for an empty entry.
+        if **mirror == MirrorImage::default() {
+            self.mirrors.forget(&record.mirror);
+        }
     }
 
     pub(super) fn replay_topic_listing(&mut self, record: &MirrorTopicListing) {

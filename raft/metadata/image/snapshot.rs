@@ -4,9 +4,9 @@ use super::{MetadataImage, StopState, TopicImage};
 use crate::metadata::error::ReplayError;
 use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
-    MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped, MirrorSourceClusterId,
-    MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
-    TopicRecord,
+    MirrorClientsRedirected, MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped,
+    MirrorSourceClusterId, MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState,
+    PartitionRecord, ProducerIds, TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
 
@@ -68,6 +68,10 @@ impl MetadataImage {
                     mirror: mirror.clone(),
                     cluster_id: cluster_id.to_string(),
                 }));
+            }
+            if image.port_leads_here {
+                let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: true };
+                records.push(MetadataRecord::MirrorClientsRedirected(record));
             }
             for (topic, listing) in &image.listings {
                 records.push(MetadataRecord::MirrorTopicListing(MirrorTopicListing {

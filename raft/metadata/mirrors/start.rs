@@ -148,6 +148,10 @@ impl MetadataImage {
                 ..MirrorTopicResult::default()
             });
         }
+        if request.redirect_clients {
+            let codes = response.topics.iter().map(|topic| topic.error_code);
+            records.extend(self.redirect_clients(&mirror, false, codes)?);
+        }
         if request.validate_only {
             records.clear();
         }

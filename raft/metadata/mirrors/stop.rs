@@ -43,7 +43,7 @@ impl MetadataImage {
     /// `mirror.topics.include`.
     ///
     /// # Errors
-    /// No such mirror (137); an invalid pattern (40).
+    /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port (42).
     pub fn decide_stop_mirror_topics(
         &self,
         request: &StopMirrorTopicsRequest,
@@ -62,6 +62,11 @@ impl MetadataImage {
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after = patterns::without_included(before, &request.patterns);
         records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
+        if request.redirect_clients {
+            let codes =
+                outcomes.iter().map(|(_, it)| it.as_ref().map_or_else(Error::code, |()| 0));
+            records.extend(self.redirect_clients(&mirror, true, codes)?);
+        }
         if request.validate_only {
             records.clear();
         }

@@ -32,6 +32,7 @@ numbered!(MetadataRecord {
     31 => RemoveAcl(record),
     32 => MirrorAcl(record),
     33 => TopicAwaitsAcls(record),
+    34 => MirrorClientsRedirected(record),
 });
 
 numbered!(ResourceKind {

@@ -89,6 +89,10 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             broker_epoch: BrokerEpoch(5),
             next_producer_id: ProducerId(1000),
         }),
+        MetadataRecord::MirrorClientsRedirected(MirrorClientsRedirected {
+            mirror: mirror.clone(),
+            leads_here: true,
+        }),
         MetadataRecord::MirrorSourceClusterId(MirrorSourceClusterId {
             mirror: mirror.clone(),
             cluster_id: "s".to_owned(),

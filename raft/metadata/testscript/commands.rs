@@ -26,6 +26,7 @@ const KEYS: [&str; 30] = [
     "report",
     "incomplete_leader",
     "keep",
+    "redirect",
     "dir",
     "incarnation",
     "epoch",
@@ -578,6 +579,7 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         topics: topics.collect(),
         include_patterns: args.texts("include"),
         exclude_patterns: args.texts("exclude"),
+        redirect_clients: args.text("redirect").is_some(),
         keep_local_records: args.text("keep").is_some(),
         ..StartMirrorTopicsRequest::default()
     };
@@ -620,6 +622,7 @@ fn stop(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         mirror_name: args.word(0).to_owned(),
         topics: topics.collect(),
         patterns: args.texts("pattern"),
+        redirect_clients: args.text("redirect").is_some(),
         ..StopMirrorTopicsRequest::default()
     };
     let decision = script.image.decide_stop_mirror_topics(&request);

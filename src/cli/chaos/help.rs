@@ -61,6 +61,7 @@ go on, and so does all work that needs no message. `freeze` holds a whole node.
   mirror-fetcher/*      copying: the lag grows       reads of the copy
   log-manager           retention and compaction     writes and fetches
   edge, listener/*      restarts of listeners        old and new connections
+  bootstrap-port/*      nothing                      old and new connections
 
 Examples:
   heliograph chaos pause 'node/*/partition/orders-0'    # writes wait

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use client::admin::configs::{self, Resource};
 use client::mirrors::admin::{NOT_COMPARABLE_NOW, TopicOutcome};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::rows::PartitionRow;
@@ -196,6 +197,43 @@ pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Re
                 .with_context(|| format!("--mirror-from {source}: cannot create the mirror"))
         }
     }
+}
+
+/// Sets the port of `--bootstrap-port`, if given, and returns the addresses of all mirrors' ports.
+///
+/// # Errors
+/// One sentence, when that port is refused or is not usable on a node.
+pub async fn bootstrap_ports(
+    cluster: &Cluster,
+    bootstrap: &str,
+    port: Option<u16>,
+) -> Result<BTreeMap<String, String>> {
+    let mut images = cluster.nodes.brokers().values().map(|broker| broker.host.image());
+    let has_ports =
+        images.any(|image| image.mirror_names().any(|it| image.bootstrap_port(&it).is_some()));
+    if port.is_none() && !has_ports {
+        return Ok(BTreeMap::new());
+    }
+    let admin = cluster.mirror_admin(bootstrap, CLIENT_ID);
+    if let Some(port) = port {
+        let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
+        let change = (config::BOOTSTRAP_PORT.to_owned(), Some(port.to_string()));
+        admin
+            .admin
+            .ensure_configs(&[(resource, vec![change])])
+            .await
+            .context("--bootstrap-port")?;
+        for broker in cluster.nodes.brokers().values() {
+            let host = &broker.host;
+            host.wait_for_image(RETRY_PAUSE, |it| it.bootstrap_port(MIRROR) == Some(port)).await;
+        }
+    }
+    let ports =
+        admin.describe_with_ports(None).await.context("cannot describe the mirrors")?.ports;
+    if let Some(problem) = port.and_then(|_| ports.get(MIRROR)?.problems.first()) {
+        bail!("--bootstrap-port is not usable on {problem}");
+    }
+    Ok(ports.into_iter().map(|(mirror, port)| (mirror, port.servers)).collect())
 }
 
 #[cfg(test)]

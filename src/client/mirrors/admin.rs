@@ -23,7 +23,7 @@ use protocol::messages::{
 use super::count::Count;
 use super::problems::MirrorProblems;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use super::rows::{DelayedDeletion, ListRow, PartitionRow};
+use super::rows::{BootstrapPort, DelayedDeletion, ListRow, PartitionRow};
 use super::syncs::{MirrorSyncs, SyncRow};
 use crate::admin::Admin;
 use crate::admin::topics::metadata_request;
@@ -79,6 +79,8 @@ pub struct Description {
     pub problems: MirrorProblems,
     /// The periodic syncs of each mirror.
     pub syncs: MirrorSyncs,
+    /// The bootstrap ports of the mirrors that have one.
+    pub ports: BTreeMap<String, BootstrapPort>,
 }
 
 /// The result of a request for one topic.
@@ -209,6 +211,20 @@ impl MirrorAdmin {
         Ok(response.topics.into_iter().map(stop_outcome).collect())
     }
 
+    /// Marks the topics as being drained for the next `drain_lease_ms`. Stops nothing.
+    pub async fn lease_drain(
+        &self,
+        request: &TopicRequest<'_>,
+        drain_lease_ms: i32,
+    ) -> Result<()> {
+        let request = StopMirrorTopicsRequest {
+            validate_only: true,
+            drain_lease_ms,
+            ..stop_request(request)
+        };
+        self.send::<StopMirrorTopicsResponse>(request.into()).await.map(|_| ())
+    }
+
     /// Counts what a stop of the topics removes here, or has removed.
     pub async fn check_stop(&self, mirror: &str, topics: &BTreeSet<&str>) -> Result<StopRemovals> {
         let topics = topics.iter().map(ToString::to_string).collect();
@@ -275,6 +291,14 @@ impl MirrorAdmin {
         self.describe_with(mirror, DescribeMirrorsRequest::default()).await
     }
 
+    /// Like [`MirrorAdmin::describe_all`], with the addresses of bootstrap ports. Every broker is
+    /// queried for those.
+    pub async fn describe_with_ports(&self, mirror: Option<&str>) -> Result<Description> {
+        let options =
+            DescribeMirrorsRequest { include_bootstrap_ports: true, ..Default::default() };
+        self.describe_with(mirror, options).await
+    }
+
     /// Describes a mirror as soon as none of its partitions is being stopped, or after a second.
     /// Unlike polling, this takes no time away from the stop. Describing many `partitions` does,
     /// so the wait is longer for them.
@@ -323,17 +347,20 @@ impl MirrorAdmin {
         for described in response.mirrors {
             let name = &described.mirror_name;
             check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
+            let port = BootstrapPort::of(&described);
             let syncs: Vec<SyncRow> = described.syncs.into_iter().map(SyncRow::from).collect();
             for topic in &described.topics {
                 let partitions = topic.partitions.iter().cloned();
                 found.rows.extend(partitions.map(|part| PartitionRow {
                     problems: described.problems.clone(),
                     syncs: syncs.clone(),
+                    bootstrap: port.clone(),
                     offsets_copied_ms: topic.offsets_copied_ms,
                     topic_problems: topic.problems.clone(),
                     ..partition_row(name, &topic.topic_name, part)
                 }));
             }
+            found.ports.extend(port.map(|port| (name.clone(), port)));
             found.syncs.insert(name.clone(), syncs);
             found.problems.insert(name.clone(), described.problems);
         }
@@ -398,6 +425,7 @@ fn start_request(request: &TopicRequest<'_>) -> StartMirrorTopicsRequest {
         topics: request.topics.literals.iter().map(topic).collect(),
         include_patterns: request.topics.patterns.clone(),
         exclude_patterns: request.exclude.to_vec(),
+        redirect_clients: request.redirect_clients,
         ..StartMirrorTopicsRequest::default()
     }
 }
@@ -411,6 +439,7 @@ fn stop_request(request: &TopicRequest<'_>) -> StopMirrorTopicsRequest {
         mirror_name: request.mirror.to_owned(),
         topics: request.topics.literals.iter().map(topic).collect(),
         patterns: request.topics.patterns.clone(),
+        redirect_clients: request.redirect_clients,
         ..StopMirrorTopicsRequest::default()
     }
 }

@@ -13,7 +13,7 @@ use super::request::{TopicRequest, TopicSelector};
 use super::rows::PartitionRow;
 
 /// An operator is waiting for the description.
-const TIMEOUT_MS: i32 = 850;
+pub(super) const TIMEOUT_MS: i32 = 850;
 
 /// What is wrong with such partitions.
 pub const PROBLEM: &str = "the source has fewer in-sync replicas than its min.insync.replicas, so \

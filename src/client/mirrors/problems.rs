@@ -23,11 +23,16 @@ pub fn all(description: &Description) -> Vec<String> {
     for (mirror, syncs) in &description.syncs {
         problems.entry(mirror.clone()).or_default().extend(syncs::problems(syncs));
     }
+    for (mirror, port) in &description.ports {
+        let of_port = port.problems.iter().map(|it| format!("the bootstrap port on {it}"));
+        problems.entry(mirror.clone()).or_default().extend(of_port);
+    }
     let mut lines = lines(&description.rows, &problems);
     for rows in description.rows.chunk_by(|a, b| a.mirror == b.mirror) {
         let mirror = &rows[0].mirror;
         lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
+        lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
         let stale: Vec<&PartitionRow> = stale.collect();
         if !stale.is_empty() {
@@ -105,6 +110,18 @@ fn delayed_deletions(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
             if records == 1 { "is" } else { "are" }
         ))
     })
+}
+
+/// A sentence on the stopped partitions of one mirror that have grown at the source.
+fn source_growth(rows: &[PartitionRow]) -> Option<String> {
+    let grown = Vec::from_iter(rows.iter().filter(|row| row.source_growth.is_some()));
+    let records = grown.iter().filter_map(|row| row.source_growth).reduce(i64::saturating_add)?;
+    Some(format!(
+        "{}: the source has grown by {} beyond what was known at the stop, and nothing copies \
+         that. If its producers should write here, restart them or shut the source down",
+        places_of(&grown),
+        plural(records, "record")
+    ))
 }
 
 /// Whether a failure is retried without `--start`.

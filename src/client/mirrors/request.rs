@@ -30,12 +30,14 @@ pub struct TopicRequest<'a> {
     pub mirror: &'a str,
     pub topics: &'a TopicSelector,
     pub exclude: &'a [String],
+    /// Also turns the mirror's bootstrap port: a stop to this cluster, a start to the source.
+    pub redirect_clients: bool,
 }
 
 impl<'a> TopicRequest<'a> {
-    /// Excludes nothing.
+    /// Excludes nothing, and leaves the clients where they are.
     pub fn new(mirror: &'a str, topics: &'a TopicSelector) -> TopicRequest<'a> {
-        TopicRequest { mirror, topics, exclude: &[] }
+        TopicRequest { mirror, topics, exclude: &[], redirect_clients: false }
     }
 }
 

@@ -1,7 +1,9 @@
 //! Mirrors and their partitions, as the cluster describes them.
 
 use mirror::MirroringState;
-use serde::Serialize;
+use mirror::bootstrap::BootstrapTarget;
+use protocol::messages::describe_mirrors_response::DescribedMirror;
+use serde::{Serialize, Serializer};
 
 use super::syncs::SyncRow;
 
@@ -60,6 +62,41 @@ pub struct PartitionRow {
     /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_deletion: Option<DelayedDeletion>,
+    /// The offsets that the source has beyond those that were known at the stop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub source_growth: Option<i64>,
+    /// The mirror's bootstrap port, repeated in each of its rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<BootstrapPort>,
+}
+
+/// The port of `mirror.bootstrap.port`.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BootstrapPort {
+    /// Its addresses on the live brokers, for `bootstrap.servers`; empty unless requested.
+    pub servers: String,
+    #[serde(serialize_with = "target_name")]
+    pub leads_to: BootstrapTarget,
+    /// One for each broker on which it is not usable.
+    pub problems: Vec<String>,
+}
+
+impl BootstrapPort {
+    pub(super) fn of(mirror: &DescribedMirror) -> Option<BootstrapPort> {
+        let ports = || mirror.bootstrap_ports.iter();
+        let problems = ports()
+            .filter_map(|it| Some(format!("broker {}: {}", it.broker_id, it.problem.as_ref()?)));
+        Some(BootstrapPort {
+            leads_to: BootstrapTarget::from_code(mirror.bootstrap_target)?,
+            servers: Vec::from_iter(ports().filter_map(|it| it.address.as_deref())).join(","),
+            problems: problems.collect(),
+        })
+    }
+}
+
+fn target_name<S: Serializer>(target: &BootstrapTarget, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(target.name())
 }
 
 /// Records that wait for their deletion. Times are in ms since 1970.

@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use mirror::patterns::PatternSet;
 
 use super::admin::{Description, MirrorAdmin};
-use super::min_isr;
 use super::outcome::OperationError;
 use super::request::TopicSelector;
 use super::rows::PartitionRow;
+use super::{growth, min_isr};
 use crate::Result;
 
 /// Topics to act on, and an error for each pattern that matches none.
@@ -67,8 +67,9 @@ pub struct Filter<'a> {
 impl Filter<'_> {
     /// The matching partitions, and a line for each name or pattern that matches none.
     pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
-        let mut description = admin.describe_all(self.mirror).await?;
+        let mut description = admin.describe_with_ports(self.mirror).await?;
         min_isr::mark(admin, &mut description.rows).await;
+        growth::mark(admin, &mut description.rows).await;
         let Some(topics) = self.topics else { return Ok((description, Vec::new())) };
         let (rows, patterns) = (&mut description.rows, PatternSet::new(&topics.patterns)?);
         rows.retain(|row| topics.literals.contains(&row.topic) || patterns.matches(&row.topic));

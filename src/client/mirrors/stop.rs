@@ -3,6 +3,7 @@
 
 mod discovery;
 pub mod drain;
+mod lease;
 mod quiet_periods;
 mod removals;
 pub mod report;
@@ -17,6 +18,7 @@ use self::drain::DrainProgress;
 use self::removals::Removals;
 use self::report::Report;
 use super::admin::{Description, MirrorAdmin, TopicOutcome};
+use super::bootstrap::stop_notes;
 use super::outcome::{OperationError, Outcome, succeeded};
 use super::problems::some_of;
 use super::request::TopicRequest;
@@ -74,11 +76,14 @@ pub async fn after_drain(
     drain_options: WaitOptions<DrainProgress>,
     options: WaitOptions<WaitStatus>,
 ) -> Result<Stopped> {
-    let outcome = Box::pin(drain::wait(admin, request, quiet_period, drain_options)).await?;
-    if !outcome.failures.is_empty() {
-        return Ok(Stopped { outcome, ..Stopped::default() });
-    }
-    Box::pin(stop(admin, request, options, Some(outcome.notes))).await
+    let work = async {
+        let outcome = Box::pin(drain::wait(admin, request, quiet_period, drain_options)).await?;
+        if !outcome.failures.is_empty() {
+            return Ok(Stopped { outcome, ..Stopped::default() });
+        }
+        Box::pin(stop(admin, request, options, Some(outcome.notes))).await
+    };
+    lease::hold(admin, request, Box::pin(work)).await
 }
 
 /// `drain_notes` are those of the drain, if one came first.
@@ -119,9 +124,11 @@ async fn stop(
         Removals::count(admin, request.mirror, &names, &running)
     );
     source.compared = compared;
+    let is_alive = source.status.heard_ms >= 0;
+    outcome.notes.extend(stop_notes(admin, request, &description, false, is_alive).await);
     let grown = source.remove_moved_ends(&description.rows, &running);
     let is_undrained = is_drained && running.is_empty();
-    if is_undrained && source.status.heard_ms < 0 {
+    if is_undrained && !is_alive {
         outcome.failures.push(OperationError::SourceUnavailable);
     }
     if !grown.is_empty() {
@@ -153,6 +160,8 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let removals = Removals::count(admin, request.mirror, &running, &running).await;
     let mut description = admin.describe_all(Some(request.mirror)).await?;
     description.rows.retain(|row| running.contains(row.topic.as_str()));
+    let is_alive = source.status.heard_ms >= 0;
+    outcome.notes.extend(stop_notes(admin, request, &description, true, is_alive).await);
     source.compared = source::mirroring(&description.rows);
     let report = Report::new(description, source, removals);
     let earlier = names.into_iter().filter(|name| !running.contains(*name));

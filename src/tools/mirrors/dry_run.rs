@@ -48,6 +48,8 @@ pub(super) async fn start(
     if !obstacles(&previews, policy).is_empty() {
         outcome.output.clear();
         outcome.failures.push("Nothing would be started.".to_owned());
+    } else if request.redirect_clients && outcome.failures.is_empty() && !previews.is_empty() {
+        outcome.notes.push("The bootstrap port would lead clients to the source.".to_owned());
     }
     Ok(outcome)
 }

@@ -144,7 +144,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 10] = {
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 11] = {
     use ActionName::{Create, Describe, Pause, Resume, Start, Stop, Verify};
     [
         ("topics", |it| it.topics.is_some(), &[Start, Stop, Pause, Resume, Describe, Verify]),
@@ -154,6 +154,7 @@ const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 10] = {
         ("export", |it| it.export.is_some(), &[Start]),
         ("wait", |it| it.wait, &[Start, Stop]),
         ("drain", |it| it.drain, &[Stop]),
+        ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
         ("complete", |it| it.complete, &[Verify]),
         ("watch", |it| it.watch, &[Describe]),
         ("rate", |it| it.rate.is_some(), &[Verify]),

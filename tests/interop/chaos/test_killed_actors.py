@@ -15,7 +15,7 @@ pytestmark = pytest.mark.mirroring
 KINDS = ["log-manager", "controller", "controller-leader", "metadata-publisher", "replicas",
          "partition", "replica-fetcher", "coordinators", "group-coordinator",
          "transaction-coordinator", "mirror-coordinator", "mirrors", "mirror", "mirror-fetcher",
-         "edge", "listener", "lifecycle"]
+         "edge", "listener", "bootstrap-port", "lifecycle"]
 # With one coordinator of each kind, every kill hits the one that is in use.
 SETTINGS = {"offsets.topic.num.partitions": 1, "mirror.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 1, "min.insync.replicas": 2,
@@ -87,6 +87,7 @@ def wait_level(cluster, kind, before):
 def test_every_kind_of_actor_restarts_and_leaks_nothing(kills):
     with harness.Heliograph(nodes=1) as source, Cluster(overrides=SETTINGS) as cluster, \
             Workload(cluster, source, "kills") as load:
+        cluster.mirrors().create("with-port", source.bootstrap, **{"mirror.bootstrap.port": 0})
         topic = harness.create_topic(cluster, "in-transaction", 1)
         application = begin(producer(cluster, "kills", timeout_ms=900_000), "kept", topic)
         harness.eventually(lambda: set(map(kind_of, cluster.actors())) == set(KINDS),

@@ -58,6 +58,19 @@ def test_only_an_admin_can_change_the_source_of_acls(users):
     operator.set("m", "mirror.acl.include", CLUSTER, option="--delete-config")
 
 
+def test_only_an_admin_decides_where_a_bootstrap_port_relays_to(users):
+    admin, operator = users
+    nowhere, port = "bootstrap.servers=127.0.0.1:1", "mirror.bootstrap.port"
+    operator.create("m", [nowhere, f"{port}=0"], CLUSTER)
+    operator.create("m", [nowhere])
+    operator.set("m", f"{port}=0", CLUSTER)
+    admin.set("m", f"{port}=0")
+    operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, port)
+    operator.set("m", port, CLUSTER, option="--delete-config")
+    operator.run("mirrors --delete --mirror m", "INVALID_REQUEST", port)
+    operator.set("m", "mirror.groups.sync.interval.ms=1000")
+
+
 def test_patterns_start_and_stop_only_authorized_topics(users, single, unique):
     admin, operator = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))

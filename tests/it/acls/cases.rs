@@ -430,7 +430,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     let of_brokers = empty! {
         LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
-        ProbeRequest
+        ProbeRequest LeaseMirrorDrainRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest

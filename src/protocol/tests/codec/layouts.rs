@@ -28,6 +28,8 @@ pub const ONLY_OURS: &[&str] = &[
     "JoinQuorumResponse",
     "LastMirrorEpochsKey",
     "LastMirrorEpochsValue",
+    "LeaseMirrorDrainRequest",
+    "LeaseMirrorDrainResponse",
     "ListMirrorsRequest",
     "ListMirrorsResponse",
     "LocateOffsetsRequest",

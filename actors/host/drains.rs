@@ -1,0 +1,110 @@
+//! The topics that an operator is draining. The tool renews a short lease on every broker, so a
+//! tool that is killed leaves nothing behind, and nothing has to be stored.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mirror::bootstrap::BootstrapTarget;
+use parking_lot::Mutex;
+use protocol::ids::TopicId;
+use raft::{MetadataImage, MirrorName};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+
+/// Upper limit for the duration in a request.
+const LEASE_MAX: Duration = Duration::from_secs(30);
+
+/// The leases of drains on this broker.
+#[derive(Debug, Default)]
+pub struct Drains {
+    leases: Mutex<BTreeMap<TopicId, DrainLease>>,
+    changed: Notify,
+}
+
+#[derive(Debug)]
+struct DrainLease {
+    until: Instant,
+    /// The mirror whose bootstrap port refuses connections meanwhile.
+    closed_port: Option<MirrorName>,
+}
+
+impl Drains {
+    /// Whether a drain of the topic is running now.
+    pub fn is_draining(&self, topic: TopicId) -> bool {
+        self.leases.lock().get(&topic).is_some_and(|lease| lease.until > Instant::now())
+    }
+
+    /// Replaces the leases of topics, each with the mirror whose port it closes. A duration of
+    /// zero ends them.
+    pub(crate) fn lease(
+        &self,
+        topics: impl IntoIterator<Item = (TopicId, Option<MirrorName>)>,
+        duration: Duration,
+    ) {
+        let (mut leases, now) = (self.leases.lock(), Instant::now());
+        let until = now + duration.min(LEASE_MAX);
+        for (topic, closed_port) in topics {
+            leases.insert(topic, DrainLease { until, closed_port });
+        }
+        leases.retain(|_, lease| lease.until > now);
+        self.changed.notify_waiters();
+    }
+
+    /// Where a mirror's bootstrap port leads now, if it has one.
+    pub(crate) fn bootstrap_target(
+        &self,
+        image: &MetadataImage,
+        mirror: &str,
+    ) -> Option<BootstrapTarget> {
+        image.bootstrap_port(mirror)?;
+        Some(match (image.mirrors.port_leads_here(mirror), self.closed_until(mirror)) {
+            (true, _) => BootstrapTarget::Here,
+            (false, Some(_)) => BootstrapTarget::Nowhere,
+            (false, None) => BootstrapTarget::Source,
+        })
+    }
+
+    /// Waits for a condition that depends on whether drains close a mirror's port.
+    pub(crate) async fn wait_for(&self, mirror: &str, condition: impl Fn() -> bool) {
+        loop {
+            let (changed, expiry) = (self.changed.notified(), self.closed_until(mirror));
+            if condition() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = sleep_until(expiry.unwrap_or_else(Instant::now)), if expiry.is_some() => {}
+            }
+        }
+    }
+
+    fn closed_until(&self, mirror: &str) -> Option<Instant> {
+        let leases = self.leases.lock();
+        let closing = leases.values().filter(|it| it.closed_port.as_deref() == Some(mirror));
+        closing.map(|lease| lease.until).max().filter(|until| *until > Instant::now())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn leases_end_separately_when_released_or_not_renewed() {
+        let (drains, began) = (Drains::default(), Instant::now());
+        let topics @ [a, b, c] = [1, 2, 3].map(|id| TopicId(Uuid::from_u128(id)));
+        let draining = || topics.map(|topic| drains.is_draining(topic));
+        let (port, lease) = (|| Some(MirrorName::from("m")), Duration::from_secs(5));
+        drains.lease([(a, port()), (b, port())], lease);
+        drains.lease([(c, None)], Duration::MAX);
+        drains.lease([(a, port())], Duration::ZERO);
+        assert_eq!((draining(), drains.closed_until("other")), ([false, true, true], None));
+        drains.wait_for("m", || drains.closed_until("m").is_none()).await;
+        assert_eq!((draining(), began.elapsed()), ([false, false, true], lease));
+        tokio::time::sleep(LEASE_MAX).await;
+        assert_eq!(draining(), [false; 3]);
+    }
+}

@@ -1,0 +1,227 @@
+//! The port of `mirror.bootstrap.port`: one address for clients that follows a failover. It
+//! relays bytes to the mirror's source, serves them like the client listener, or refuses
+//! connections during a drain. Whenever that changes, it closes the connections that it had.
+
+mod relay;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::{HostPort, ListenerConfig, ListenerKind, SecurityProtocol};
+use mirror::bootstrap::BootstrapTarget;
+use net::{Accepted, BoundSocket};
+use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
+use ractor::ActorRef;
+use raft::MirrorName;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use self::relay::Relay;
+use super::sockets::{Sockets, kind_of};
+use crate::connection::Connection;
+use crate::request::broker::Broker;
+use crate::request::listener_purpose::ListenerPurpose;
+use crate::runtime::runtimes::AbortOnDrop;
+use crate::supervision::supervisor::ActorResult;
+use crate::supervision::worker::{Worker, WorkerActor};
+
+/// Pause before the next attempt to open a port that is in use.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// It gets no messages: it follows the image and the leases of drains.
+pub type BootstrapPortMsg = Infallible;
+
+/// What it is started with, at every restart.
+#[derive(Debug, Clone)]
+pub struct BootstrapPortArgs {
+    pub broker: Arc<Broker>,
+    pub sockets: Arc<Sockets>,
+    pub mirror: MirrorName,
+}
+
+/// The actor. Its port and its connections end with it.
+pub type BootstrapPort = WorkerActor<BootstrapPortState>;
+
+/// The state of one incarnation.
+#[derive(Debug)]
+pub struct BootstrapPortState {
+    _serving: AbortOnDrop,
+}
+
+impl Worker for BootstrapPortState {
+    type Msg = BootstrapPortMsg;
+    type Args = BootstrapPortArgs;
+
+    async fn start(_: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
+        let serving = tokio::spawn(async move {
+            tokio::select! {
+                () = args.run() => {}
+                () = args.broker.host.stopped.cancelled() => {}
+                () = args.sockets.closed().cancelled() => {}
+            }
+        });
+        Ok(BootstrapPortState { _serving: AbortOnDrop::new(serving) })
+    }
+
+    async fn handle(&mut self, message: Self::Msg) -> ActorResult {
+        match message {}
+    }
+}
+
+/// Its name in the supervision tree, and among the ports that the system has chosen.
+pub(super) fn name(mirror: &str) -> String {
+    format!("bootstrap-port/{mirror}")
+}
+
+/// Removes what the node remembers of a port that is no longer set.
+pub(super) fn forget(broker: &Broker, mirror: &MirrorName) {
+    broker.bootstrap_ports.lock().remove(mirror);
+    broker.host.peers.neighbours().ports.release(broker.host.node_id(), name(mirror));
+}
+
+/// What the port should be at some moment.
+#[derive(Clone, Copy, PartialEq)]
+struct PortSpec<'a> {
+    /// The port binds its host, and leads to it after a redirect.
+    listener: &'a ListenerConfig,
+    /// Zero for any free port.
+    number: usize,
+    source_protocol: SecurityProtocol,
+    target: BootstrapTarget,
+}
+
+impl BootstrapPortArgs {
+    async fn run(&self) {
+        loop {
+            let Some(spec) = self.spec() else {
+                self.until_changed(None).await;
+                continue;
+            };
+            if let Err(error) = self.serve(spec).await {
+                self.report(None, Some(error.to_string()));
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// `None` until the broker has caught up: an old image may have the wrong direction.
+    fn spec(&self) -> Option<PortSpec<'_>> {
+        let host = &self.broker.host;
+        let image = host.has_been_unfenced().then(|| host.image())?;
+        let source_protocol = config::source_protocol(image.configs.mirror(&self.mirror)?);
+        let listeners = host.config.listeners.iter().filter(|it| it.kind == ListenerKind::Broker);
+        let listener = listeners.min_by_key(|it| {
+            (kind_of(&host.config, it) != ListenerPurpose::Client, it.protocol != source_protocol)
+        })?;
+        let advertised = image.cluster.broker(host.node_id())?.listener(&listener.name)?;
+        let number = match image.bootstrap_port(&self.mirror)? {
+            0 => 0,
+            first => usize::from(first) + image.bootstrap_port_offset(host.node_id(), advertised),
+        };
+        let target = host.drains.bootstrap_target(&image, &self.mirror)?;
+        Some(PortSpec { listener, number, source_protocol, target })
+    }
+
+    async fn until_changed(&self, spec: Option<PortSpec<'_>>) {
+        let (host, has_changed) = (&self.broker.host, || self.spec() != spec);
+        tokio::select! {
+            _ = host.wait_for_image(Duration::MAX, |_| has_changed()) => {}
+            () = host.drains.wait_for(&self.mirror, has_changed) => {}
+        }
+    }
+
+    /// Returns when the port has to be opened again.
+    async fn serve(&self, spec: PortSpec<'_>) -> ActorResult {
+        let (host, socket) = (&self.broker.host, self.bind(spec).await?);
+        if spec.target == BootstrapTarget::Nowhere {
+            self.report_open(spec, &socket);
+            self.until_changed(Some(spec)).await;
+            return Ok(());
+        }
+        let listener = socket.listen(host.config.network.listen_backlog)?;
+        let closed = self.sockets.closed().child_token();
+        let _close_on_return = closed.clone().drop_guard();
+        let relay = Arc::new(Relay::new(Arc::clone(host), self.mirror.clone(), &closed));
+        let kind = kind_of(&host.config, spec.listener);
+        let on_accept = |accepted| {
+            let (name, relay) = (Arc::from(&*spec.listener.name), Arc::clone(&relay));
+            let serving = self.clone().serve_client(accepted, kind, name, relay, closed.clone());
+            host.runtimes.data.spawn(serving);
+        };
+        // A redirect keeps the socket, so that no client is refused and backs off.
+        let redirected = PortSpec { target: BootstrapTarget::Here, ..spec };
+        let following = async {
+            if spec != redirected {
+                self.report_open(spec, &socket);
+                self.until_changed(Some(spec)).await;
+            }
+            if self.spec() == Some(redirected) {
+                relay.end();
+                self.report_open(redirected, &socket);
+                self.until_changed(Some(redirected)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = following => Ok(()),
+            never = listener.accept(self.sockets.limits(kind), on_accept) => match never {},
+        }
+    }
+
+    async fn bind(&self, spec: PortSpec<'_>) -> ActorResult<BoundSocket> {
+        let (host, PortSpec { listener, number, .. }) = (&self.broker.host, spec);
+        let port = u16::try_from(number).map_err(|_| format!("{number} is above 65535"))?;
+        if port != 0 {
+            return Ok(BoundSocket::bind(&listener.bind.host, port).await?);
+        }
+        let (name, bind) = (name(&self.mirror), HostPort::new(&listener.bind.host, 0));
+        let free = ListenerConfig { name, bind, ..listener.clone() };
+        Ok(host.peers.neighbours().ports.bind(host.node_id(), &free).await?)
+    }
+
+    async fn serve_client(
+        self,
+        accepted: Accepted,
+        listener: ListenerPurpose,
+        listener_name: Arc<str>,
+        relay: Arc<Relay>,
+        closed: CancellationToken,
+    ) {
+        let BootstrapPortArgs { broker, sockets, .. } = self;
+        let admitted = sockets.address_gate.admit(&broker, listener, accepted.peer.ip()).await;
+        let Some(_admitted) = admitted else { return };
+        let Some(untouched) = relay.serve(accepted).await else { return };
+        if closed.is_cancelled() {
+            return untouched.reset();
+        }
+        let Accepted { stream, peer, permit: _permit } = untouched;
+        let connection = Connection { broker, listener, listener_name, stream, peer, closed };
+        super::handshake::serve(connection).await;
+    }
+
+    fn report_open(&self, spec: PortSpec<'_>, socket: &BoundSocket) {
+        let (at, leads_to) = (socket.local_addr(), spec.target.name());
+        tracing::info!(mirror = %self.mirror, %at, leads_to, "the bootstrap port is bound");
+        let advertised = self.broker.host.advertised();
+        let advertised = advertised.iter().find(|it| it.name == spec.listener.name);
+        let problem = (spec.listener.protocol != spec.source_protocol).then(|| {
+            format!(
+                "the source's clients use {}, but no client listener here does, so they cannot \
+                 follow a redirect",
+                spec.source_protocol.name()
+            )
+        });
+        self.report(advertised.map(|it| HostPort::new(&it.host, at.port()).to_string()), problem);
+    }
+
+    /// Publishes the port's state for DescribeMirrors.
+    fn report(&self, address: Option<String>, problem: Option<String>) {
+        let (broker_id, mirror) = (self.broker.host.node_id().0, &self.mirror);
+        let port = BrokerBootstrapPort { broker_id, address, problem: problem.clone() };
+        let before = self.broker.bootstrap_ports.lock().insert(mirror.clone(), port);
+        if problem.is_some() && problem != before.and_then(|before| before.problem) {
+            tracing::warn!(node = broker_id, %mirror, problem, "the bootstrap port is not usable");
+        }
+    }
+}

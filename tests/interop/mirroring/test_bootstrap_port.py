@@ -1,0 +1,223 @@
+"""`mirror.bootstrap.port` and `--redirect-clients`: where the port leads, and what moves it."""
+
+import contextlib
+import os
+import signal
+import socket
+import subprocess
+from pathlib import Path
+
+import harness
+import pytest
+from confluent_kafka.admin import AdminClient
+from harness import wire
+from harness.topics import create_topic, produce
+
+pytestmark = pytest.mark.mirroring
+
+PORT, REDIRECT = "mirror.bootstrap.port", "--redirect-clients"
+ORDERS = "--mirror", "source", "--topics", "orders"
+SMALL = {"mirror.topic.num.partitions": 1, "offsets.topic.num.partitions": 1}
+
+
+@pytest.fixture
+def main():
+    with harness.Heliograph(nodes=1, overrides=SMALL) as cluster:
+        produce(cluster, create_topic(cluster, "orders", 1), 10)
+        yield cluster
+
+
+@contextlib.contextmanager
+def standby_of(main, port=0, nodes=2, overrides=None):
+    arguments = ["--mirror-from", main.bootstrap, "--topics", "orders", "--bootstrap-port", port]
+    with harness.Heliograph(nodes=nodes, overrides=SMALL | (overrides or {}), links="tcp",
+                            arguments=map(str, arguments)) as standby:
+        standby.mirrors().wait_state("source", "orders", "MIRRORING", lag=0)
+        yield standby, standby.ready["mirror_bootstrap"]["source"].split(",")
+
+
+def behind(address):
+    """The id of the cluster that answers; None if the connection is refused."""
+    try:
+        with wire.Connection(address) as connection:
+            return wire.metadata(connection).cluster_id
+    except ConnectionRefusedError:
+        return None
+
+
+def wait_behind(addresses, cluster):
+    expected = {cluster and cluster.cluster_id}
+    harness.eventually(lambda: set(map(behind, addresses)) == expected, what=f"{expected}")
+
+
+def notes(cluster, *arguments, code=0):
+    done = cluster.mirrors().run(*arguments)
+    assert done.returncode == code, done
+    return done.stderr
+
+
+def assert_closed(connection):
+    with pytest.raises(ConnectionError):
+        connection.receive(1)
+
+
+@contextlib.contextmanager
+def draining(standby, log, *options):
+    drain = harness.Process([standby.binary, "kafka-mirrors", "--bootstrap-server",
+                             standby.bootstrap, "--stop", "--drain", "--quiet-period", "1h",
+                             *ORDERS, *options], log)
+    try:
+        harness.eventually(lambda: "Draining" in drain.tail(), what="the start of the drain")
+        yield drain
+    finally:
+        drain.kill()
+
+
+def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path):
+    ports = harness.free_ports(2)
+    with standby_of(main, ports[0]) as (standby, addresses):
+        cli = standby.mirrors()
+        assert addresses == [f"127.0.0.1:{port}" for port in ports]
+        assert cli.describe()[0]["bootstrap"] == {
+            "servers": ",".join(addresses), "leadsTo": "source", "problems": []}
+        with wire.Connection(addresses[1]) as old:
+            assert "would lead" in notes(standby, "--stop", *ORDERS, REDIRECT, "--dry-run")
+            assert f"--stop with {REDIRECT}" in notes(standby, "--stop", *ORDERS)
+            assert wire.metadata(old).cluster_id == main.cluster_id
+            assert "the source is alive" in notes(standby, "--stop", *ORDERS, REDIRECT)
+            assert_closed(old)
+        wait_behind(addresses, standby)
+        produce(standby, "orders", 1)
+        standby.restart()
+        assert set(map(behind, addresses)) == {standby.cluster_id}
+
+        start = "--start", "--mirror", "source", "--topics"
+        with wire.Connection(addresses[1]) as old:
+            other = create_topic(main, "other", 1)
+            assert f"--start with {REDIRECT}" in notes(standby, *start, other)
+            assert "every topic" in notes(standby, *start, "other,typo", REDIRECT, code=1)
+            assert "running topics: other" in notes(standby, "--stop", *ORDERS, REDIRECT)
+            assert wire.metadata(old).cluster_id == standby.cluster_id
+            cli.must("--start", *ORDERS, REDIRECT, "--discard-local-records", "--export",
+                     tmp_path / "saved", "--wait")
+            assert_closed(old)
+        wait_behind(addresses, main)
+        assert f"leads to the source: {addresses[0]}," in cli.must("--describe")
+
+
+def test_port_refuses_connections_only_during_a_drain_that_redirects(main, tmp_path):
+    with standby_of(main) as (standby, addresses):
+        def leads_to():
+            return standby.mirrors().describe()[0]["bootstrap"]["leadsTo"]
+        with draining(standby, tmp_path / "drill"):
+            assert leads_to() == "source"
+        with draining(standby, tmp_path / "cancelled", REDIRECT) as drain:
+            wait_behind(addresses, None)
+            assert leads_to() == "nowhere"
+            drain.interrupt()
+            assert leads_to() == "source"
+        wait_behind(addresses, main)
+        notes(standby, "--stop", "--drain", "--quiet-period", "100ms", *ORDERS, REDIRECT)
+        wait_behind(addresses, standby)
+
+
+@pytest.mark.long
+def test_lease_outlasts_a_frozen_source_but_not_a_killed_tool(main, tmp_path):
+    with standby_of(main) as (standby, addresses):
+        with draining(standby, tmp_path / "drain", REDIRECT) as drain:
+            wait_behind(addresses, None)
+            os.kill(main.process.pid, signal.SIGSTOP)
+            opened = []
+
+            def check_has_timed_out():
+                opened.extend(filter(harness.accepts_connections, addresses))
+                return "- the source:" in drain.tail()
+            harness.eventually(check_has_timed_out)
+            os.kill(main.process.pid, signal.SIGCONT)
+            assert not opened
+        wait_behind(addresses, main)
+
+
+@pytest.mark.promise_stop_never_needs_the_source
+def test_connection_that_waits_for_a_dead_source_is_served_after_the_redirect(main):
+    patient = {"socket.connection.setup.timeout.ms": 60_000}
+    with standby_of(main, nodes=1, overrides=patient) as (standby, [address]):
+        main.kill()
+        with wire.Connection(address) as waiting:
+            assert "is alive" not in notes(standby, "--stop", *ORDERS, REDIRECT)
+            assert wire.metadata(waiting).cluster_id == standby.cluster_id
+
+
+def test_describe_reports_growth_at_the_source_unless_it_mirrors_back(main):
+    with standby_of(main, nodes=1) as (standby, _):
+        cli, back = standby.mirrors(), main.mirrors()
+        cli.stop("source", "orders")
+        assert "sourceGrowth" not in cli.describe()[0]
+        produce(main, "orders", 3)
+        harness.eventually(lambda: cli.describe()[0].get("sourceGrowth") == 3)
+        assert "orders 0: the source has grown by 3 records" in cli.must("--describe")
+        produce(standby, "orders", 5)
+        back.create("back", standby.bootstrap)
+        back.start("back", "orders", discard=True)
+        back.wait_state("back", "orders", "MIRRORING", lag=0)
+        assert "sourceGrowth" not in cli.describe()[0]
+
+
+def test_port_in_use_is_reported_and_retried_until_the_setting_is_removed(main):
+    [port] = harness.free_ports(1)
+    address = f"127.0.0.1:{port}"
+    with harness.Heliograph(nodes=1, overrides=SMALL) as standby:
+        cli = standby.mirrors()
+        with socket.create_server(("127.0.0.1", port)):
+            cli.create("m", f"127.0.0.1:1,{main.bootstrap}", **{PORT: port})
+            assert "the bootstrap port on broker 1: " in cli.must("--describe")
+        wait_behind([address], main)
+        assert {behind(address) for _ in range(10)} == {main.cluster_id}
+        subprocess.run([standby.binary, "kafka-configs", "--bootstrap-server", standby.bootstrap,
+                        "--entity-type", "mirrors", "--entity-name", "m", "--alter",
+                        "--delete-config", PORT], check=True)
+        wait_behind([address], None)
+
+
+class FewFiles(harness.Heliograph):
+    def command(self, ready_file):
+        return ["bash", "-c", 'ulimit -n 512 && exec "$@"', "-", *super().command(ready_file)]
+
+
+def test_relayed_connections_are_limited_in_number_and_idle_time(main):
+    arguments = ["--mirror-from", main.bootstrap, "--topics", "orders", "--bootstrap-port", "0"]
+    with FewFiles(1, SMALL | {"connections.max.idle.ms": 2000}, arguments=arguments) as standby, \
+            contextlib.ExitStack() as stack:
+        address, relayed = standby.ready["mirror_bootstrap"]["source"], []
+        for _ in range(512 // 16):
+            relayed.append(stack.enter_context(wire.Connection(address)))
+            wire.metadata(relayed[-1])
+        with pytest.raises(ConnectionError):
+            behind(address)
+        assert_closed(relayed[0])
+        wait_behind([address], main)
+
+
+def test_tls_and_logins_are_end_to_end(tmp_path):
+    def secured(*more):
+        return harness.Heliograph(1, SMALL, arguments=["--tls", "--user", "alice:secret", *more])
+
+    def answers(cluster):
+        """Each cluster has a CA of its own."""
+        client = AdminClient({
+            "bootstrap.servers": f"127.0.0.1:{port}", "security.protocol": "SASL_SSL",
+            "ssl.ca.location": cluster.ready["ca_certificate"], "sasl.mechanism": "PLAIN",
+            "sasl.username": "alice", "sasl.password": "secret"})
+        return client.list_topics(timeout=20).cluster_id == cluster.cluster_id
+
+    [port] = harness.free_ports(1)
+    with secured("--topic", "orders") as main, secured() as standby:
+        cli, settings = standby.mirrors(), tmp_path / "mirror.properties"
+        login = "--command-config", standby.ready["client_config"]["java"]
+        settings.write_text(Path(main.ready["client_config"]["java"]).read_text()
+                            + f"\nbootstrap.servers={main.bootstrap}\n{PORT}={port}\n")
+        cli.must("--create", "--mirror", "source", "--mirror-config", settings, *login)
+        cli.must("--start", *ORDERS, *login)
+        assert answers(main)
+        cli.must("--stop", *ORDERS, REDIRECT, *login)
+        assert answers(standby)
