@@ -109,7 +109,7 @@ pub fn entries(partition: i32, value_bytes: usize, batch: &RecordBatch) -> Vec<E
 }
 
 /// `partition/number`, padded to `bytes` with a space and incompressible bytes derived from both.
-fn value(partition: i32, number: u64, bytes: usize) -> Vec<u8> {
+pub fn value(partition: i32, number: u64, bytes: usize) -> Vec<u8> {
     let mut value = format!("{partition}/{number} ").into_bytes();
     let length = bytes.max(value.len() - 1);
     let partition = u64::from(partition.unsigned_abs());

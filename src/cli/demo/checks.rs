@@ -155,6 +155,24 @@ pub fn new_writes_are_kept(
     Ok(format!("{} partitions have their new record", written.len()))
 }
 
+/// Checks that the standby has `stored` a producer's records once and in order, and that its
+/// consumer has `read` them all up to the `last` one that it committed.
+///
+/// # Errors
+/// The first record that is repeated, missing or skipped.
+pub fn clients_followed(stored: &[u64], read: &BTreeSet<u64>, last: u64) -> Result<String> {
+    if let Some(pair) = stored.windows(2).find(|pair| pair[0] >= pair[1]) {
+        bail!("record {} is stored after record {}", pair[1], pair[0]);
+    }
+    let Ok(end) = stored.binary_search(&last) else {
+        bail!("record {last} was not written to the standby");
+    };
+    if let Some(number) = stored[..=end].iter().find(|number| !read.contains(number)) {
+        bail!("the consumer skipped record {number}");
+    }
+    Ok(format!("{} records, none stored twice or skipped", end + 1))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,6 +204,13 @@ mod tests {
         assert!(exactly_the_tail_is_missing(&acknowledged, &moved, &one(1)).is_err());
         let swapped = one(RecordNumbers::from([(0, 11), (1, 10)]));
         assert!(exactly_the_tail_is_missing(&acknowledged, &swapped, &one(1)).is_err());
+    }
+
+    #[test]
+    fn running_clients_may_lose_the_uncopied_tail_but_not_repeat_or_skip_a_record() {
+        let follows = |stored: &[u64]| clients_followed(stored, &[0, 1, 3].into(), 3).is_ok();
+        assert!(follows(&[0, 3, 4]));
+        assert!(!follows(&[0, 1, 1, 3]) && !follows(&[0, 1, 2, 3]) && !follows(&[0, 1]));
     }
 
     #[test]

@@ -46,13 +46,14 @@ impl Failover {
     }
 }
 
-/// Stops the mirror, and writes to the topic as soon as that is allowed.
+/// Stops the topics and redirects the mirror's clients. Writes to `standby` as soon as it may.
 ///
 /// # Errors
 /// The stop is refused, or a partition does not become writable in time.
 pub async fn fail_over(
     admin: &MirrorAdmin,
     mirror: &str,
+    topics: &[&str],
     standby: &Topic,
     watch: &Watch<'_>,
 ) -> Result<Failover> {
@@ -64,7 +65,7 @@ pub async fn fail_over(
             tokio::spawn(first_write(Writer::new(standby, partition, VALUE_BYTES), started))
         })
         .collect();
-    stop(admin, mirror, standby.name()).await?;
+    stop(admin, mirror, topics).await?;
     let mut first_write = Duration::MAX;
     let mut all_writable = Duration::ZERO;
     let mut written = BTreeMap::new();
@@ -94,9 +95,9 @@ pub async fn read_only(standby: &Topic) -> Result<()> {
     Ok(())
 }
 
-async fn stop(admin: &MirrorAdmin, mirror: &str, topic: &str) -> Result<()> {
-    let topics = TopicSelector::names(vec![topic.to_owned()]);
-    let request = TopicRequest::new(mirror, &topics);
+async fn stop(admin: &MirrorAdmin, mirror: &str, topics: &[&str]) -> Result<()> {
+    let topics = TopicSelector::names(topics.iter().map(|name| (*name).to_owned()).collect());
+    let request = TopicRequest { redirect_clients: true, ..TopicRequest::new(mirror, &topics) };
     let outcomes = admin.stop(&request).await.context("the mirror was not stopped")?;
     match outcomes.iter().find_map(|outcome| outcome.failure.as_deref()) {
         Some(failure) => bail!("the mirror was not stopped: {failure}"),

@@ -7,14 +7,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use client::topic::Topic;
+use client::topic::{Isolation, Topic};
 use protocol::batch::RecordBatch;
 
+use super::application::Progress;
 use super::checks::{self, Check, Outcome, RecordNumbers};
 use super::failover::Failover;
 use super::load::{Acknowledged, VALUE_BYTES};
 use super::segments::{self, Equal};
-use super::stage::Stage;
+use super::stage::{self, Stage};
 use super::watch::KeptUp;
 use crate::workload;
 
@@ -93,6 +94,17 @@ impl Findings {
         ];
         Ok((equal, checks))
     }
+}
+
+/// Compares what the application has done with its topic on the standby.
+pub async fn check_application(stage: &Stage, topic: &str, progress: &Progress) -> Result<Check> {
+    let topic = Topic::find(&stage::client(&stage.standby_bootstrap()), topic, 1).await?;
+    let batches = topic.read(0, topic.end(0, Isolation::Uncommitted).await?).await?;
+    let written = batches.iter().filter(|batch| !batch.header.is_control());
+    let entries = written.flat_map(|batch| workload::entries(0, 0, batch));
+    let stored: Vec<u64> = entries.map(|(_, number)| number).collect();
+    let outcome = checks::clients_followed(&stored, &progress.read, progress.committed).into();
+    Ok(Check { promise: "running clients follow the failover", outcome })
 }
 
 /// Reads every partition of the standby, as a client does.

@@ -6,21 +6,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use client::admin::Admin;
-use client::admin::fetch::{FetchOptions, Isolation, Position};
-use client::admin::group::Group;
-use client::admin::group::commits::{Commit, Committer};
-use client::admin::offsets::OffsetSpec;
 use client::admin::topics::new_topic;
-use client::member::{Assignment, GroupSettings, Member, Protocol, Subscription};
+use client::member::Protocol;
 use client::mirrors::admin::MirrorAdmin;
 use client::now;
 use client::topic::Topic;
 use futures_util::future::join_all;
 use protocol::batch::BatchBuilder;
-use protocol::ids::TopicPartition;
-use tokio::sync::mpsc;
 use tools::say;
 
+use super::consumer::Consumer;
 use super::stage::{self, Stage};
 use super::{MIRROR, start_mirror};
 
@@ -35,12 +30,6 @@ const MEMBERS: usize = 2;
 const WRITE_PERIOD: Duration = Duration::from_millis(100);
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 const DEADLINE: Duration = Duration::from_secs(3);
-const FETCH: FetchOptions = FetchOptions {
-    isolation: Isolation::Uncommitted,
-    wait: Duration::ZERO,
-    bytes_max: 1 << 20,
-    partition_bytes_max: 1 << 20,
-};
 
 /// Sets the scene, prints the consoles' addresses, and runs until it is dropped.
 pub async fn run(stage: &Stage) -> Result<Infallible> {
@@ -50,7 +39,7 @@ pub async fn run(stage: &Stage) -> Result<Infallible> {
         let definition = new_topic(name, partitions, -1, &TOPIC_SETTINGS);
         topics.push(Topic::create(&stage::client(&source), definition).await?);
     }
-    start_mirror(&standby, &source, &TOPICS.map(|(name, _)| name)).await?;
+    start_mirror(&standby, &source, &TOPICS.map(|(name, _)| name), &[]).await?;
     say(&format!(
         "Mirror '{MIRROR}' copies the primary's topics to the standby. Producers and the\n\
          group '{GROUP}' use the primary. Open a console, and break something:\n\n"
@@ -91,65 +80,10 @@ async fn produce(topic: &Topic, partition: i32) {
 /// Runs a member of the group, and replaces it when it fails.
 async fn consume(bootstrap: &str, topic: &Topic) {
     let admin = Admin::new(stage::client(bootstrap), DEADLINE);
+    let consumer = Consumer { admin, group: GROUP, topic: topic.name(), period: POLL_PERIOD };
     loop {
-        let subscription =
-            Subscription::Topic { name: topic.name().to_owned(), auto_create: false };
-        let settings = GroupSettings {
-            id: GROUP.to_owned(),
-            rebalance_timeout: Duration::from_secs(60),
-            protocol: Protocol::Incremental(None),
-        };
-        let (member, assignments) = Member::new(admin.clone(), subscription, Some(settings));
-        tokio::select! {
-            never = Box::pin(member.run()) => match never {},
-            () = Box::pin(read(&admin, &member, assignments, topic)) => {}
-        }
-        Box::pin(member.leave()).await;
+        let error = Box::pin(consumer.run(Protocol::Incremental(None), |_| {})).await;
+        tracing::debug!(%error, "a consumer has left its group");
         tokio::time::sleep(POLL_PERIOD).await;
     }
-}
-
-/// Polls the assigned partitions until the membership ends.
-async fn read(
-    admin: &Admin,
-    member: &Member,
-    mut assignments: mpsc::Receiver<client::Result<Assignment>>,
-    topic: &Topic,
-) {
-    let (group, mut assigned) = (admin.group(GROUP), Vec::new());
-    loop {
-        if let Ok(received) = tokio::time::timeout(POLL_PERIOD, assignments.recv()).await {
-            let Some(Ok(assignment)) = received else { return };
-            assigned = assignment.partitions;
-            assignment.reply.send(()).ok();
-        }
-        let committer = member.committer.borrow().clone();
-        if let Err(error) = Box::pin(poll(admin, &group, &committer, topic, &assigned)).await {
-            tracing::debug!(%error, "a consumer failed");
-        }
-    }
-}
-
-/// Fetches each partition once from its committed offset, and commits the new positions.
-async fn poll(
-    admin: &Admin,
-    group: &Group,
-    committer: &Committer,
-    topic: &Topic,
-    assigned: &[TopicPartition],
-) -> client::Result<()> {
-    let starts = admin.offsets(assigned, OffsetSpec::Earliest).await?;
-    let topic = client::only(topic.name(), admin.topics(&[topic.name().to_owned()]).await?)?;
-    let mut commits = group.committed(false).await?;
-    commits.retain(|partition, _| starts.contains_key(partition));
-    for (partition, start) in starts {
-        let Some(leader) = topic.leader(partition.partition.0) else { continue };
-        let offset = commits.get(&partition).map_or(start, |it| it.offset.max(start));
-        let position = [Position { partition, topic_id: topic.id, offset }];
-        for (position, fetched) in admin.fetch(leader, &position, FETCH).await? {
-            let commit = Commit { offset: fetched?.next_offset, leader_epoch: -1 };
-            commits.insert(position.partition, commit);
-        }
-    }
-    group.commit(committer, &commits).await
 }

@@ -26,6 +26,8 @@ pub struct Figures {
     pub equal: Equal,
     /// From the stop request to the first accepted write, and to one on every partition.
     pub writable_after: (Duration, Duration),
+    /// How long the running producer and consumer stood still once the source was lost.
+    pub pauses: (Duration, Duration),
 }
 
 impl Figures {
@@ -52,6 +54,8 @@ impl Figures {
             ("compared with the source", format!("{batches} batches, {compared} bytes")),
             ("from stop to the first accepted write", millis(first)),
             ("from stop to writes on every partition", millis(all)),
+            ("pause of the running producer", millis(self.pauses.0)),
+            ("pause of the running consumer", millis(self.pauses.1)),
         ]
     }
 }

@@ -22,7 +22,8 @@ def demo(tmp_path, *arguments):
     environment = {**os.environ, "TMPDIR": str(tmp_path)}
     done = subprocess.run(command, text=True, capture_output=True, timeout=120, env=environment)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
-    assert "BROKEN" not in done.stdout and done.stdout.count("kept ") == 5, done.stdout
+    assert "BROKEN" not in done.stdout and done.stdout.count("kept ") == 6, done.stdout
+    check_clients(done.stdout)
     assert done.stdout.count("back after") == 3, done.stdout
     assert done.stderr == "", done.stderr
     assert os.listdir(tmp_path) == []
@@ -31,6 +32,12 @@ def demo(tmp_path, *arguments):
 
 def number(text, before):
     return int(re.search(rf"{before}\s+([\d,]+)", text).group(1).replace(",", ""))
+
+
+def check_clients(text):
+    assert "work on the standby, without a restart" in text, text
+    for client in ("producer", "consumer"):
+        assert number(text, f"pause of the running {client}") > 0, text
 
 
 def test_demo_with_its_own_primary_reports_the_loss_within_80_columns(tmp_path):
@@ -49,7 +56,8 @@ def test_demo_with_its_own_primary_reports_the_loss_within_80_columns(tmp_path):
     os.close(ours)
     assert running.wait(60) == 0, shown
     text = re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode()).replace("\r", "")
-    assert "All nodes of the primary crashed" in text and text.count("kept ") == 5, text
+    assert "All nodes of the primary crashed" in text and text.count("kept ") == 6, text
+    check_clients(text)
     # The progress bar returns to the start of its line to draw itself again.
     lines = re.split(r"[\r\n]", re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", shown.decode()))
     assert not [line for line in lines if len(line) > 80], text

@@ -1,0 +1,98 @@
+//! A member of a consumer group that reads one topic, and commits after every poll.
+
+use std::time::Duration;
+
+use client::admin::Admin;
+use client::admin::fetch::{FetchOptions, Isolation, Position};
+use client::admin::group::Group;
+use client::admin::group::commits::{Commit, Committer};
+use client::admin::offsets::OffsetSpec;
+use client::member::{GroupSettings, Member, Protocol, Subscription};
+use client::{Error, Result};
+use protocol::batch::RecordBatch;
+use protocol::ids::TopicPartition;
+
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(60);
+const FETCH: FetchOptions = FetchOptions {
+    isolation: Isolation::Uncommitted,
+    wait: Duration::ZERO,
+    bytes_max: 1 << 20,
+    partition_bytes_max: 1 << 20,
+};
+
+/// What to read, and how often.
+pub struct Consumer<'a> {
+    pub admin: Admin,
+    pub group: &'a str,
+    pub topic: &'a str,
+    /// The pause between polls.
+    pub period: Duration,
+}
+
+/// What one poll has read.
+pub struct Polled {
+    pub batches: Vec<RecordBatch>,
+    /// If not, the batches may be read again.
+    pub is_committed: bool,
+}
+
+impl Consumer<'_> {
+    /// Joins the group, and polls until an error ends the membership.
+    pub async fn run(&self, protocol: Protocol, on_poll: impl Fn(Polled)) -> Error {
+        let subscription = Subscription::Topic { name: self.topic.to_owned(), auto_create: false };
+        let id = self.group.to_owned();
+        let settings = GroupSettings { id, rebalance_timeout: REBALANCE_TIMEOUT, protocol };
+        let (member, mut assignments) =
+            Member::new(self.admin.clone(), subscription, Some(settings));
+        let (group, mut assigned) = (self.admin.group(self.group), Vec::new());
+        let read = async {
+            loop {
+                match tokio::time::timeout(self.period, assignments.recv()).await {
+                    Ok(Some(Ok(assignment))) => {
+                        assigned = assignment.partitions;
+                        assignment.reply.send(()).ok();
+                    }
+                    Ok(Some(Err(error))) => return error,
+                    Ok(None) | Err(_) => {}
+                }
+                let committer = member.committer.borrow().clone();
+                match Box::pin(self.poll(&group, &committer, &assigned)).await {
+                    Ok(polled) => on_poll(polled),
+                    Err(error) => tracing::debug!(%error, "a poll failed"),
+                }
+            }
+        };
+        let error = tokio::select! {
+            never = Box::pin(member.run()) => match never {},
+            error = Box::pin(read) => error,
+        };
+        Box::pin(member.leave()).await;
+        error
+    }
+
+    /// Fetches each partition once from its committed offset, and commits the new positions.
+    async fn poll(
+        &self,
+        group: &Group,
+        committer: &Committer,
+        assigned: &[TopicPartition],
+    ) -> Result<Polled> {
+        let (admin, mut batches) = (&self.admin, Vec::new());
+        let starts = admin.offsets(assigned, OffsetSpec::Earliest).await?;
+        let topic = client::only(self.topic, admin.topics(&[self.topic.to_owned()]).await?)?;
+        let mut commits = group.committed(false).await?;
+        commits.retain(|partition, _| starts.contains_key(partition));
+        for (partition, start) in starts {
+            let Some(leader) = topic.leader(partition.partition.0) else { continue };
+            let offset = commits.get(&partition).map_or(start, |it| it.offset.max(start));
+            let position = [Position { partition, topic_id: topic.id, offset }];
+            for (position, fetched) in admin.fetch(leader, &position, FETCH).await? {
+                let fetched = fetched?;
+                batches.extend(fetched.batches);
+                let commit = Commit { offset: fetched.next_offset, leader_epoch: -1 };
+                commits.insert(position.partition, commit);
+            }
+        }
+        Ok(Polled { batches, is_committed: group.commit(committer, &commits).await.is_ok() })
+    }
+}
