@@ -223,6 +223,15 @@ mod tests {
     }
 
     #[test]
+    fn standby_sample_is_valid_also_with_its_optional_settings() {
+        let sample = include_str!("samples/standby.properties").replace("\n#mirror.", "\nmirror.");
+        let sample = crate::parse_properties(&(sample + "bootstrap.servers=a:1")).unwrap();
+        MirrorConfig::from_settings(&sample).unwrap();
+        assert!(deletion_delay_ms(&sample) > 0 && sample.contains_key("mirror.bootstrap.port"));
+        assert_eq!(sample["mirror.pid.reset"], "on-write");
+    }
+
+    #[test]
     fn all_config_errors_are_reported_together() {
         let error = MirrorConfig::from_settings(&settings(&[
             ("sasl.mechanism", "GSSAPI"),

@@ -47,9 +47,12 @@ enum Guide {
     Metrics,
     /// Look up any broker, topic, group or mirror setting.
     Settings,
+    /// The settings that the mirror of a real standby should have, as a file.
+    #[value(name = "standby.properties")]
+    StandbyProperties,
 }
 
-/// Prints the guide as Markdown.
+/// Prints the guide as Markdown, or the sample file.
 pub fn run(arguments: &Arguments) -> ExitCode {
     let reference;
     tools::say(match arguments.name {
@@ -65,6 +68,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Chaos => include_str!("../guides/chaos.md"),
         Guide::Console => include_str!("../guides/console.md"),
         Guide::Metrics => include_str!("../guides/metrics.md"),
+        Guide::StandbyProperties => include_str!("../../config/samples/standby.properties"),
         Guide::Settings => {
             reference = config::settings_reference();
             &reference
