@@ -431,7 +431,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         FindTransactionRequest
         LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
-        ProbeRequest
+        ProbeRequest LeaseMirrorDrainRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest

@@ -2,15 +2,19 @@
 //! POLICY_VIOLATION, so wherever a failover may be under way they get an error that they retry.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TopicId, TopicIdPartition};
-use raft::MirrorName;
+use raft::{MetadataImage, MirrorName};
 
 use crate::error::Error;
 use crate::host::demotions::is_mirrored;
 use crate::partition::mirror::MirrorInput;
 use crate::request::context::RequestContext;
+
+/// How much earlier another broker may have learned of a stop, and redirected the producer here.
+const METADATA_LAG: Duration = Duration::from_millis(500);
 
 /// The refused writes of one request.
 #[derive(Default)]
@@ -52,7 +56,12 @@ impl EarlyWrites {
         let Some(mirror) = mirror.filter(|it| it.obstacle(id).is_none()) else { return false };
         let name = &mirror.shared().name;
         if !self.sources.contains_key(name) {
-            self.sources.insert(name.clone(), mirror.source_responds(&broker.host).await);
+            let responds = mirror.source_responds(&broker.host).await;
+            self.sources.insert(name.clone(), responds);
+            if responds && image.configs.mirror(name).and_then(config::bootstrap_port).is_some() {
+                let is_to_stop = |it: &MetadataImage| is_mirrored(it, id.topic_id) != Some(true);
+                broker.host.wait_for_image(METADATA_LAG, is_to_stop).await;
+            }
         }
         self.sources[name]
     }
@@ -63,6 +72,9 @@ fn retriable(context: &RequestContext, topic: TopicId) -> Option<(ErrorCode, &'s
     let host = &context.broker.host;
     if is_mirrored(&host.image(), topic) != Some(true) {
         return Some((ErrorCode::NotEnoughReplicas, "it is being stopped"));
+    }
+    if host.drains.is_draining(topic) {
+        return Some((ErrorCode::NotEnoughReplicas, "it is being drained"));
     }
     let (arrival, started_at) = (context.arrival.as_ref()?, host.demotions.time_of(topic)?);
     let client = (context.session.address, context.client_id.as_deref().unwrap_or_default());
