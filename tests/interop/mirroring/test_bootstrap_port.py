@@ -1,6 +1,7 @@
 """`mirror.bootstrap.port` and `--redirect-clients`: where the port leads, and what moves it."""
 
 import contextlib
+import json
 import os
 import signal
 import socket
@@ -10,7 +11,8 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka.admin import AdminClient
-from harness import wire
+from harness import confluent, wire
+from harness.mirrors import assert_refuses_writes
 from harness.topics import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
@@ -103,6 +105,23 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
             assert_closed(old)
         wait_behind(addresses, main)
         assert f"leads to the source: {addresses[0]}," in cli.must("--describe")
+
+
+def test_write_that_comes_during_a_drain_is_stored_after_the_stop(main, tmp_path):
+    with standby_of(main) as (standby, _):
+        assert_refuses_writes(standby, "orders")
+        results, statistics = [], []
+        producer = confluent.producer(standby, stats_cb=statistics.append, **{
+            "enable.idempotence": True, "statistics.interval.ms": 100})
+
+        def attempts():
+            producer.poll(0.1)
+            return statistics and json.loads(statistics[-1])["txmsgs"] or 0
+        with draining(standby, tmp_path / "drain"):
+            producer.produce("orders", "early", on_delivery=lambda error, _: results.append(error))
+            harness.eventually(lambda: attempts() > 1 or results, what="a retry")
+            notes(standby, "--stop", *ORDERS)
+        assert producer.flush(30) == 0 and [*map(str, results)] == ["None"]
 
 
 def test_port_refuses_connections_only_during_a_drain_that_redirects(main, tmp_path):

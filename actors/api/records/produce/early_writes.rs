@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerId, TopicId, TopicIdPartition};
-use raft::{MetadataImage, MirrorName};
+use raft::{MetadataImage, MirrorName, ResourceKind};
 
 use crate::error::Error;
 use crate::host::demotions::is_mirrored;
@@ -58,7 +58,8 @@ impl EarlyWrites {
         if !self.sources.contains_key(name) {
             let responds = mirror.source_responds(&broker.host).await;
             self.sources.insert(name.clone(), responds);
-            if responds && image.configs.mirror(name).and_then(config::bootstrap_port).is_some() {
+            let port = config::bootstrap_port(image.configs.settings(ResourceKind::Mirror, name));
+            if responds && port.is_some() {
                 let is_to_stop = |it: &MetadataImage| is_mirrored(it, id.topic_id) != Some(true);
                 broker.host.wait_for_image(METADATA_LAG, is_to_stop).await;
             }
