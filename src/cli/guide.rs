@@ -39,6 +39,8 @@ enum Guide {
     Migrate,
     /// Fail over to a standby cluster, and back.
     Failover,
+    /// Configure producers and consumers to follow a failover without a restart.
+    Clients,
     /// Break a cluster on purpose, by hand or from a test.
     Chaos,
     /// Watch and operate a cluster in a browser.
@@ -62,6 +64,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Mirror => include_str!("../guides/mirror.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
+        Guide::Clients => include_str!("../guides/clients.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
         Guide::Console => include_str!("../guides/console.md"),
         Guide::Metrics => include_str!("../guides/metrics.md"),

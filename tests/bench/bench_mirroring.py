@@ -5,6 +5,7 @@ Throughput counts the bytes of the log as it is stored, so after compression.
 
 import os
 import re
+import tempfile
 import threading
 import time
 from pathlib import Path
@@ -12,6 +13,7 @@ from pathlib import Path
 import harness
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
+from harness.running_clients import Failover
 from measure import cpu_seconds, create, perf
 
 GIGABYTES = float(os.environ.get("BENCH_MIRROR_GB", 2))
@@ -113,6 +115,21 @@ def fail_over(count, destination):
     return seconds * 1000
 
 
+def first_writes(libraries):
+    """For a running producer of each library, with its default settings: ms from the stop to its
+    first acknowledged write. The source has refused connections for five seconds."""
+    rows = [(library, "default") for library in libraries]
+    with (tempfile.TemporaryDirectory() as directory, harness.Kafka(nodes=1) as source,
+          harness.Heliograph(nodes=1) as standby,
+          Failover(source, standby, rows, Path(directory)) as failover):
+        failover.start()
+        failover.lose_source("killed")
+        failover.wait_noticed()
+        failover.stop()
+        assert not failover.wait_followed([(row, "producer") for row in rows], 60)
+        return {row[0]: failover.delay(row, "producer") * 1000 for row in rows}
+
+
 def fail_back(records, new_records):
     """Seconds until a primary has what its standby wrote after a failover."""
     with harness.Heliograph(nodes=1) as primary, harness.Heliograph(nodes=1) as standby:
@@ -177,6 +194,8 @@ def measure_latencies(report):
         target = 500 if count == 1000 else None
         took = fail_over(count, harness.Heliograph(nodes=1))
         report.line(f"failover of {count} topics, source dead", took, "ms", None, target, True)
+    for library, took in first_writes(["Java 4.4", "librdkafka 2.16", "franz-go 1.22"]).items():
+        report.line(f"stop to first write, {library}", took, "ms", None, 3000, True)
 
 
 def measure(report):

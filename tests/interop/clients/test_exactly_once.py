@@ -5,9 +5,7 @@ The read-process-write loops are in loops/ and java/CopyLoop.java.
 """
 
 import contextlib
-import os
 import re
-import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
@@ -16,7 +14,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from harness import load, servers
-from harness.package_sources import EXAMPLES
+from harness.package_sources import build_go
 from harness.workload import CLIENT_SETTINGS, PATIENCE_S
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(600),
@@ -148,11 +146,7 @@ def program_of(client, directory):
         return harness.java_command("CopyLoop")
     if client == "librdkafka":
         return [sys.executable, LOOPS / "copy_loop.py"]
-    # With the module and the flags of the example, franz-go is in Go's caches.
-    subprocess.run(["go", "build", "-gcflags=all=-N -l", "-o", directory / "copy_loop",
-                    LOOPS / "copy_loop.go"], cwd=EXAMPLES / "go", check=True,
-                   env={**os.environ, "CGO_ENABLED": "0", "GOPROXY": "off"})
-    return [directory / "copy_loop"]
+    return [build_go(directory / "copy_loop", LOOPS / "copy_loop.go")]
 
 
 def test_loop_copies_exactly_once_while_a_node_crashes(tmp_path):

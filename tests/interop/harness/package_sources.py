@@ -1,7 +1,9 @@
-"""Lets other processes use the Python and JavaScript packages without building them."""
+"""Lets other processes use the Python and JavaScript packages without building them, and builds
+Go programs."""
 
 import os
 import shutil
+import subprocess
 
 import harness
 
@@ -24,3 +26,10 @@ def javascript_project(parent, files):
     for file in files:
         shutil.copy(file, modules.parent)
     return modules.parent
+
+
+def build_go(program, *sources):
+    # With the module and the flags of the example, franz-go is in Go's caches.
+    subprocess.run(["go", "build", "-gcflags=all=-N -l", "-o", program, *sources], check=True,
+                   cwd=EXAMPLES / "go", env={**os.environ, "CGO_ENABLED": "0", "GOPROXY": "off"})
+    return program
