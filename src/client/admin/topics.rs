@@ -165,7 +165,11 @@ fn by_name(names: &[String]) -> Vec<MetadataRequestTopic> {
 }
 
 fn descriptions(response: MetadataResponse) -> Result<Vec<TopicDescription>> {
-    check("the cluster's metadata", response.error_code, None)?;
+    // A mirror's start sends its topics' clients away, but still describes the topics. A tool must
+    // stay with its cluster: it may be the one that has started them.
+    if response.error_code != ErrorCode::RebootstrapRequired.code() || response.topics.is_empty() {
+        check("the cluster's metadata", response.error_code, None)?;
+    }
     let existing = response.topics.into_iter().filter(|topic| !is_missing(topic.error_code));
     let mut topics = existing.map(description).collect::<Result<Vec<_>>>()?;
     topics.sort_by(|a, b| a.name.cmp(&b.name));
