@@ -94,6 +94,9 @@ pub enum Error {
     /// The broker does not learn that its partitions have moved, so clients must use another.
     #[error("the controller cannot call this node, so its metadata is outdated")]
     OutdatedMetadata,
+    /// The consumer has to find its coordinator again, probably in another cluster.
+    #[error("its topics have become mirror topics")]
+    Displaced,
     /// Too many clients of the listener have not logged in.
     #[error("evicted before its login")]
     Evicted,
@@ -279,6 +282,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
         }
         if has_outdated_metadata(&context) && is_client(&context) {
             return Err(Error::OutdatedMetadata);
+        }
+        if context.arrival.as_ref().is_some_and(|arrival| arrival.is_dismissed()) {
+            return Err(Error::Displaced);
         }
         if context.login.as_ref().is_some_and(|login| !login.admits(key)) {
             let step =

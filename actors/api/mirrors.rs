@@ -7,6 +7,7 @@
 mod copies;
 pub(crate) mod describe;
 pub(crate) mod drain_lease;
+pub(crate) mod early_writes;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
 pub(crate) mod retry;

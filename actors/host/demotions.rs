@@ -11,9 +11,10 @@ use raft::{MetadataDelta, MetadataImage, MirrorDesired};
 pub struct Demotions(RwLock<BTreeMap<TopicId, TimestampMs>>);
 
 impl Demotions {
-    /// When a start made the topic read-only.
-    pub fn time_of(&self, topic: TopicId) -> Option<TimestampMs> {
-        self.0.read().get(&topic).copied()
+    /// When a start last made one of the topics read-only.
+    pub fn latest_of(&self, topics: impl IntoIterator<Item = TopicId>) -> Option<TimestampMs> {
+        let all = Some(self.0.read()).filter(|all| !all.is_empty())?;
+        topics.into_iter().filter_map(|topic| all.get(&topic).copied()).max()
     }
 
     pub(super) fn update(

@@ -162,6 +162,8 @@ pub async fn survey(
     let metadata = MetadataResponse::try_from(client.call_any(request, deadline).await?)?;
     match ErrorCode::from_code(metadata.error_code) {
         ErrorCode::None => {}
+        // Its topics have become mirror topics, which makes this mirror part of a chain.
+        ErrorCode::RebootstrapRequired if !metadata.topics.is_empty() => {}
         code => {
             return Err(CallError::other(format!("the source's metadata: {}", code.message())));
         }

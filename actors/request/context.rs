@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::ids::NodeId;
+use protocol::ids::{NodeId, TopicId};
 use tokio_util::sync::CancellationToken;
 
 use super::access::AccessCache;
 use super::broker::Broker;
-use super::displaced::Arrival;
+use super::displaced::{Arrival, Demotion};
 use super::listener_purpose::ListenerPurpose;
 use super::login::Login;
 use super::session::Session;
@@ -123,6 +123,25 @@ impl RequestContext {
         self.session.internal
             || confined.is_empty()
             || confined.iter().any(|name| **name == *self.listener_name)
+    }
+
+    /// The last start that has made one of these topics read-only, if any has.
+    pub(crate) fn demotion(
+        &self,
+        topics: impl IntoIterator<Item = TopicId>,
+    ) -> Option<Demotion<'_>> {
+        Some(Demotion {
+            arrival: self.arrival.as_ref()?,
+            address: self.session.address,
+            client_id: self.client_id.as_deref().unwrap_or_default(),
+            started_at: self.broker.host.demotions.latest_of(topics)?,
+        })
+    }
+
+    /// Whether an error may name a partition's leader (KIP-951). A client that has to be sent back
+    /// would skip its Metadata request, and learn an epoch above that of the other cluster.
+    pub(crate) fn may_name_leader(&self, topic: TopicId) -> bool {
+        self.demotion([topic]).is_none_or(|it| !it.arrival.awaits_rebootstrap(it.started_at))
     }
 
     /// Whether the caller may act as a broker: it is a peer, or not on a client listener.

@@ -73,6 +73,8 @@ pub struct LastTransaction {
     pub producer_epoch: ProducerEpoch,
     /// False if it is open or aborted.
     pub is_committed: bool,
+    /// The timestamp of its marker, if it has one.
+    pub time: TimestampMs,
 }
 
 /// The producers of a log, up to [`Self::end`].
@@ -165,6 +167,7 @@ impl ProducerStates {
         (is_open || entry.coordinator_epoch >= 0).then(|| LastTransaction {
             producer_epoch: entry.epoch,
             is_committed: !is_open && !self.aborted_last.contains(&producer_id),
+            time: entry.last_timestamp,
         })
     }
 

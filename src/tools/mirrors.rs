@@ -351,7 +351,8 @@ async fn start_topics(
         StartMode::DryRun { discard } => return dry_run::start(admin, request, *discard).await,
     };
     if request.redirect_clients || !outcome.started.is_empty() {
-        outcome.notes.extend(bootstrap::start_note(admin, request).await);
+        let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
+        outcome.notes.extend(bootstrap::start_notes(admin, request, &started, false).await);
     }
     if !outcome.started.is_empty() {
         outcome.notes.extend(start::to_be_stopped(admin, request, "are").await);

@@ -54,13 +54,15 @@ pub(crate) fn start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> D
     let before = image.configs.settings(ResourceKind::Mirror, mirror);
     let after = &image.with_patterns(mirror, &request.include_patterns, &request.exclude_patterns);
     let checked = Change { access, mirror, before, after, named: BTreeSet::new() }.check();
+    let checked = checked.and_then(|()| check_redirect(access, mirror, request.redirect_clients));
     all_or_nothing(request.into(), checked)
 }
 
 /// Checks the topics that the patterns of a stop match.
 pub(crate) fn stop(access: &Access<'_>, request: StopMirrorTopicsRequest) -> Divided {
-    let checked =
-        check_stops(access, &request.mirror_name, &request.patterns, TopicImage::is_read_only);
+    let mirror = &request.mirror_name;
+    let checked = check_stops(access, mirror, &request.patterns, TopicImage::is_read_only)
+        .and_then(|()| check_redirect(access, mirror, request.redirect_clients));
     all_or_nothing(request.into(), checked)
 }
 
@@ -242,6 +244,20 @@ fn check_admin(access: &Access<'_>, reason: &str) -> Result<(), Refusal> {
         code: denial.code().code(),
         message: format!("{denial} {reason}"),
     })
+}
+
+/// A redirect moves the clients of all topics of the mirror, whichever the command names.
+fn check_redirect(access: &Access<'_>, mirror: &str, redirects: bool) -> Result<(), Refusal> {
+    if !redirects {
+        return Ok(());
+    }
+    let image = access.image();
+    let is_allowed =
+        |name: &str| access.allows(Operation::AlterConfigs, ResourceType::Topic, name);
+    match image.mirror_topics(mirror).all(|topic| is_allowed(&topic.name)) {
+        true => Ok(()),
+        false => check_admin(access, "A redirect needs that, or ALTER_CONFIGS on all its topics."),
+    }
 }
 
 /// Checks the right to stop each affected topic of a mirror that a pattern matches.

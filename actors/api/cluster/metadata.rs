@@ -71,7 +71,12 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
         if creates {
             create_missing(&context, &image, topics).await;
         }
-        if must_rebootstrap(&context, &image, topics) {
+        let ids = topics.iter().filter_map(|it| find(&image, it)).map(|topic| topic.id);
+        if context
+            .demotion(ids)
+            .is_some_and(|it| context.broker.displaced_producers.sends_back(it))
+        {
+            // The response is complete anyway, for clients that ignore this.
             response.error_code = ErrorCode::RebootstrapRequired.code();
         }
     }
@@ -108,18 +113,6 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             access.authorized_operations(ResourceType::Cluster, CLUSTER_NAME);
     }
     response
-}
-
-/// Whether one of the client's topics has become a mirror topic since it connected. The response
-/// is complete anyway, for clients that ignore the error.
-fn must_rebootstrap(
-    context: &RequestContext,
-    image: &MetadataImage,
-    topics: &BTreeSet<TopicKey>,
-) -> bool {
-    let mirrored = topics.iter().filter_map(|it| find(image, it)).filter(|it| it.mirror.is_some());
-    let started_at = mirrored.filter_map(|it| context.broker.host.demotions.time_of(it.id)).max();
-    context.arrival.as_ref().zip(started_at).is_some_and(|(it, at)| it.take_rebootstrap(at))
 }
 
 /// Checks the rights to a requested topic; `creates` says whether a missing one would be created.

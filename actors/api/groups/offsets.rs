@@ -43,9 +43,20 @@ pub async fn commit(
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let (api_version, by_id) = (context.version, context.version >= TOPIC_IDS_VERSION);
-    let command = |request| ready(Ok(GroupCommand::CommitOffsets { request, api_version }));
+    let command = |request| {
+        dismiss_if_displaced(context, &request);
+        ready(Ok(GroupCommand::CommitOffsets { request, api_version }))
+    };
     let topics = commit_existing(context, by_id, request, command).await;
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
+}
+
+/// A member that was sent to another cluster keeps its coordinator here until it is disconnected.
+fn dismiss_if_displaced(context: &RequestContext, request: &OffsetCommitRequest) {
+    let demotion = context.demotion(request.topics.iter().map(|topic| TopicId(topic.topic_id)));
+    if let Some(it) = demotion.filter(|_| !request.member_id.is_empty()) {
+        it.arrival.dismiss_if_moved(it.started_at, context.broker.host.clock.now());
+    }
 }
 
 /// Commits the offsets of partitions that exist, with the command that `command` makes of them.

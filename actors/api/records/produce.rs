@@ -2,7 +2,6 @@
 //! results. It never waits for one partition before it starts the next, and copies no records.
 //! Only the first batches of a transaction wait, for their coordinator.
 
-mod early_writes;
 mod transactional;
 pub(crate) mod validation;
 
@@ -28,12 +27,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::serving_replica::is_current;
 use crate::api::cluster::listener_view::leader_endpoints;
+use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::error::{Error, Refusal};
 use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};
-use early_writes::EarlyWrites;
 use transactional::TransactionalBatch;
 use validation::Validation;
 
@@ -345,6 +344,7 @@ async fn failed(
     let mut response = error_response(id.partition, &error);
     if context.version >= ENDPOINTS_FROM
         && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+        && context.may_name_leader(id.topic_id)
         && let Some(partition) = context.broker.host.image().topics.partition(id)
     {
         response.current_leader = LeaderIdAndEpoch {

@@ -9,16 +9,17 @@ use coordinator::transactions::{Producer, ProducerRequest, TransactionProtocol};
 use coordinator::{TransactionCommand, TransactionResponse};
 use futures_util::{StreamExt, stream};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, TopicName, TopicPartition};
+use protocol::ids::{PartitionIndex, TopicIdPartition, TopicName, TopicPartition};
 use protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
 use protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use raft::MirrorRole;
 use raft::acl::{Operation, ResourceType};
-use raft::{MirrorDesired, MirrorRole};
 
 use super::{FENCED_FROM, call_coordinator, change, versioned};
+use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::request::context::RequestContext;
 
 /// First version that brokers send.
@@ -79,7 +80,7 @@ async fn add(
             };
             results(&topics_of(&transaction), |topic| move |index| code_of(topic, index).code())
         }
-        Err(refusals) => refusals,
+        Err(refusals) => Box::pin(allow_retries(context, refusals)).await,
     };
     AddPartitionsToTxnResult { transactional_id: transaction.transactional_id, topic_results }
 }
@@ -104,7 +105,7 @@ fn joining(
             let code = match id.and_then(|id| image.mirror_of(id, PartitionIndex(index))) {
                 _ if !may_write => ErrorCode::TopicAuthorizationFailed,
                 None => ErrorCode::UnknownTopicOrPartition,
-                Some(MirrorRole::Mirroring { desired, .. }) => read_only(context, desired),
+                Some(MirrorRole::Mirroring { .. }) => ErrorCode::PolicyViolation,
                 Some(_) => not_attempted,
             };
             code.code()
@@ -121,14 +122,26 @@ fn joining(
     Ok(partitions.collect())
 }
 
-/// The code for a partition that a mirror writes. Its leader may already know that it is STOPPED,
-/// as does a leader that sends this request on behalf of a write. Then the producer must retry,
-/// not fail.
-fn read_only(context: &RequestContext, desired: MirrorDesired) -> ErrorCode {
-    match desired == MirrorDesired::Stopped || context.version >= BROKERS_FROM {
-        true => ErrorCode::ConcurrentTransactions,
-        false => ErrorCode::PolicyViolation,
+/// Lets the producer retry mirror partitions if it could retry a write to them. A leader that sends
+/// this request on behalf of a write already knows that its partition is STOPPED.
+async fn allow_retries(
+    context: &RequestContext,
+    mut refusals: Vec<AddPartitionsToTxnTopicResult>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let (image, mut early) = (context.broker.host.image(), EarlyWrites::default());
+    for topic in &mut refusals {
+        let Some(topic_id) = image.topics.id_of(&topic.name) else { continue };
+        for result in &mut topic.results_by_partition {
+            let partition = PartitionIndex(result.partition_index);
+            let id = TopicIdPartition { topic_id, partition };
+            if result.partition_error_code == ErrorCode::PolicyViolation.code()
+                && (context.version >= BROKERS_FROM || early.retry(context, id).await.is_some())
+            {
+                result.partition_error_code = ErrorCode::ConcurrentTransactions.code();
+            }
+        }
     }
+    refusals
 }
 
 /// Returns the partitions that are not in the transaction afterwards.

@@ -9,11 +9,12 @@ use futures_util::future::try_join_all;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{
     LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicIdPartition,
+    TopicName,
 };
 use protocol::messages::find_transaction_request::SearchedTopic;
 use protocol::messages::find_transaction_response::TransactionPart;
 use protocol::messages::{EndTxnRequest, FindTransactionRequest, FindTransactionResponse};
-use raft::{MetadataImage, MirrorDesired, MirrorName, MirrorStop, PartitionImage, StopState};
+use raft::{MetadataImage, MirrorDesired, MirrorStop, PartitionImage, StopState, TopicImage};
 
 use super::CALL_DEADLINE;
 use crate::api::records::serving_replica::{AllowedReplicas, serving_replica};
@@ -28,57 +29,75 @@ pub(super) async fn error_code(host: &Host, request: &EndTxnRequest) -> ErrorCod
         return ErrorCode::InvalidProducerIdMapping;
     }
     match search(host, &image, request).await {
-        Some(parts) if is_whole(&image, &parts) => ErrorCode::ProducerFenced,
-        Some(_) => ErrorCode::InvalidProducerIdMapping,
+        Some(parts) if parts.is_empty() => ErrorCode::InvalidProducerIdMapping,
+        Some(parts) => match doubtful_topic(&image, &parts) {
+            None => ErrorCode::ProducerFenced,
+            Some(topic) => {
+                tracing::info!(
+                    producer_id = request.producer_id, %topic,
+                    "refusing a commit from a mirror's source: this topic may lack its records"
+                );
+                ErrorCode::InvalidProducerIdMapping
+            }
+        },
         None => ErrorCode::CoordinatorLoadInProgress,
     }
 }
 
-/// Whether a transaction with these parts is committed, and no stop can have lost any of it.
-fn is_whole(image: &MetadataImage, parts: &[TransactionPart]) -> bool {
-    let mut drained_at: BTreeMap<&MirrorName, TimestampMs> = BTreeMap::new();
+/// A topic in which a transaction with these parts may not be whole and committed.
+fn doubtful_topic<'a>(
+    image: &'a MetadataImage,
+    parts: &[TransactionPart],
+) -> Option<&'a TopicName> {
+    let mut sources = BTreeSet::new();
     for part in parts {
-        let Some(partition) = image.topics.partition(id(part.topic_id, part.partition)) else {
-            return false;
+        let partition = image.topics.partition(id(part.topic_id, part.partition));
+        match partition.and_then(|it| stop_of(it)).filter(|it| it.is_complete && part.is_committed)
+        {
+            Some(stop) => sources.insert(stop.source_cluster_id.as_deref()),
+            None => return image.topics.name_of(TopicId(part.topic_id)),
         };
-        let Some(stop) = stop_of(partition).filter(|it| it.is_complete && part.is_committed)
-        else {
-            return false;
-        };
-        let earliest = drained_at.entry(&stop.mirror).or_insert(partition.history.stopped_at);
-        *earliest = partition.history.stopped_at.min(*earliest);
     }
-    // The mirror's later stops may have lost a whole part. What it had stopped before the drain,
-    // while its source was alive, was left behind on purpose.
-    let may_lack_a_part = partitions(image).any(|partition| {
-        let stop = stop_of(partition).filter(|it| !it.is_complete);
-        let drained_at = stop.and_then(|it| drained_at.get(&it.mirror));
-        drained_at.is_some_and(|at| partition.history.stopped_at >= *at)
-    });
-    !parts.is_empty() && !may_lack_a_part
+    // The source's other topics may lack a whole part. One that was stopped before the commit was
+    // left behind on purpose, and one that is being copied has lost nothing.
+    let committed_at = TimestampMs(parts.iter().map(|part| part.time_ms).min()?);
+    let may_lack_a_part = |topic: &TopicImage, partition: &PartitionImage| match stop_of(partition)
+    {
+        Some(stop) => {
+            sources.contains(&stop.source_cluster_id.as_deref())
+                && !stop.is_complete
+                && partition.history.stopped_at >= committed_at
+        }
+        None => topic.mirror.as_ref().is_some_and(|it| {
+            it.desired != MirrorDesired::Active
+                && sources.contains(&image.mirrors.source_cluster_id(&it.mirror))
+        }),
+    };
+    let mut topics = image.topics.iter();
+    let found =
+        topics.find(|topic| topic.partitions.values().any(|it| may_lack_a_part(topic, it)));
+    found.map(|topic| &topic.name)
 }
 
-/// Finds the transaction in the stopped partitions of the mirrors that were drained. `None` while
-/// one of them is still stopping, or has no leader that responds.
+/// Finds the transaction in the stopped partitions from the sources that were drained. `None`
+/// while a drained one is still stopping, or one has no leader that responds.
 async fn search(
     host: &Host,
     image: &MetadataImage,
     request: &EndTxnRequest,
 ) -> Option<Vec<TransactionPart>> {
-    let complete = partitions(image).filter_map(stop_of).filter(|stop| stop.is_complete);
-    let drained: BTreeSet<&MirrorName> = complete.map(|stop| &stop.mirror).collect();
+    let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let complete = partitions.filter_map(|it| stop_of(it)).filter(|stop| stop.is_complete);
+    let drained: BTreeSet<_> = complete.map(|stop| &stop.source_cluster_id).collect();
     let mut leaders: BTreeMap<NodeId, BTreeMap<TopicId, Vec<i32>>> = BTreeMap::new();
     for topic in image.topics.iter() {
-        let is_to_stop = topic.mirror.as_ref().is_some_and(|it| {
-            it.desired == MirrorDesired::Stopped && (it.is_drained || drained.contains(&it.mirror))
-        });
         for (index, partition) in &topic.partitions {
             match stop_of(partition) {
-                Some(stop) if drained.contains(&stop.mirror) => {
+                Some(stop) if drained.contains(&stop.source_cluster_id) => {
                     let topics = leaders.entry(partition.leader?).or_default();
                     topics.entry(topic.id).or_default().push(index.0);
                 }
-                None if is_to_stop => return None,
+                None if topic.mirror.as_ref().is_some_and(|it| it.is_drained) => return None,
                 Some(_) | None => {}
             }
         }
@@ -118,19 +137,18 @@ pub fn find_transaction(
                 Ok(leader) => {
                     let last = leader.view.last_transaction(ProducerId(request.producer_id));
                     let last = last.filter(|it| it.producer_epoch.0 >= request.producer_epoch);
-                    let part =
-                        |is_committed| TransactionPart { topic_id, partition, is_committed };
-                    response.parts.extend(last.map(|it| part(it.is_committed)));
+                    response.parts.extend(last.map(|it| TransactionPart {
+                        topic_id,
+                        partition,
+                        is_committed: it.is_committed,
+                        time_ms: it.time.0,
+                    }));
                 }
                 Err(code) => response.error_code = code.code(),
             }
         }
     }
     response
-}
-
-fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionImage> {
-    image.topics.iter().flat_map(|topic| topic.partitions.values()).map(AsRef::as_ref)
 }
 
 fn stop_of(partition: &PartitionImage) -> Option<&MirrorStop> {

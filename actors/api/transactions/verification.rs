@@ -4,6 +4,7 @@
 //! log refuse it if the transaction has ended meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::api::Response;
@@ -122,7 +123,11 @@ impl Transaction<'_> {
     }
 
     /// Has the coordinator confirm that the partitions are part of the transaction, or add them.
-    pub(crate) async fn verify(&self, host: &Host, partitions: &Unverified<'_>) -> Verdicts {
+    pub(crate) async fn verify(&self, host: &Arc<Host>, partitions: &Unverified<'_>) -> Verdicts {
+        // A producer that has followed a failover writes before it looks for its coordinator.
+        if Box::pin(locate::ensure_topic(host, ShardKind::Transaction, DEADLINE)).await.is_err() {
+            return Verdicts::all(ErrorCode::CoordinatorNotAvailable);
+        }
         let (mut retries, end) = (Retries::BETWEEN_NODES, Instant::now() + CONCURRENT_PATIENCE);
         loop {
             let verdicts = self.call(host, partitions).await;

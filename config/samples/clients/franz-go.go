@@ -16,6 +16,7 @@ import (
 const brokerTimeout = 2 * time.Second
 
 func failoverOptions() []kgo.Opt {
+	hook := &refreshOnTimeout{}
 	return []kgo.Opt{
 		// Give up on a broker that does not respond, or does not accept the connection.
 		kgo.RequestTimeoutOverhead(brokerTimeout),
@@ -29,7 +30,12 @@ func failoverOptions() []kgo.Opt {
 		kgo.MetadataMinAge(time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),
 
-		kgo.WithHooks(&refreshOnTimeout{}),
+		kgo.WithHooks(hook),
+
+		// Return to the seed brokers when a cluster asks for that, as at a failback.
+		kgo.OnRebootstrapRequired(func() ([]string, error) {
+			return hook.client.OptValue(kgo.SeedBrokers).([]string), nil
+		}),
 	}
 }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use config::GroupSettings;
+use config::{BOOTSTRAP_PORT, GroupSettings};
 use imbl::OrdMap;
 
 use super::MetadataImage;
 use crate::metadata::acl::ACL_INCLUDE;
-use crate::metadata::records::{ConfigRecord, ResourceKind};
+use crate::metadata::records::{ConfigRecord, MirrorClientsRedirected, ResourceKind};
 
 /// Explicitly set keys and values, in the form the config crate takes.
 pub type ExplicitSettings = BTreeMap<String, String>;
@@ -120,6 +120,15 @@ impl MetadataImage {
         }
         if record.resource == ResourceKind::Mirror && record.key == ACL_INCLUDE {
             self.on_acl_rules_changed(&record.name);
+        }
+        // A port that is set later begins by leading to the source.
+        let is_port = record.resource == ResourceKind::Mirror && record.key == BOOTSTRAP_PORT;
+        if is_port
+            && record.value.is_none()
+            && let Some((mirror, _)) = self.mirrors.map().get_key_value(&*record.name)
+        {
+            let turned = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: false };
+            self.replay_clients_redirected(&turned);
         }
     }
 

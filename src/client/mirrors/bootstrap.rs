@@ -18,6 +18,9 @@ const NOTE_PATIENCE: Duration = Duration::from_secs(2);
 const LIVE_SOURCE: &str = "Warning: the source is alive. It keeps the clients that are connected \
     to it, and takes their writes, which are not copied. Restart those clients, or shut it down.";
 
+const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, unless the \
+    source has mirrored the topics back: it does not know their sequences and leader epochs.";
+
 /// A mirror's port with its addresses, if it has one.
 pub async fn port(admin: &MirrorAdmin, mirror: &str) -> Result<Option<BootstrapPort>> {
     Ok(admin.describe_with_ports(Some(mirror)).await?.ports.remove(mirror))
@@ -53,8 +56,9 @@ pub(super) async fn stop_notes(
     };
     let mut notes = vec![direction.to_owned()];
     notes.extend(is_source_alive.then(|| LIVE_SOURCE.to_owned()));
-    let all = describe_briefly(admin, request.mirror).await.rows;
-    let running = all.iter().filter(|row| !row.has_left_source()).map(|row| &*row.topic);
+    let all = describe_briefly(admin, request.mirror).await;
+    notes.extend(port_warnings(&all));
+    let running = all.rows.iter().filter(|row| !row.has_left_source()).map(|row| &*row.topic);
     let stopped = BTreeSet::from_iter(description.rows.iter().map(|row| &*row.topic));
     let left = Vec::from_iter(&BTreeSet::from_iter(running) - &stopped);
     notes.extend((!left.is_empty()).then(|| {
@@ -63,13 +67,36 @@ pub(super) async fn stop_notes(
     notes
 }
 
-/// A note for a start, unless the port has led to the source all along.
-pub async fn start_note(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Option<String> {
-    let port = describe_briefly(admin, request.mirror).await.ports.remove(request.mirror)?;
-    if port.leads_to == BootstrapTarget::Here {
-        return Some(unturned("this cluster", "--start", request.redirect_clients));
-    }
-    request.redirect_clients.then(|| "The bootstrap port leads clients to the source.".to_owned())
+/// Notes for a start or its preview, unless the port has led to the source all along. `started`
+/// has its topics.
+pub async fn start_notes(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    started: &[&str],
+    is_preview: bool,
+) -> Vec<String> {
+    let all = describe_briefly(admin, request.mirror).await;
+    let Some(port) = all.ports.get(request.mirror) else { return Vec::new() };
+    let direction = match (port.leads_to == BootstrapTarget::Here, request.redirect_clients) {
+        (_, true) if is_preview => "The bootstrap port would lead clients to the source.",
+        (true, redirects) => return vec![unturned("this cluster", "--start", redirects)],
+        (false, true) => "The bootstrap port leads clients to the source.",
+        (false, false) => return Vec::new(),
+    };
+    let mut notes = vec![direction.to_owned(), WITHOUT_FAILBACK.to_owned()];
+    notes.extend(port_warnings(&all));
+    let stopped = all.rows.iter().filter(|row| row.has_left_source()).map(|row| &*row.topic);
+    let started = BTreeSet::from_iter(started.iter().copied());
+    let left = Vec::from_iter(&BTreeSet::from_iter(stopped) - &started);
+    notes.extend((!left.is_empty()).then(|| {
+        format!("Warning: clients can write to these topics in both clusters: {}", some_of(&left))
+    }));
+    notes
+}
+
+fn port_warnings(description: &Description) -> impl Iterator<Item = String> {
+    let problems = description.ports.values().flat_map(|port| &port.problems);
+    problems.map(|problem| format!("Warning: the bootstrap port is unusable on {problem}"))
 }
 
 fn unturned(target: &str, action: &str, was_requested: bool) -> String {
@@ -82,6 +109,6 @@ fn unturned(target: &str, action: &str, was_requested: bool) -> String {
 
 async fn describe_briefly(admin: &MirrorAdmin, mirror: &str) -> Description {
     let described =
-        tokio::time::timeout(NOTE_PATIENCE, Box::pin(admin.describe_all(Some(mirror))));
+        tokio::time::timeout(NOTE_PATIENCE, Box::pin(admin.describe_with_ports(Some(mirror))));
     described.await.ok().and_then(Result::ok).unwrap_or_default()
 }

@@ -100,7 +100,8 @@ impl ProducerEntry {
 
     pub(super) fn set_last_timestamp(&mut self, header: &BatchHeader) {
         self.last_timestamp = header.max_timestamp;
-        self.is_recent = true;
+        // A marker has a broker's time already.
+        self.is_recent = !header.is_control();
     }
 
     pub(super) fn add(&mut self, header: &BatchHeader, base_offset: Offset) {

@@ -3,6 +3,7 @@
 
 use anyhow::Result;
 use client::mirrors::admin::{MirrorAdmin, TopicPreview};
+use client::mirrors::bootstrap::start_notes;
 use client::mirrors::count::Count;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::start::{in_the_way, notes, obstacles, to_be_stopped};
@@ -49,7 +50,7 @@ pub(super) async fn start(
         outcome.output.clear();
         outcome.failures.push("Nothing would be started.".to_owned());
     } else if request.redirect_clients && outcome.failures.is_empty() && !previews.is_empty() {
-        outcome.notes.push("The bootstrap port would lead clients to the source.".to_owned());
+        outcome.notes.extend(start_notes(admin, request, &names, true).await);
     }
     Ok(outcome)
 }

@@ -19,7 +19,8 @@ pytestmark = pytest.mark.mirroring
 
 PORT, REDIRECT = "mirror.bootstrap.port", "--redirect-clients"
 ORDERS = "--mirror", "source", "--topics", "orders"
-SMALL = {"mirror.topic.num.partitions": 1, "offsets.topic.num.partitions": 1}
+SMALL = {"mirror.topic.num.partitions": 1, "offsets.topic.num.partitions": 1,
+         "transaction.state.log.num.partitions": 1}
 
 
 @pytest.fixture
@@ -98,6 +99,8 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
             other = create_topic(main, "other", 1)
             assert f"--start with {REDIRECT}" in notes(standby, *start, other)
             assert "every topic" in notes(standby, *start, "other,typo", REDIRECT, code=1)
+            preview = notes(standby, *start, other, REDIRECT, "--dry-run")
+            assert "both clusters: orders" in preview and "Restart the clients" in preview
             assert "running topics: other" in notes(standby, "--stop", *ORDERS, REDIRECT)
             assert wire.metadata(old).cluster_id == standby.cluster_id
             cli.must("--start", *ORDERS, REDIRECT, "--discard-local-records", "--export",
@@ -107,16 +110,22 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
         assert f"leads to the source: {addresses[0]}," in cli.must("--describe")
 
 
-def test_write_that_comes_during_a_drain_is_stored_after_the_stop(main, tmp_path):
+@pytest.mark.parametrize("api, settings", [("Produce", {"enable.idempotence": True}),
+                                           ("AddPartitionsToTxn", {"transactional.id": "early"})])
+def test_write_that_comes_during_a_drain_is_stored_after_the_stop(main, tmp_path, api, settings):
     with standby_of(main) as (standby, _):
         assert_refuses_writes(standby, "orders")
-        results, statistics = [], []
-        producer = confluent.producer(standby, stats_cb=statistics.append, **{
-            "enable.idempotence": True, "statistics.interval.ms": 100})
+        results, statistics = [], ['{"brokers": {}}']
+        producer = confluent.producer(standby, stats_cb=statistics.append, **settings,
+                                      **{"statistics.interval.ms": 100})
+        if "transactional.id" in settings:
+            producer.init_transactions(30)
+            producer.begin_transaction()
 
         def attempts():
             producer.poll(0.1)
-            return statistics and json.loads(statistics[-1])["txmsgs"] or 0
+            brokers = json.loads(statistics[-1])["brokers"].values()
+            return sum(broker["req"].get(api, 0) for broker in brokers)
         with draining(standby, tmp_path / "drain"):
             producer.produce("orders", "early", on_delivery=lambda error, _: results.append(error))
             harness.eventually(lambda: attempts() > 1 or results, what="a retry")
@@ -190,6 +199,9 @@ def test_port_in_use_is_reported_and_retried_until_the_setting_is_removed(main):
         with socket.create_server(("127.0.0.1", port)):
             cli.create("m", f"127.0.0.1:1,{main.bootstrap}", **{PORT: port})
             assert "the bootstrap port on broker 1: " in cli.must("--describe")
+            cli.start("m", "orders")
+            assert "unusable on broker 1" in notes(
+                standby, "--stop", "--mirror", "m", "--topics", "orders", REDIRECT, "--dry-run")
         wait_behind([address], main)
         assert {behind(address) for _ in range(10)} == {main.cluster_id}
         subprocess.run([standby.binary, "kafka-configs", "--bootstrap-server", standby.bootstrap,

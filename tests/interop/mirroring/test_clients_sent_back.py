@@ -6,12 +6,12 @@ import time
 
 import harness
 import pytest
-from harness.running_clients import LIBRARIES, ROLES, Failover
+from harness.running_clients import ROLES, Failover
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 
-# Java 3.9 does not know KIP-1102.
-ROWS = [(library, "default") for library in LIBRARIES if library != "Java 3.9"]
+# Java 3.9 does not know KIP-1102, and franz-go needs an option for it.
+ROWS = [("Java 4.4", "default"), ("librdkafka 2.16", "default"), ("franz-go 1.22", "sample")]
 
 
 def test_clients_leave_a_source_that_mirrors_their_topics_back(tmp_path):
@@ -24,6 +24,7 @@ def test_clients_leave_a_source_that_mirrors_their_topics_back(tmp_path):
         cli.must("--start", "--mirror", "back", "--topics", ",".join(failover.topics),
                  "--discard-local-records", "--wait")
         failover.lost_at = time.time()
-        assert not failover.wait_followed(list(itertools.product(ROWS, ROLES)), 100)
+        stayed = failover.wait_followed(list(itertools.product(ROWS, ROLES)), 100)
+        assert not stayed, str(stayed)
         for application, role in itertools.product(failover.applications.values(), ROLES):
             assert not application.events(role, "failed"), application.log

@@ -83,6 +83,8 @@ def test_patterns_start_and_stop_only_authorized_topics(users, single, unique):
         operator.run(line, TOPIC, foreign)
     operator.set("m", "mirror.topics.exclude=[__.*,f.*]", TOPIC, foreign)
     operator.set("m", "mirror.topics.exclude=", CLUSTER)
+    for command in (start, stop, stop.replace("--stop", "--stop --drain")):
+        operator.run(f"{command} {own} --redirect-clients", CLUSTER, "redirect")
     operator.run(f"{stop} own-.*")
 
     admin.run("acls --add --allow-principal User:op --topic * --operation AlterConfigs")

@@ -235,3 +235,15 @@ fn repeated_commit_fails_where_output_may_be_lost() {
         });
     }
 }
+
+#[test]
+fn transaction_from_the_source_fails_on_a_cluster_that_has_never_had_one() {
+    run(async |pair| {
+        let next = batch(fail_over(pair, None, false).await, 1, 2).transactional();
+        let code = retry("a final error", async || {
+            let (code, _) = pair.standby.produce(0, next.build(), Some(JOB)).await?;
+            if code.is_retriable() { Err(format!("{code:?}")) } else { Ok(code) }
+        });
+        assert_eq!(code.await, ErrorCode::InvalidProducerIdMapping);
+    });
+}

@@ -338,6 +338,7 @@ impl Read {
         };
         if context.version >= LEADERS_FROM
             && matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
+            && context.may_name_leader(id.topic_id)
             && let Some(partition) = context.broker.host.image().topics.partition(id)
         {
             data.current_leader = LeaderIdAndEpoch {

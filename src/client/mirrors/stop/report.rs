@@ -171,8 +171,8 @@ impl Report {
         (!rewinds.is_empty()).then(|| {
             format!(
                 "New records get the offsets of any lost ones, so applications that store their \
-                 own offsets, such as Spark, may skip them. If they have read further, rewind {} \
-                 (rewindOffset in --json).",
+                 own offsets, such as Spark, may skip them. If they had read further at the \
+                 source, rewind {} before they read here (rewindOffset in --json).",
                 some_of(&Vec::from_iter(rewinds.iter().map(String::as_str)))
             )
         })

@@ -114,14 +114,19 @@ impl ConsumerHeartbeat {
         Some(topics.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect())
     }
 
-    /// Whether the sender may have joined at a mirror's source: it owns a partition that has been
-    /// mirrored, or its group has an offset in one.
+    /// Whether the sender may have joined at a mirror's source: it owns or subscribes to a
+    /// partition that has been mirrored, or its group has an offset in one.
     fn follows_a_mirror(&self, cx: &Context<'_>) -> bool {
         let offsets = cx.offsets.of(&self.request.group_id);
         let committed = offsets.map(|((_, index), offset)| (offset.topic_id, *index));
-        committed.chain(self.owned().unwrap_or_default()).any(|(topic_id, index)| {
-            cx.mirrored.last_mirrored(partition_id(topic_id, index), cx.now) != TimestampMs::NONE
-        })
+        let names = self.request.subscribed_topic_names.iter().flatten();
+        let subscribed = names.filter_map(|name| Some((cx.metadata.topic(name)?.0, 0)));
+        committed.chain(subscribed).chain(self.owned().unwrap_or_default()).any(
+            |(topic_id, index)| {
+                cx.mirrored.last_mirrored(partition_id(topic_id, index), cx.now)
+                    != TimestampMs::NONE
+            },
+        )
     }
 
     /// A client sends every field when it joins, and after any error.

@@ -18,35 +18,43 @@ const METADATA_LAG: Duration = Duration::from_millis(500);
 
 /// The refused writes of one request.
 #[derive(Default)]
-pub(super) struct EarlyWrites {
+pub(crate) struct EarlyWrites {
     /// Whether the source of each mirror has responded.
     sources: BTreeMap<MirrorName, bool>,
 }
 
 impl EarlyWrites {
     /// The error for a write that a partition has refused with `refusal`, being read-only.
-    pub(super) async fn error(
+    pub(crate) async fn error(
         &mut self,
         context: &RequestContext,
         id: TopicIdPartition,
         producer_id: ProducerId,
         refusal: Error,
     ) -> Error {
-        let mut retry = retriable(context, id.topic_id);
-        if retry.is_none() {
-            retry = match self.source_responds(context, id).await {
-                // The stop may have begun meanwhile.
-                true => retriable(context, id.topic_id),
-                false => Some((ErrorCode::NotEnoughReplicas, "its source does not respond")),
-            };
-        }
-        if let Some((code, why)) = retry {
+        if let Some((code, why)) = self.retry(context, id).await {
             return Error::with_message(code, format!("{refusal} ({why}: try again)"));
         }
         if let Some(partition) = context.broker.partitions.get(&id) {
             partition.mirror(MirrorInput::WriteFailed(producer_id));
         }
         refusal
+    }
+
+    /// The code and the reason, if a producer should retry its write to this partition.
+    pub(crate) async fn retry(
+        &mut self,
+        context: &RequestContext,
+        id: TopicIdPartition,
+    ) -> Option<(ErrorCode, &'static str)> {
+        if let Some(retry) = retriable(context, id.topic_id) {
+            return Some(retry);
+        }
+        match self.source_responds(context, id).await {
+            // The stop may have begun meanwhile.
+            true => retriable(context, id.topic_id),
+            false => Some((ErrorCode::NotEnoughReplicas, "its source does not respond")),
+        }
     }
 
     async fn source_responds(&mut self, context: &RequestContext, id: TopicIdPartition) -> bool {
@@ -77,15 +85,7 @@ fn retriable(context: &RequestContext, topic: TopicId) -> Option<(ErrorCode, &'s
     if host.drains.is_draining(topic) {
         return Some((ErrorCode::NotEnoughReplicas, "it is being drained"));
     }
-    let (arrival, started_at) = (context.arrival.as_ref()?, host.demotions.time_of(topic)?);
-    let client = (context.session.address, context.client_id.as_deref().unwrap_or_default());
-    let now = host.clock.now();
-    context.broker.displaced_producers.grants_grace(client, arrival, started_at, now).then(|| {
-        // Only Metadata can send a producer back, and NOT_ENOUGH_REPLICAS causes no such request.
-        let code = match arrival.take_refresh(now) {
-            true => ErrorCode::NotLeaderOrFollower,
-            false => ErrorCode::NotEnoughReplicas,
-        };
-        (code, "its clients are moving to the source")
-    })
+    let write = context.demotion([topic])?;
+    let code = context.broker.displaced_producers.retriable_code(write, host.clock.now())?;
+    Some((code, "its clients are moving to the source"))
 }
