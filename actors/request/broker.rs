@@ -10,7 +10,7 @@ use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
 use raft::MirrorName;
 use tokio::sync::OnceCell;
 
-use super::displaced::DisplacedProducers;
+use super::displaced::DisplacedClients;
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
 use super::login::SaslListener;
@@ -47,8 +47,8 @@ pub struct Broker {
     pub fetch_sessions: FetchSessions,
     /// What clients have used of their quotas here.
     pub quota_usage: QuotaUsage,
-    /// Producers whose topics have become mirror topics.
-    pub(crate) displaced_producers: DisplacedProducers,
+    /// Clients whose topics have become mirror topics.
+    pub(crate) displaced_clients: DisplacedClients,
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
@@ -93,7 +93,7 @@ impl Broker {
             bootstrap_ports: Mutex::default(),
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
             quota_usage: QuotaUsage::new(network.quota_windows),
-            displaced_producers: DisplacedProducers::default(),
+            displaced_clients: DisplacedClients::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
             append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),

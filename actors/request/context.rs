@@ -135,13 +135,14 @@ impl RequestContext {
             address: self.session.address,
             client_id: self.client_id.as_deref().unwrap_or_default(),
             started_at: self.broker.host.demotions.latest_of(topics)?,
+            now: self.broker.host.clock.now(),
         })
     }
 
     /// Whether an error may name a partition's leader (KIP-951). A client that has to be sent back
     /// would skip its Metadata request, and learn an epoch above that of the other cluster.
     pub(crate) fn may_name_leader(&self, topic: TopicId) -> bool {
-        self.demotion([topic]).is_none_or(|it| !it.arrival.awaits_rebootstrap(it.started_at))
+        self.demotion([topic]).is_none_or(|it| !self.broker.displaced_clients.must_leave(it))
     }
 
     /// Whether the caller may act as a broker: it is a peer, or not on a client listener.

@@ -23,18 +23,19 @@ const GRACE_MS: i64 = 120_000;
 /// How often a producer that keeps retrying is made to refresh its metadata.
 const REFRESH_MS: i64 = 1_000;
 
-/// How long after the start a consumer has usually reached the other cluster.
-const MOVE_MS: i64 = 3_000;
+/// How long a client may take to reach the other cluster. Meanwhile a Java consumer reconnects to
+/// its old leaders, and then mistakes them for the other cluster's brokers with the same ids.
+const MOVE_MS: i64 = 5_000;
 
-/// How many producers a broker remembers.
-const PRODUCERS_MAX: usize = 10_000;
+/// How many clients a broker remembers.
+const CLIENTS_MAX: usize = 10_000;
 
 /// When a connection was opened, and what it has been told since.
 #[derive(Debug)]
 pub struct Arrival {
     opened_at: TimestampMs,
-    /// The client knows of no start after this time.
-    bootstrapped_at: Mutex<TimestampMs>,
+    /// The last start for which its client was sent back.
+    sent_back_for: Mutex<Option<TimestampMs>>,
     is_dismissed: AtomicBool,
     refresh_due_at: Mutex<Option<TimestampMs>>,
 }
@@ -44,15 +45,10 @@ impl Arrival {
     pub fn new(now: TimestampMs) -> Arc<Arrival> {
         Arc::new(Arrival {
             opened_at: now,
-            bootstrapped_at: Mutex::new(now),
+            sent_back_for: Mutex::default(),
             is_dismissed: AtomicBool::new(false),
             refresh_due_at: Mutex::default(),
         })
-    }
-
-    /// Whether the client has yet to be sent back because of a start at this time.
-    pub fn awaits_rebootstrap(&self, started_at: TimestampMs) -> bool {
-        *self.bootstrapped_at.lock() < started_at
     }
 
     /// Has a connection from before a start closed at its next request, but not before its client
@@ -86,6 +82,7 @@ pub struct Demotion<'a> {
     pub address: IpAddr,
     pub client_id: &'a str,
     pub started_at: TimestampMs,
+    pub now: TimestampMs,
 }
 
 impl Demotion<'_> {
@@ -94,56 +91,64 @@ impl Demotion<'_> {
     }
 }
 
-/// The displaced producers of a broker, by address and checksum of the client id. They may ask for
+/// The displaced clients of a broker, by address and checksum of the client id. They may ask for
 /// metadata on another connection, and return on one if their bootstrap servers still lead here.
 #[derive(Debug, Default)]
-pub struct DisplacedProducers(Mutex<BTreeMap<(IpAddr, u32), Producer>>);
+pub struct DisplacedClients(Mutex<BTreeMap<(IpAddr, u32), Client>>);
 
 #[derive(Debug)]
-struct Producer {
-    /// When its old connection was opened, and when a write on it was last refused.
+struct Client {
+    /// When its old connection was opened, and when it was last seen.
     connected: RangeInclusive<TimestampMs>,
     connection: Weak<Arrival>,
-    /// Whether it was made to ask for metadata.
+    /// Whether a refused write has made it ask for metadata.
     is_refreshing: bool,
 }
 
-impl DisplacedProducers {
+impl DisplacedClients {
     /// The code for a refused write; `None` unless its producer is in its grace period.
-    pub fn retriable_code(&self, write: Demotion<'_>, now: TimestampMs) -> Option<ErrorCode> {
-        let (Demotion { arrival, started_at, .. }, client) = (write, write.client());
-        let mut all = self.0.lock();
-        let is_old = arrival.opened_at < started_at;
-        let has_returned = all.get(&client).is_some_and(|it| {
-            it.connected.contains(&started_at) && it.connection.strong_count() == 0
-        });
-        if now.0 - started_at.0 >= GRACE_MS || !(is_old || has_returned) {
-            return None;
-        }
-        if all.len() >= PRODUCERS_MAX {
-            all.retain(|_, it| now.0 - it.connected.end().0 < GRACE_MS);
-        }
-        if is_old && all.len() < PRODUCERS_MAX {
-            let (connected, connection) = (arrival.opened_at..=now, Arc::downgrade(arrival));
-            let is_refreshing = all.get(&client).is_some_and(|it| it.is_refreshing);
-            all.insert(client, Producer { connected, connection, is_refreshing });
-        }
-        if !arrival.take_refresh(now) {
+    pub fn retriable_code(&self, write: Demotion<'_>) -> Option<ErrorCode> {
+        self.last_seen(write).filter(|_| write.now.0 - write.started_at.0 < GRACE_MS)?;
+        if !write.arrival.take_refresh(write.now) {
             return Some(ErrorCode::NotEnoughReplicas);
         }
-        all.entry(client).and_modify(|it| it.is_refreshing = true);
+        self.0.lock().entry(write.client()).and_modify(|it| it.is_refreshing = true);
         Some(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// Whether a Metadata request sends its client back: once for each old connection, and
-    /// whenever a refused write has caused it.
+    /// Whether the client has yet to be sent back on this connection.
+    pub fn must_leave(&self, request: Demotion<'_>) -> bool {
+        let was_sent_back = *request.arrival.sent_back_for.lock() >= Some(request.started_at);
+        !was_sent_back && self.last_seen(request).is_some_and(|at| request.now.0 - at.0 < MOVE_MS)
+    }
+
+    /// Whether a Metadata request sends its client back: once for each connection that must leave,
+    /// and whenever a refused write has caused it.
     pub fn sends_back(&self, request: Demotion<'_>) -> bool {
-        let is_old = request.arrival.awaits_rebootstrap(request.started_at);
-        if is_old {
-            *request.arrival.bootstrapped_at.lock() = request.started_at;
-        }
+        let must_leave = self.must_leave(request);
+        *request.arrival.sent_back_for.lock() = Some(request.started_at);
         let mut all = self.0.lock();
-        all.get_mut(&request.client()).is_some_and(|it| take(&mut it.is_refreshing)) || is_old
+        all.get_mut(&request.client()).is_some_and(|it| take(&mut it.is_refreshing)) || must_leave
+    }
+
+    /// When the client last used a connection from before the start: now if this is one. `None` if
+    /// it had none, or that is still open and so may be another client's.
+    fn last_seen(&self, request: Demotion<'_>) -> Option<TimestampMs> {
+        let (Demotion { arrival, started_at, now, .. }, client) = (request, request.client());
+        let mut all = self.0.lock();
+        if arrival.opened_at >= started_at {
+            let old = all.get(&client).filter(|it| it.connection.strong_count() == 0)?;
+            return old.connected.contains(&started_at).then_some(*old.connected.end());
+        }
+        let is_refreshing = all.remove(&client).is_some_and(|it| it.is_refreshing);
+        if all.len() >= CLIENTS_MAX {
+            all.retain(|_, it| now.0 - it.connected.end().0 < GRACE_MS);
+        }
+        if all.len() < CLIENTS_MAX {
+            let (connected, connection) = (arrival.opened_at..=now, Arc::downgrade(arrival));
+            all.insert(client, Client { connected, connection, is_refreshing });
+        }
+        Some(now)
     }
 }
 
@@ -153,11 +158,12 @@ mod tests {
 
     #[test]
     fn grace_passes_to_the_same_client_after_a_reconnect_and_ends_after_two_minutes() {
-        let all = DisplacedProducers::default();
+        let all = DisplacedClients::default();
         let grants = |client_id, arrival: &Arc<Arrival>, started_at, now| {
             let (address, started_at) = ([127, 0, 0, 1].into(), TimestampMs(started_at));
-            let write = Demotion { arrival, address, client_id, started_at };
-            all.retriable_code(write, TimestampMs(now)).is_some()
+            let write =
+                Demotion { arrival, address, client_id, started_at, now: TimestampMs(now) };
+            all.retriable_code(write).is_some()
         };
         let (old, new) = (Arrival::new(TimestampMs(1)), Arrival::new(TimestampMs(30)));
         assert!(grants("a", &old, 10, 20));

@@ -72,9 +72,7 @@ pub async fn metadata(context: RequestContext, request: MetadataRequest) -> Meta
             create_missing(&context, &image, topics).await;
         }
         let ids = topics.iter().filter_map(|it| find(&image, it)).map(|topic| topic.id);
-        if context
-            .demotion(ids)
-            .is_some_and(|it| context.broker.displaced_producers.sends_back(it))
+        if context.demotion(ids).is_some_and(|it| context.broker.displaced_clients.sends_back(it))
         {
             // The response is complete anyway, for clients that ignore this.
             response.error_code = ErrorCode::RebootstrapRequired.code();

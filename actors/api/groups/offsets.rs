@@ -55,7 +55,7 @@ pub async fn commit(
 fn dismiss_if_displaced(context: &RequestContext, request: &OffsetCommitRequest) {
     let demotion = context.demotion(request.topics.iter().map(|topic| TopicId(topic.topic_id)));
     if let Some(it) = demotion.filter(|_| !request.member_id.is_empty()) {
-        it.arrival.dismiss_if_moved(it.started_at, context.broker.host.clock.now());
+        it.arrival.dismiss_if_moved(it.started_at, it.now);
     }
 }
 

@@ -86,6 +86,6 @@ fn retriable(context: &RequestContext, topic: TopicId) -> Option<(ErrorCode, &'s
         return Some((ErrorCode::NotEnoughReplicas, "it is being drained"));
     }
     let write = context.demotion([topic])?;
-    let code = context.broker.displaced_producers.retriable_code(write, host.clock.now())?;
+    let code = context.broker.displaced_clients.retriable_code(write)?;
     Some((code, "its clients are moving to the source"))
 }

@@ -91,6 +91,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
             assert_closed(old)
         wait_behind(addresses, standby)
         produce(standby, "orders", 1)
+        standby.kill()
         standby.restart()
         assert set(map(behind, addresses)) == {standby.cluster_id}
 
