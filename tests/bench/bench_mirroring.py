@@ -29,6 +29,9 @@ LAG_METER_FLAGS = [*harness.QUICK_START, "-Xms256m", "-Xmn32m", "-XX:+AlwaysPreT
 CATCH_UP_GIGABYTES = 5
 CATCH_UP_PARTITIONS = 500
 LOCAL_RECORDS_PER_S = 1000
+# Targets by client and settings. By default, franz-go waits 5 s between requests for metadata.
+FIRST_WRITE_MS = {("Java 4.4", "default"): 3000, ("librdkafka 2.16", "default"): 3000,
+                  ("franz-go 1.22", "default"): None, ("franz-go 1.22", "sample"): 3000}
 
 
 def log_bytes(cluster, topic):
@@ -115,10 +118,9 @@ def fail_over(count, destination):
     return seconds * 1000
 
 
-def first_writes(libraries):
-    """For a running producer of each library, with its default settings: ms from the stop to its
-    first acknowledged write. The source has refused connections for five seconds."""
-    rows = [(library, "default") for library in libraries]
+def first_writes(rows):
+    """For each running producer: ms from the stop until each of its partitions has acknowledged a
+    write. The source has refused connections for five seconds by the time of the stop."""
     with (tempfile.TemporaryDirectory() as directory, harness.Kafka(nodes=1) as source,
           harness.Heliograph(nodes=1) as standby,
           Failover(source, standby, rows, Path(directory)) as failover):
@@ -127,7 +129,7 @@ def first_writes(libraries):
         failover.wait_noticed()
         failover.stop()
         assert not failover.wait_followed([(row, "producer") for row in rows], 60)
-        return {row[0]: failover.delay(row, "producer") * 1000 for row in rows}
+        return {row: failover.delay(row, "producer") * 1000 for row in rows}
 
 
 def fail_back(records, new_records):
@@ -194,8 +196,9 @@ def measure_latencies(report):
         target = 500 if count == 1000 else None
         took = fail_over(count, harness.Heliograph(nodes=1))
         report.line(f"failover of {count} topics, source dead", took, "ms", None, target, True)
-    for library, took in first_writes(["Java 4.4", "librdkafka 2.16", "franz-go 1.22"]).items():
-        report.line(f"stop to first write, {library}", took, "ms", None, 3000, True)
+    for row, took in first_writes(FIRST_WRITE_MS).items():
+        what = f"stop to first write, {' '.join(row)}"
+        report.line(what, took, "ms", None, FIRST_WRITE_MS[row], True)
 
 
 def measure(report):

@@ -20,7 +20,7 @@ FAILURES = ("killed", "frozen")
 ROWS = list(itertools.product(LIBRARIES, ("default", "sample")))
 CLIENTS = list(itertools.product(ROWS, ROLES))
 # By default, some clients return to their bootstrap servers only after five minutes.
-PATIENCE_S = 480
+PATIENCE_S = 600
 
 
 def documented(failure, row, role):
