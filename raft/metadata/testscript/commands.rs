@@ -21,7 +21,7 @@ use crate::metadata::mirrors::StartArgs;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::topics::{Authority, CreationArgs, InternalTopic, TopicDefaults};
 
-const KEYS: [&str; 30] = [
+const KEYS: [&str; 31] = [
     "complete",
     "report",
     "incomplete_leader",

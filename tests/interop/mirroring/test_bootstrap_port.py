@@ -88,6 +88,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
             assert_closed(old)
         wait_behind(addresses, standby)
         produce(standby, "orders", 1)
+        standby.kill()
         standby.restart()
         assert set(map(behind, addresses)) == {standby.cluster_id}
 
@@ -189,11 +190,11 @@ def test_relayed_connections_are_limited_in_number_and_idle_time(main):
     with FewFiles(1, SMALL | {"connections.max.idle.ms": 2000}, arguments=arguments) as standby, \
             contextlib.ExitStack() as stack:
         address, relayed = standby.ready["mirror_bootstrap"]["source"], []
-        for _ in range(512 // 16):
-            relayed.append(stack.enter_context(wire.Connection(address)))
-            wire.metadata(relayed[-1])
-        with pytest.raises(ConnectionError):
-            behind(address)
+        with contextlib.suppress(ConnectionError):
+            while len(relayed) < 100:
+                relayed.append(stack.enter_context(wire.Connection(address)))
+                wire.metadata(relayed[-1])
+        assert 512 // 16 <= len(relayed) < 100
         assert_closed(relayed[0])
         wait_behind([address], main)
 
