@@ -5,6 +5,7 @@
 #                                     Kafka Connect to .kafka/libs/connect, and those of Kafka's
 #                                     own tests, whose class path is in .kafka/tests
 #   scripts/kafka.sh old VERSION      downloads a Kafka that runs with ZooKeeper, for long tests
+#   scripts/kafka.sh flink|debezium   downloads it to .kafka/libs/<name>, for long tests
 #   scripts/kafka.sh run CLASS ARGS   runs a class, e.g. org.apache.kafka.tools.TopicCommand
 #
 # Nothing here starts a broker: tests/interop/harness/ does, and owns the processes it starts.
@@ -45,6 +46,21 @@ connect_and_files() {
 old_broker() {
   artifact org.apache.kafka kafka_2.13 "$old"
   artifact org.slf4j slf4j-reload4j 1.7.36
+}
+
+flink() {
+  local name
+  for name in clients streaming-java connector-base; do
+    artifact org.apache.flink "flink-$name" 2.2.1
+  done
+  artifact org.apache.flink flink-connector-kafka 5.0.0-2.2
+  artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
+}
+
+debezium() {
+  artifact org.apache.kafka connect-runtime "$connect"
+  artifact io.debezium debezium-connector-mysql 3.7.1.Final
+  artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
 }
 
 # Kafka publishes its test classes, but not their dependencies.
@@ -143,13 +159,17 @@ case "${1:-}" in
     is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;
+  flink | debezium)
+    is_complete "$1" "$root/.kafka/libs/$1" || resolve "$1"
+    copy "$1" "$root/.kafka/libs/$1"
+    ;;
   run)
     shift
     [ -e "$libs/.complete" ] || (fetch)
     exec java -Xmx256m -cp "$libs/*" "$@"
     ;;
   *)
-    sed -n '2,11s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
+    sed -n '2,12s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
     exit 1
     ;;
 esac
