@@ -6,7 +6,9 @@
 //! node's directory, and injected faults.
 
 pub mod controller_client;
+pub(crate) mod demotions;
 pub mod directory;
+pub mod drains;
 pub(crate) mod faults;
 pub(crate) mod leader_client;
 pub mod peers;
@@ -44,6 +46,7 @@ use crate::runtime::entropy::Entropy;
 use crate::runtime::runtimes::RuntimeHandles;
 use crate::supervision::part::Part;
 use crate::supervision::tree::ActorTree;
+use demotions::Demotions;
 use peers::Peers;
 use replica_reports::{ReplicaReports, SetAside};
 use security::NodeSecurity;
@@ -114,10 +117,14 @@ pub struct Host {
     pub security: NodeSecurity,
     /// Limits the comparisons of logs with their sources.
     pub mirror_permits: MirrorPermits,
+    /// The topics that are being drained.
+    pub drains: drains::Drains,
     /// Limits what its leaders send to throttled followers.
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
     pub follower_rate: ThrottledRate,
+    /// When writable topics became mirror topics.
+    pub(crate) demotions: Demotions,
     /// Its actors.
     pub tree: Arc<ActorTree>,
     /// Limits the log lines that clients can cause.
@@ -193,8 +200,10 @@ impl Host {
             peers: parts.peers.secured(to_controllers, to_brokers),
             security,
             mirror_permits: MirrorPermits::default(),
+            drains: drains::Drains::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
+            demotions: Demotions::default(),
             tree,
             log_limits: LogLimits::default(),
             last_heartbeat_response: SharedMoment::default(),
@@ -257,6 +266,10 @@ impl Host {
         let has_other_names = !delta.topics.is_empty()
             || !delta.removed_topics.is_empty()
             || !Arc::ptr_eq(&image.acls, &self.image.load().acls);
+        // A starting broker replays old changes, and has served no client yet.
+        if self.was_unfenced.load(Ordering::Acquire) {
+            self.demotions.update(&self.image.load(), &image, delta, self.clock.now());
+        }
         // Store settings and addresses first: tasks woken by the new image must see them.
         self.image.store(image);
         self.was_unfenced.store(self.has_been_unfenced(), Ordering::Release);

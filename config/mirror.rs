@@ -13,6 +13,7 @@ use crate::describe::{Described, Source, Synonym, synonym};
 use crate::error::{Error, Fault};
 use crate::schema::{Function, Key, split_list};
 use crate::security::connection::{self, SourceSecurity};
+use crate::security::protocol::SecurityProtocol;
 use crate::syntax::host_port::HostPort;
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 use crate::topic::MIRROR_THROTTLED_REPLICAS;
@@ -64,10 +65,7 @@ impl MirrorConfig {
             split_list(settings.get(name).map_or_else(default, String::as_str))
         };
         let config = MirrorConfig {
-            bootstrap_servers: list("bootstrap.servers")
-                .iter()
-                .filter_map(|address| HostPort::parse_server(address).ok())
-                .collect(),
+            bootstrap_servers: source_servers(settings),
             topics_include: list("mirror.topics.include"),
             topics_exclude: list("mirror.topics.exclude"),
             topic_properties_exclude: list("mirror.topic.properties.exclude"),
@@ -102,6 +100,23 @@ pub fn throttled_by_mirror(settings: &BTreeMap<String, String>) -> ThrottledRepl
     entries.and_then(|entries| ThrottledReplicas::parse(&entries).ok()).unwrap_or_default()
 }
 
+/// `mirror.bootstrap.port` in a mirror's validated settings.
+pub fn bootstrap_port(settings: &BTreeMap<String, String>) -> Option<u16> {
+    settings.get(keys::BOOTSTRAP_PORT)?.trim().parse().ok()
+}
+
+/// `bootstrap.servers` in a mirror's validated settings.
+pub fn source_servers(settings: &BTreeMap<String, String>) -> Vec<HostPort> {
+    let list = split_list(settings.get("bootstrap.servers").map_or("", String::as_str));
+    list.iter().filter_map(|address| HostPort::parse_server(address).ok()).collect()
+}
+
+/// `security.protocol` in a mirror's validated settings.
+pub fn source_protocol(settings: &BTreeMap<String, String>) -> SecurityProtocol {
+    let raw = settings.get("security.protocol");
+    raw.and_then(|raw| SecurityProtocol::from_name(raw.trim())).unwrap_or_default()
+}
+
 /// `mirror.groups.sync.interval.ms` in a mirror's validated settings.
 pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Duration> {
     let key = find("mirror.groups.sync.interval.ms")?;
@@ -112,6 +127,11 @@ pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Durat
 /// `mirror.deletion.delay.ms` in a mirror's validated settings.
 pub fn deletion_delay_ms(settings: &BTreeMap<String, String>) -> i64 {
     settings.get("mirror.deletion.delay.ms").and_then(|raw| raw.trim().parse().ok()).unwrap_or(0)
+}
+
+/// Whether `mirror.pid.reset` is `on-write` in a mirror's validated settings.
+pub fn defers_pid_reset(settings: &BTreeMap<String, String>) -> bool {
+    settings.get("mirror.pid.reset").is_some_and(|raw| raw.trim() == "on-write")
 }
 
 /// `mirror.follow.truncation` in a mirror's validated settings.
@@ -205,6 +225,15 @@ mod tests {
         assert_eq!(config.bootstrap_servers, vec![HostPort::new("a", 1), HostPort::new("b", 2)]);
         assert_eq!(config.topics_exclude, ["__.*"]);
         assert!(config.topic_properties_exclude.contains(&"min.insync.replicas".to_owned()));
+    }
+
+    #[test]
+    fn standby_sample_is_valid_also_with_its_optional_settings() {
+        let sample = include_str!("samples/standby.properties").replace("\n#mirror.", "\nmirror.");
+        let sample = crate::parse_properties(&(sample + "bootstrap.servers=a:1")).unwrap();
+        MirrorConfig::from_settings(&sample).unwrap();
+        assert!(deletion_delay_ms(&sample) > 0 && sample.contains_key("mirror.bootstrap.port"));
+        assert_eq!(sample["mirror.pid.reset"], "on-write");
     }
 
     #[test]

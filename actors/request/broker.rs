@@ -5,8 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use net::ByteBudget;
+use parking_lot::Mutex;
+use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
+use raft::MirrorName;
 use tokio::sync::OnceCell;
 
+use super::displaced::DisplacedProducers;
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
 use super::login::SaslListener;
@@ -37,10 +41,14 @@ pub struct Broker {
     pub shards: Shards,
     /// The mirrors that run here.
     pub mirrors: RunningMirrors,
+    /// The state of the mirrors' bootstrap ports here.
+    pub(crate) bootstrap_ports: Mutex<BTreeMap<MirrorName, BrokerBootstrapPort>>,
     /// Fetch sessions of clients and followers.
     pub fetch_sessions: FetchSessions,
     /// What clients have used of their quotas here.
     pub quota_usage: QuotaUsage,
+    /// Producers whose topics have become mirror topics.
+    pub(crate) displaced_producers: DisplacedProducers,
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
@@ -82,8 +90,10 @@ impl Broker {
             partitions,
             shards,
             mirrors,
+            bootstrap_ports: Mutex::default(),
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
             quota_usage: QuotaUsage::new(network.quota_windows),
+            displaced_producers: DisplacedProducers::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
             append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),

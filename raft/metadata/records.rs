@@ -69,6 +69,8 @@ pub enum MetadataRecord {
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.
     MirrorSourceClusterId(MirrorSourceClusterId),
+    /// Where a mirror's bootstrap port leads.
+    MirrorClientsRedirected(MirrorClientsRedirected),
     /// The desired state of a topic in a mirror.
     MirrorTopicState(MirrorTopicState),
     /// A topic no longer belongs to any mirror.
@@ -372,6 +374,14 @@ pub struct ProducerIds {
     pub next_producer_id: ProducerId,
 }
 
+/// An operator has turned a mirror's bootstrap port. At first it leads to the source.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorClientsRedirected {
+    pub mirror: MirrorName,
+    /// Whether it leads to this cluster from now on.
+    pub leads_here: bool,
+}
+
 /// The cluster id of a mirror's source, learned once and then fixed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorSourceClusterId {
@@ -410,6 +420,8 @@ pub struct MirrorTopicState {
     pub log_incarnation: MirrorIncarnation,
     /// Whether a partition fails rather than lose records that were written here.
     pub keeps_local_records: bool,
+    /// Whether the topic was stopped at the end of a drain.
+    pub is_drained: bool,
 }
 
 /// What must outlive deleted mirror topics, because they may be recreated under the same id.
@@ -470,6 +482,8 @@ pub struct MirrorStop {
     /// Where the log ended after the stop's control records. Everything below was committed;
     /// [`Offset::NONE`] for a partition that was never mirrored.
     pub log_end: Offset,
+    /// Whether the log is known to have had all of the source's records.
+    pub is_complete: bool,
 }
 
 impl MirrorStop {

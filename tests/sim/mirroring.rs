@@ -6,8 +6,10 @@
 
 mod clients;
 mod delayed_deletion;
+mod group_offsets;
 mod lost_tail;
 mod model;
+mod moving_clients;
 mod operator;
 mod pair;
 mod site;

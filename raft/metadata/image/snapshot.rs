@@ -4,9 +4,9 @@ use super::{MetadataImage, StopState, TopicImage};
 use crate::metadata::error::ReplayError;
 use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
-    MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped, MirrorSourceClusterId,
-    MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState, PartitionRecord, ProducerIds,
-    TopicRecord,
+    MirrorClientsRedirected, MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped,
+    MirrorSourceClusterId, MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState,
+    PartitionRecord, ProducerIds, TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};
 
@@ -69,6 +69,10 @@ impl MetadataImage {
                     cluster_id: cluster_id.to_string(),
                 }));
             }
+            if image.port_leads_here {
+                let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: true };
+                records.push(MetadataRecord::MirrorClientsRedirected(record));
+            }
             for (topic, listing) in &image.listings {
                 records.push(MetadataRecord::MirrorTopicListing(MirrorTopicListing {
                     mirror: mirror.clone(),
@@ -127,6 +131,7 @@ fn push_topic(records: &mut Vec<MetadataRecord>, topic: &TopicImage) {
             incarnation: mirror.incarnation,
             log_incarnation: topic.log_incarnation,
             keeps_local_records: mirror.keeps_local_records,
+            is_drained: mirror.is_drained,
         }));
     } else if topic.log_incarnation != MirrorIncarnation::NONE {
         let log_incarnation = topic.log_incarnation;

@@ -148,6 +148,10 @@ impl MetadataImage {
                 ..MirrorTopicResult::default()
             });
         }
+        if request.redirect_clients {
+            let codes = response.topics.iter().map(|topic| topic.error_code);
+            records.extend(self.redirect_clients(&mirror, false, codes)?);
+        }
         if request.validate_only {
             records.clear();
         }
@@ -211,6 +215,7 @@ impl MetadataImage {
             incarnation,
             log_incarnation: incarnation,
             keeps_local_records: start.keeps_local_records,
+            is_drained: false,
         }));
         if !self.acl_rules(start.mirror).is_empty() {
             let (topic, mirror) =
@@ -273,6 +278,7 @@ impl MetadataImage {
             incarnation,
             log_incarnation: topic.log_incarnation,
             keeps_local_records: start.keeps_local_records,
+            is_drained: false,
         }));
         for (partition, image) in &topic.partitions {
             if matches!(image.stop, StopState::Stopped(_)) {

@@ -43,7 +43,7 @@ impl MetadataImage {
     /// `mirror.topics.include`.
     ///
     /// # Errors
-    /// No such mirror (137); an invalid pattern (40).
+    /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port (42).
     pub fn decide_stop_mirror_topics(
         &self,
         request: &StopMirrorTopicsRequest,
@@ -59,9 +59,19 @@ impl MetadataImage {
             .map(|topic| (topic.name.to_string(), topic.id));
         let (mut records, outcomes) =
             self.change_topics(&mirror, named.chain(matching), |_, _| Ok(MirrorDesired::Stopped));
+        for record in &mut records {
+            if let MetadataRecord::MirrorTopicState(stopped) = record {
+                stopped.is_drained = request.is_drained;
+            }
+        }
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after = patterns::without_included(before, &request.patterns);
         records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
+        if request.redirect_clients {
+            let codes =
+                outcomes.iter().map(|(_, it)| it.as_ref().map_or_else(Error::code, |()| 0));
+            records.extend(self.redirect_clients(&mirror, true, codes)?);
+        }
         if request.validate_only {
             records.clear();
         }
@@ -183,5 +193,6 @@ pub(super) fn desired_record(
         incarnation: member.incarnation,
         log_incarnation: topic.log_incarnation,
         keeps_local_records: member.keeps_local_records,
+        is_drained: false,
     })
 }

@@ -89,6 +89,10 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             broker_epoch: BrokerEpoch(5),
             next_producer_id: ProducerId(1000),
         }),
+        MetadataRecord::MirrorClientsRedirected(MirrorClientsRedirected {
+            mirror: mirror.clone(),
+            leads_here: true,
+        }),
         MetadataRecord::MirrorSourceClusterId(MirrorSourceClusterId {
             mirror: mirror.clone(),
             cluster_id: "s".to_owned(),
@@ -101,6 +105,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             incarnation: MirrorIncarnation(4),
             log_incarnation: MirrorIncarnation(3),
             keeps_local_records: true,
+            is_drained: false,
         }),
         MetadataRecord::MirrorTopicRemoved(MirrorTopicRemoved {
             topic_id,
@@ -118,6 +123,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 source_end: Offset(101),
                 log_start: Offset(7),
                 log_end: Offset(103),
+                is_complete: false,
             },
         }),
         MetadataRecord::MirrorPartitionStarted(MirrorPartitionStarted { topic_id, partition }),

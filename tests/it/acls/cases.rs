@@ -428,9 +428,10 @@ fn nodes(_: &Inputs) -> Vec<Case> {
         };
     }
     let of_brokers = empty! {
+        FindTransactionRequest
         LocateOffsetsRequest PreviewMirrorStartRequest RetryMirrorTopicsRequest AwaitTopicsRequest
         ReadMirrorStatesRequest WriteMirrorStatesRequest OpenLinkRequest BumpLeaderEpochsRequest
-        ProbeRequest
+        ProbeRequest LeaseMirrorDrainRequest
     };
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest
