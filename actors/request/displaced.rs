@@ -23,8 +23,8 @@ const GRACE_MS: i64 = 120_000;
 /// How often a producer that keeps retrying is made to refresh its metadata.
 const REFRESH_MS: i64 = 1_000;
 
-/// How long a client may take to reach the other cluster. Meanwhile a Java consumer reconnects to
-/// its old leaders, and then mistakes them for the other cluster's brokers with the same ids.
+/// How long a client may take to reach the other cluster. Any metadata from here would undo its
+/// move: librdkafka asks again, and a Java consumer reconnects to its old leaders.
 const MOVE_MS: i64 = 5_000;
 
 /// How many clients a broker remembers.
@@ -34,8 +34,8 @@ const CLIENTS_MAX: usize = 10_000;
 #[derive(Debug)]
 pub struct Arrival {
     opened_at: TimestampMs,
-    /// The last start for which its client was sent back.
-    sent_back_for: Mutex<Option<TimestampMs>>,
+    /// When its client was first sent back after the latest start.
+    sent_back_at: Mutex<Option<TimestampMs>>,
     is_dismissed: AtomicBool,
     refresh_due_at: Mutex<Option<TimestampMs>>,
 }
@@ -45,7 +45,7 @@ impl Arrival {
     pub fn new(now: TimestampMs) -> Arc<Arrival> {
         Arc::new(Arrival {
             opened_at: now,
-            sent_back_for: Mutex::default(),
+            sent_back_at: Mutex::default(),
             is_dismissed: AtomicBool::new(false),
             refresh_due_at: Mutex::default(),
         })
@@ -116,17 +116,22 @@ impl DisplacedClients {
         Some(ErrorCode::NotLeaderOrFollower)
     }
 
-    /// Whether the client has yet to be sent back on this connection.
+    /// Whether the client has not had the time to move yet.
     pub fn must_leave(&self, request: Demotion<'_>) -> bool {
-        let was_sent_back = *request.arrival.sent_back_for.lock() >= Some(request.started_at);
-        !was_sent_back && self.last_seen(request).is_some_and(|at| request.now.0 - at.0 < MOVE_MS)
+        let is_recent = |at: TimestampMs| request.now.0 - at.0 < MOVE_MS;
+        let sent_back_at = *request.arrival.sent_back_at.lock();
+        sent_back_at.is_none_or(|at| at < request.started_at || is_recent(at))
+            && self.last_seen(request).is_some_and(is_recent)
     }
 
-    /// Whether a Metadata request sends its client back: once for each connection that must leave,
-    /// and whenever a refused write has caused it.
+    /// Whether a Metadata request sends its client back: if that must leave, or if a refused write
+    /// has caused the request.
     pub fn sends_back(&self, request: Demotion<'_>) -> bool {
         let must_leave = self.must_leave(request);
-        *request.arrival.sent_back_for.lock() = Some(request.started_at);
+        let mut sent_back_at = request.arrival.sent_back_at.lock();
+        if must_leave && *sent_back_at < Some(request.started_at) {
+            *sent_back_at = Some(request.now);
+        }
         let mut all = self.0.lock();
         all.get_mut(&request.client()).is_some_and(|it| take(&mut it.is_refreshing)) || must_leave
     }

@@ -155,8 +155,9 @@ fn clients_of_a_topic_that_becomes_a_mirror_topic_retry_and_are_sent_back() {
         };
         assert_eq!(send(old, 0).await, ErrorCode::NotEnoughReplicas);
         assert_eq!(refresh().await, ErrorCode::RebootstrapRequired);
-        assert_eq!(refresh().await, ErrorCode::None, "for clients that ignore it");
-        sleep(Duration::from_secs(1)).await;
+        assert_eq!(refresh().await, ErrorCode::RebootstrapRequired);
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(refresh().await, ErrorCode::None, "for clients that stay");
         assert_eq!(send(old, 0).await, ErrorCode::NotLeaderOrFollower);
         assert_eq!(refresh().await, ErrorCode::RebootstrapRequired);
     });
