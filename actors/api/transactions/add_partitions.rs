@@ -122,8 +122,8 @@ fn joining(
     Ok(partitions.collect())
 }
 
-/// Lets the producer retry mirror partitions if it could retry a write to them. A leader that sends
-/// this request on behalf of a write already knows that its partition is STOPPED.
+/// Lets the producer retry mirror partitions if it could retry a write to them. A leader that
+/// sends this request on behalf of a write already knows that its partition is STOPPED.
 async fn allow_retries(
     context: &RequestContext,
     mut refusals: Vec<AddPartitionsToTxnTopicResult>,
