@@ -7,7 +7,7 @@ import os
 
 import faust
 
-app = faust.App("word-count", topic_partitions=2, web_enabled=False,
+app = faust.App("word-count", topic_partitions=2,
                 broker=[f"kafka://{address}" for address in os.environ["BOOTSTRAP"].split(",")])
 lines = app.topic("lines", value_serializer="raw")
 counts = app.topic("counts", key_serializer="raw")

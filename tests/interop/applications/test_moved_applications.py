@@ -209,18 +209,24 @@ def faust(running, tmp_path):
     subprocess.run([sys.executable, "-m", "venv", tmp_path / "venv"], check=True)
     subprocess.run([python, "-m", "pip", "install", "-q", "--disable-pip-version-check",
                     "--no-compile", "-r", HERE / "faust-requirements.txt"], check=True)
-    command = [python, HERE / "faust_count.py", "--datadir", tmp_path, "worker", "-l", "info"]
+    command = [python, HERE / "faust_count.py", "--datadir", tmp_path, "worker", "-l", "info",
+               "--without-web"]
     return lambda cluster: running(command, BOOTSTRAP=cluster.bootstrap)
 
 
 def test_faust_recovers_its_table_after_a_drain(kafka, standby, faust):
     def count(cluster, steps):
-        write_words(cluster)
         with faust(cluster) as worker:
+            # After a recovery Faust resumes its input before it seeks to the committed offsets,
+            # so it can repeat or skip records that are waiting by then.
+            harness.eventually(lambda: "Worker ready" in worker.log.read_text(), PATIENCE_S,
+                               "the recovery of the table")
+            write_words(cluster)
             wait_counts(cluster, steps, process=worker)
             wait_committed(cluster, len(steps))
     count(kafka, [1])
     drain(kafka, standby)
+    wait_committed(standby, 1)
     count(standby, [1, 2])
     count(standby, [1, 2, 3])
 
