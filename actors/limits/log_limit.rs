@@ -32,6 +32,8 @@ pub struct LogLimits {
     pub handshakes: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
+    /// A commit from a mirror's source was refused.
+    pub copied_commits: OncePerCause,
     /// A caller lacked a right.
     pub denials: OncePerCause,
     /// A response could not be encoded.

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use protocol::batch::crc32c;
@@ -38,6 +38,16 @@ pub struct Arrival {
     sent_back_at: Mutex<Option<TimestampMs>>,
     is_dismissed: AtomicBool,
     refresh_due_at: Mutex<Option<TimestampMs>>,
+    /// [`Client::has_disconnected`], once the connection is known as one of a displaced client.
+    has_disconnected: Mutex<Option<Arc<AtomicBool>>>,
+}
+
+impl Drop for Arrival {
+    fn drop(&mut self) {
+        if let Some(has_disconnected) = self.has_disconnected.get_mut() {
+            has_disconnected.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Arrival {
@@ -48,6 +58,7 @@ impl Arrival {
             sent_back_at: Mutex::default(),
             is_dismissed: AtomicBool::new(false),
             refresh_due_at: Mutex::default(),
+            has_disconnected: Mutex::default(),
         })
     }
 
@@ -96,11 +107,13 @@ impl Demotion<'_> {
 #[derive(Debug, Default)]
 pub struct DisplacedClients(Mutex<BTreeMap<(IpAddr, u32), Client>>);
 
+/// One client, or several that cannot be told apart.
 #[derive(Debug)]
 struct Client {
-    /// When its old connection was opened, and when it was last seen.
+    /// When its first old connection was opened, and when one was last used.
     connected: RangeInclusive<TimestampMs>,
-    connection: Weak<Arrival>,
+    /// Whether one of them has been closed.
+    has_disconnected: Arc<AtomicBool>,
     /// Whether a refused write has made it ask for metadata.
     is_refreshing: bool,
 }
@@ -137,21 +150,27 @@ impl DisplacedClients {
     }
 
     /// When the client last used a connection from before the start: now if this is one. `None` if
-    /// it had none, or that is still open and so may be another client's.
+    /// it had none, or all are still open and so may be those of other clients.
     fn last_seen(&self, request: Demotion<'_>) -> Option<TimestampMs> {
         let (Demotion { arrival, started_at, now, .. }, client) = (request, request.client());
         let mut all = self.0.lock();
         if arrival.opened_at >= started_at {
-            let old = all.get(&client).filter(|it| it.connection.strong_count() == 0)?;
+            let old = all.get(&client).filter(|it| it.has_disconnected.load(Ordering::Relaxed))?;
             return old.connected.contains(&started_at).then_some(*old.connected.end());
         }
-        let is_refreshing = all.remove(&client).is_some_and(|it| it.is_refreshing);
+        let is_current = |it: &Client| now.0 - it.connected.end().0 < GRACE_MS;
+        let mut known = all.remove(&client).filter(is_current).unwrap_or_else(|| Client {
+            connected: now..=now,
+            has_disconnected: Arc::default(),
+            is_refreshing: false,
+        });
+        known.connected = arrival.opened_at.min(*known.connected.start())..=now;
+        *arrival.has_disconnected.lock() = Some(Arc::clone(&known.has_disconnected));
         if all.len() >= CLIENTS_MAX {
-            all.retain(|_, it| now.0 - it.connected.end().0 < GRACE_MS);
+            all.retain(|_, it| is_current(it));
         }
         if all.len() < CLIENTS_MAX {
-            let (connected, connection) = (arrival.opened_at..=now, Arc::downgrade(arrival));
-            all.insert(client, Client { connected, connection, is_refreshing });
+            all.insert(client, known);
         }
         Some(now)
     }
@@ -173,6 +192,8 @@ mod tests {
         let (old, new) = (Arrival::new(TimestampMs(1)), Arrival::new(TimestampMs(30)));
         assert!(grants("a", &old, 10, 20));
         assert!(!grants("a", &new, 10, 40), "the first client is still connected");
+        let namesake = Arrival::new(TimestampMs(2));
+        assert!(grants("a", &namesake, 10, 21));
         drop(old);
         assert!(grants("a", &new, 10, 40));
         assert!(!grants("b", &new, 10, 40));

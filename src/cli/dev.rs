@@ -253,7 +253,7 @@ async fn serve(
     let ports = ready.mirror_bootstrap.clone();
     say(&banner::text(&banner::Facts::of(cluster, ready)));
     for (mirror, servers) in ports {
-        say(&format!("Clients that should follow mirror {mirror} connect to {servers}.\n"));
+        say(&format!("Clients that should follow mirror '{mirror}' connect to {servers}.\n"));
     }
     if let Some(address) = &arguments.container_listener {
         say(&format!("Containers connect to {address}.\n"));

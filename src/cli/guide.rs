@@ -54,6 +54,18 @@ enum Guide {
     /// The settings that the mirror of a real standby should have, as a file.
     #[value(name = "standby.properties")]
     StandbyProperties,
+    /// The settings with which Java 4.x follows a failover.
+    #[value(name = "java.properties")]
+    Java,
+    /// The settings with which Java 3.9 follows a failover.
+    #[value(name = "java-3.9.properties")]
+    Java39,
+    /// The settings with which librdkafka follows a failover.
+    #[value(name = "librdkafka.properties")]
+    Librdkafka,
+    /// The settings with which franz-go follows a failover.
+    #[value(name = "franz-go.go")]
+    FranzGo,
 }
 
 /// Prints the guide as Markdown, or the sample file.
@@ -75,6 +87,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Console => include_str!("../guides/console.md"),
         Guide::Metrics => include_str!("../guides/metrics.md"),
         Guide::StandbyProperties => include_str!("../../config/samples/standby.properties"),
+        Guide::Java => include_str!("../../config/samples/clients/java.properties"),
+        Guide::Java39 => include_str!("../../config/samples/clients/java-3.9.properties"),
+        Guide::Librdkafka => include_str!("../../config/samples/clients/librdkafka.properties"),
+        Guide::FranzGo => include_str!("../../config/samples/clients/franz-go.go"),
         Guide::Settings => {
             reference = config::settings_reference();
             &reference

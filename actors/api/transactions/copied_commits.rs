@@ -33,10 +33,13 @@ pub(super) async fn error_code(host: &Host, request: &EndTxnRequest) -> ErrorCod
         Some(parts) => match doubtful_topic(&image, &parts) {
             None => ErrorCode::ProducerFenced,
             Some(topic) => {
-                tracing::info!(
-                    producer_id = request.producer_id, %topic,
-                    "refusing a commit from a mirror's source: this topic may lack its records"
-                );
+                host.log_limits.copied_commits.admit(topic, host.clock.now(), || {
+                    tracing::warn!(
+                        producer_id = request.producer_id, %topic,
+                        "refusing a commit from a mirror's source, because this topic may lack \
+                         its records: see `heliograph guide applications`"
+                    );
+                });
                 ErrorCode::InvalidProducerIdMapping
             }
         },

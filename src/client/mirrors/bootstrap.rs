@@ -12,11 +12,14 @@ use super::request::TopicRequest;
 use super::rows::BootstrapPort;
 use crate::Result;
 
-/// Time limit for a description that is needed only for a note.
-const NOTE_PATIENCE: Duration = Duration::from_secs(2);
+/// Time limit for a description that is needed only for a note. It outlasts the time that a
+/// broker waits for a silent one.
+const NOTE_PATIENCE: Duration = Duration::from_secs(5);
 
 const LIVE_SOURCE: &str = "Warning: the source is alive. It keeps the clients that are connected \
     to it, and takes their writes, which are not copied. Restart those clients, or shut it down.";
+
+const UNCHECKED: &str = "Warning: the bootstrap port could not be checked. Run --describe.";
 
 const WITHOUT_FAILBACK: &str = "Restart the clients that have used this cluster, unless the \
     source has mirrored the topics back: it does not know their sequences and leader epochs.";
@@ -35,7 +38,7 @@ pub fn lines(description: &Description) -> Vec<String> {
             BootstrapTarget::Nowhere => "refuses connections during a drain",
         };
         let servers = if port.servers.is_empty() { "open on no broker" } else { &port.servers };
-        format!("Mirror {mirror}: the bootstrap port {state}: {servers}")
+        format!("Mirror {mirror}: the bootstrap port ({servers}) {state}")
     };
     description.ports.iter().map(line).collect()
 }
@@ -58,6 +61,7 @@ pub(super) async fn stop_notes(
     notes.extend(is_source_alive.then(|| LIVE_SOURCE.to_owned()));
     let all = describe_briefly(admin, request.mirror).await;
     notes.extend(port_warnings(&all));
+    notes.extend(all.ports.is_empty().then(|| UNCHECKED.to_owned()));
     let running = all.rows.iter().filter(|row| !row.has_left_source()).map(|row| &*row.topic);
     let stopped = BTreeSet::from_iter(description.rows.iter().map(|row| &*row.topic));
     let left = Vec::from_iter(&BTreeSet::from_iter(running) - &stopped);
@@ -76,7 +80,10 @@ pub async fn start_notes(
     is_preview: bool,
 ) -> Vec<String> {
     let all = describe_briefly(admin, request.mirror).await;
-    let Some(port) = all.ports.get(request.mirror) else { return Vec::new() };
+    let Some(port) = all.ports.get(request.mirror) else {
+        let notes = [UNCHECKED, WITHOUT_FAILBACK].into_iter().filter(|_| request.redirect_clients);
+        return notes.map(str::to_owned).collect();
+    };
     let direction = match (port.leads_to == BootstrapTarget::Here, request.redirect_clients) {
         (_, true) if is_preview => "The bootstrap port would lead clients to the source.",
         (true, redirects) => return vec![unturned("this cluster", "--start", redirects)],

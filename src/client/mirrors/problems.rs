@@ -118,7 +118,8 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
     let records = grown.iter().filter_map(|row| row.source_growth).reduce(i64::saturating_add)?;
     Some(format!(
         "{}: the source has grown by {} beyond what was known at the stop, and nothing copies \
-         that. If its producers should write here, restart them or shut the source down",
+         that. If its producers should write here, restart them or shut the source down; this \
+         figure is shown only while the source responds",
         places_of(&grown),
         plural(records, "record")
     ))

@@ -71,9 +71,7 @@ pub(super) async fn start(
     };
     let previews: Previews =
         previews.into_iter().map(|one| (one.outcome.topic.clone(), one)).collect();
-    // Clients move last, because a failed export stops the topics again.
-    let without_clients = TopicRequest { redirect_clients: false, ..*request };
-    let outcomes = admin.start(&without_clients, LocalRecordsPolicy::Keep).await?;
+    let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
     let mut outcome = Printout::new(mirror, start::outcome(request.topics, &outcomes));
     if outcome.started.is_empty() {
         return Ok(outcome);
@@ -90,6 +88,11 @@ pub(super) async fn start(
     };
     let Saved { records, open, blocked } = match saved {
         Ok(saved) => saved,
+        // The clients may have left, so the topics must not become writable in both clusters.
+        Err(error) if request.redirect_clients && outcome.failures.is_empty() => bail!(
+            "The export failed: {error:#}\nNothing was discarded. Clients are redirected, so the \
+             topics stay read-only here. Run the command again."
+        ),
         Err(error) => {
             let to_stop = before.started(&outcomes, was_stopped);
             return Err(go_back(admin, mirror, to_stop, error).await);
@@ -115,12 +118,7 @@ pub(super) async fn start(
         );
         return Ok(outcome);
     }
-    let redirect_clients = request.redirect_clients && outcome.failures.is_empty();
-    outcome.failures.extend(truncate(admin, mirror, &blocked, redirect_clients).await?);
-    if redirect_clients && blocked.is_empty() {
-        let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
-        outcome.failures.extend(outcomes.iter().filter_map(TopicOutcome::failure_line));
-    }
+    outcome.failures.extend(truncate(admin, mirror, &blocked).await?);
     Ok(outcome)
 }
 
@@ -357,7 +355,6 @@ async fn truncate(
     admin: &MirrorAdmin,
     mirror: &str,
     blocked: &[PartitionRow],
-    redirect_clients: bool,
 ) -> Result<Vec<String>> {
     if blocked.is_empty() {
         return Ok(Vec::new());
@@ -365,7 +362,7 @@ async fn truncate(
     let mut literals: Vec<String> = blocked.iter().map(|row| row.topic.clone()).collect();
     literals.dedup();
     let topics = TopicSelector::names(literals);
-    let request = TopicRequest { redirect_clients, ..TopicRequest::new(mirror, &topics) };
+    let request = TopicRequest::new(mirror, &topics);
     let outcomes = admin.start(&request, LocalRecordsPolicy::Discard).await?;
     let failures: Vec<String> = outcomes.iter().filter_map(TopicOutcome::failure_line).collect();
     let until = Instant::now() + TRUNCATION_DEADLINE;

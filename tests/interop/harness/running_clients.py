@@ -160,9 +160,14 @@ class Failover:
         self.stopped_at = time.time()
         self.cli.must("--stop", "--mirror", MIRROR, "--topics", ",".join(self.topics),
                       "--redirect-clients", "--wait")
-        self.new_keys = self._feed(confluent.producer(self.standby), 10)
         self.last_mirrored = {(row["topic"], row["partition"]): row["lastMirroredOffset"]
                               for row in self.cli.describe(MIRROR)}
+        self.expect_clients_at(self.standby)
+
+    def expect_clients_at(self, cluster):
+        """Writes new input to a cluster, which counts as the standby from now on."""
+        self.standby, self.admin = cluster, harness.admin(cluster.bootstrap)
+        self.new_keys = self._feed(confluent.producer(self.standby), 10)
         self.inputs = {(topic, partition, offset): key for topic in INPUTS
                        for partition, offset, key, _ in self.stored(topic)}
 

@@ -108,7 +108,7 @@ def test_only_a_redirect_turns_the_port_and_it_survives_a_restart(main, tmp_path
                      tmp_path / "saved", "--wait")
             assert_closed(old)
         wait_behind(addresses, main)
-        assert f"leads to the source: {addresses[0]}," in cli.must("--describe")
+        assert f",{addresses[1]}) leads to the source" in cli.must("--describe")
 
 
 @pytest.mark.parametrize("api, settings", [("Produce", {"enable.idempotence": True}),

@@ -6,12 +6,21 @@ import time
 
 import harness
 import pytest
-from harness.running_clients import ROLES, Failover
+from harness.running_clients import MIRROR, ROLES, Failover
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 
 # Java 3.9 does not know KIP-1102, and franz-go needs an option for it.
 ROWS = [("Java 4.4", "default"), ("librdkafka 2.16", "default"), ("franz-go 1.22", "sample")]
+
+
+def assert_followed(failover, rows):
+    # Only what is sent from now on shows where a producer is.
+    failover.lost_at = time.time()
+    stayed = failover.wait_followed(list(itertools.product(rows, ROLES)), 60)
+    assert not stayed, str(stayed)
+    for application, role in itertools.product(failover.applications.values(), ROLES):
+        assert not application.events(role, "failed"), application.log
 
 
 def test_clients_leave_a_source_that_mirrors_their_topics_back(tmp_path):
@@ -23,8 +32,24 @@ def test_clients_leave_a_source_that_mirrors_their_topics_back(tmp_path):
         cli.create("back", standby.bootstrap)
         cli.must("--start", "--mirror", "back", "--topics", ",".join(failover.topics),
                  "--discard-local-records", "--wait")
-        failover.lost_at = time.time()
-        stayed = failover.wait_followed(list(itertools.product(ROWS, ROLES)), 100)
-        assert not stayed, str(stayed)
-        for application, role in itertools.product(failover.applications.values(), ROLES):
-            assert not application.events(role, "failed"), application.log
+        assert_followed(failover, ROWS)
+
+
+def test_clients_follow_a_failback(tmp_path):
+    rows = [(library, "sample") for library, _ in ROWS]
+    with (harness.Heliograph(nodes=1) as main, harness.Heliograph(nodes=1) as standby,
+          Failover(main, standby, rows, tmp_path) as failover):
+        topics = "--topics", ",".join(failover.topics)
+        failover.start()
+        main.kill()
+        failover.stop()
+        assert_followed(failover, rows)
+        main.restart()
+        cli = main.mirrors()
+        cli.create("back", standby.bootstrap)
+        cli.must("--start", "--mirror", "back", *topics, "--discard-local-records", "--wait")
+        cli.must("--stop", "--mirror", "back", *topics, "--wait")
+        failover.cli.must("--start", "--mirror", MIRROR, *topics, "--redirect-clients",
+                          "--discard-local-records", "--export", tmp_path / "late.jsonl")
+        failover.expect_clients_at(main)
+        assert_followed(failover, rows)
