@@ -90,7 +90,7 @@ pub struct Story {
 
 impl Story {
     /// Starts both clusters; site 1 mirrors site 0. One of them has three nodes in a quarter of
-    /// the seeds, the topic is compacted in a fifth, and resets are deferred in a third.
+    /// the seeds, the topic is compacted in a fifth, and resets are deferred in two of seven.
     pub async fn begin(seed: u64, trace: &Trace) -> Story {
         let reassigns = seed >= REASSIGNING_SEEDS;
         let site = async |index: u64, retention_ms: i64| {
@@ -125,7 +125,7 @@ impl Story {
         for site in sites.iter().filter(|_| is_compacted) {
             site.set(MIRROR_RESOURCE, MIRROR, "mirror.follow.truncation", "true").await;
         }
-        for site in sites.iter().filter(|_| seed % 3 == 1) {
+        for site in sites.iter().filter(|_| [0, 5].contains(&(seed % 7))) {
             site.set(MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write").await;
         }
         sites[1].start(Start::Keep).await;
