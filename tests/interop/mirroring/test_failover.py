@@ -77,6 +77,7 @@ def test_failover_succeeds_with_the_source_killed_under_load(pair):
 
 
 @pytest.mark.promise_stop_never_needs_the_source
+@pytest.mark.long
 def test_stop_completes_with_the_source_dead_and_the_destination_restarted(pair):
     """Regression test: the topic used to stay read-only until the source came back."""
     source, destination = pair

@@ -131,6 +131,7 @@ def test_mirroring_continues_after_all_records_are_deleted(source, destination, 
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.long
 def test_logs_converge_after_repeated_deletions_under_load(source, destination, cli, unique):
     """Records deleted before they are copied leave a gap, later deletions are followed: in the end
     both logs have the same start and end."""

@@ -100,6 +100,7 @@ def test_every_compression_is_copied_unchanged(source, destination, mirrors, uni
 
 
 @pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.long
 def test_copy_catches_up_across_many_segments_under_load(source, destination, mirrors, unique):
     """Segments roll on both sides, and records are written while the copy catches up."""
     topic = create_topic(source, unique("rolling"), 3, **{"segment.bytes": "1048576"})
@@ -229,6 +230,7 @@ def test_clients_consume_a_mirror_topic_in_a_group(source, destination, mirrors,
     assert len(text.split("\n")) == 101
 
 
+@pytest.mark.long
 def test_dump_tool_reads_a_mirrored_segment(source, destination, mirrors, unique):
     topic = create_topic(source, unique("dumped"), 1)
     produce(source, topic, 500, size=500)

@@ -64,6 +64,7 @@ def assert_mirrored_again(source, destination, cli, topic):
 
 @pytest.mark.quick
 @pytest.mark.promise_mirrored_is_byte_equal
+@pytest.mark.long
 def test_restarting_a_stopped_topic_keeps_its_mirrored_prefix(source, destination):
     cli, topic = mirrored_then_failed_over(source, destination)
     cli.start("standby", topic, discard=True)

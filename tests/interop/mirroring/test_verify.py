@@ -188,6 +188,7 @@ def assert_ends_equal(running):
     assert output.splitlines()[1].split()[2:4] == ["EQUAL", "0-5999"], output
 
 
+@pytest.mark.long
 def test_verify_waits_for_a_restarting_cluster(unique):
     """Every leader is gone for a while, and the comparison goes on where it was."""
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=3) as destination:

@@ -68,6 +68,7 @@ def test_demo_with_its_own_primary_reports_the_loss_within_80_columns(tmp_path):
     assert re.search(found, " ".join(text.replace("│", " ").split())), text
 
 
+@pytest.mark.long
 def test_demo_with_a_real_kafka_cuts_the_link_to_it(tmp_path, source):
     assert "The link to the source is cut" in demo(tmp_path, "--source", source.bootstrap)
     assert source.alive()
