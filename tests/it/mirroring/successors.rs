@@ -172,7 +172,7 @@ async fn next_leader_resumes_from_every_state() {
         let id = pair.mirror(state).await;
         pair.here.stop_mirroring(state).await;
         pair.here.wait_for_mirror_state(state, 0, "STOPPED").await;
-        pair.source.raise_leader_epoch(id, LeaderEpoch(100)).await;
+        pair.source.raise_leader_epoch(id, LeaderEpoch(2_000)).await;
         pair.write(state, "of a later epoch").await;
         let killed = pair.kill_at(state, state, start(MIRROR, state)).await;
         pair.goes_on(state).await;
