@@ -84,10 +84,10 @@ def assert_fits(page):
         assert page.evaluate("document.documentElement.scrollWidth") <= width
 
 
-def produce(cluster, topic, *records):
+def produce(cluster, topic, *records, **settings):
     """Writes records, each a dictionary of the producer's arguments, and returns the errors."""
     errors = []
-    producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0, **settings})
     for record in records:
         producer.produce(topic, **record, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(30) == 0
@@ -171,7 +171,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     expect(dialog.locator("pre")).to_contain_text("copied")
     assert_fits(page)
     # The dry run changed nothing, and does not count for other topics.
-    assert produce(cluster, "copied", {"value": "too early"}) != []
+    assert produce(cluster, "copied", {"value": "too early"}, retries=0) != []
     dialog.get_by_label("Topics").fill("copied")
     expect(button(dialog, "Fail over")).to_be_disabled()
     button(dialog, "Dry run").click()
