@@ -203,6 +203,7 @@ impl StoreHandle {
                             Ok(store) => {
                                 let _ = opened.send(Ok(store.last_progress()));
                                 serve(store, &queue, &thread_abort);
+                                SledStore::wait_until_unlocked(&dir);
                                 drop(closed);
                             }
                             Err(error) => {

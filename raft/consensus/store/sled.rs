@@ -19,10 +19,11 @@
 //! its name.
 
 use std::any::Any;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -30,6 +31,9 @@ use super::{Error, Key, MetadataStore, Write};
 
 /// sled's page cache. Entries are read from memory first, so a small one is enough.
 const CACHE_BYTES: u64 = 1 << 20;
+
+/// How long a closed store waits for sled to release its lock.
+const UNLOCK_WAIT_MS: u32 = 2_000;
 
 const MARKER: &str = "member";
 
@@ -85,6 +89,18 @@ impl SledStore {
         }
         store.mark()?;
         Ok(store)
+    }
+
+    /// Waits for the lock of a store that was dropped: sled's own threads may hold it a little
+    /// longer. Gives up after a while, since a new owner may have taken it.
+    pub(crate) fn wait_until_unlocked(dir: &Path) {
+        let Ok(file) = File::open(dir.join("raft").join("db")) else { return };
+        for _ in 0..UNLOCK_WAIT_MS {
+            match file.try_lock() {
+                Err(TryLockError::WouldBlock) => std::thread::sleep(Duration::from_millis(1)),
+                Ok(()) | Err(TryLockError::Error(_)) => break,
+            }
+        }
     }
 
     /// Creates the marker once the store has an identity.
