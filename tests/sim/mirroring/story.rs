@@ -451,6 +451,15 @@ impl Story {
         let local = self.local_values().await;
         self.trace.note(&format!("site {standby}: start, discarding {local:?}"));
         let leaders = self.leaders(standby).await;
+        // A new leader may have cleaned its log less.
+        let in_any_replica =
+            self.partitions.each_ref().map(|Partition { index, model, .. }| {
+                let replicas = self.sites[standby].replicas(*index).into_iter();
+                replicas
+                    .map(|(_, log)| model.local(standby, records(&log)).len())
+                    .max()
+                    .unwrap_or(0)
+            });
         self.sites[standby].start(if needs_consent { Start::Discard } else { Start::Keep }).await;
         let is_interrupted = self.one_in(8);
         if is_interrupted {
@@ -470,7 +479,10 @@ impl Story {
             let is_emptied = row.reason.is_some_and(|it| it.starts_with("copied again"));
             let most = if is_emptied { partition.model.values(standby).count() } else { 0 };
             // A crash or an election before the next stored state loses the count.
-            let expected = if is_interrupted { 0 } else { kept.count() }..=local.len() + most;
+            let expected = match is_interrupted {
+                true => 0..=in_any_replica[usize::try_from(partition.index).unwrap()] + most,
+                false => kept.count()..=local.len() + most,
+            };
             assert!(expected.contains(&cut), "describe counts {cut} discarded, not {expected:?}");
         }
         self.phase = Phase::Mirroring;
