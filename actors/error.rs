@@ -91,6 +91,9 @@ pub enum Refusal {
         state: &'static str,
         mirror: String,
     },
+    /// A push-back has made a stopped topic read-only.
+    #[error("topic {topic} is read-only: its clients move back to the source of mirror {mirror}")]
+    PushedBack { topic: String, mirror: String },
     /// The topic's cleanup policy does not allow deleting records.
     #[error("records of topic {topic} cannot be deleted: add 'delete' to its cleanup.policy")]
     NothingDeleted { topic: String },
@@ -164,6 +167,7 @@ impl Refusal {
             | Refusal::EarlierBatchRefused => ErrorCode::NotEnoughReplicas,
             Refusal::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Refusal::MirrorTopic { .. }
+            | Refusal::PushedBack { .. }
             | Refusal::NothingDeleted { .. }
             | Refusal::NotMirroring { .. }
             | Refusal::LogUnderRepair => ErrorCode::PolicyViolation,

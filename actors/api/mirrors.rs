@@ -208,6 +208,9 @@ pub async fn stop(
     context: &RequestContext,
     request: StopMirrorTopicsRequest,
 ) -> StopMirrorTopicsResponse {
+    if request.is_push_back {
+        return admin::forward(context, request).await;
+    }
     if request.drain_lease_ms >= 0 {
         return Box::pin(drain_lease::everywhere(&context.broker.host, &request)).await;
     }
@@ -218,7 +221,7 @@ pub async fn stop(
     let mut response = StopMirrorTopicsResponse { mirror_name, ..decided };
     for result in &mut response.topics {
         let topic = before.topics.by_name(&result.name);
-        result.was_stopped = topic.is_some_and(|topic| is_writable(topic));
+        result.was_stopped = topic.is_some_and(|it| is_writable(it) && !it.is_opened_by_stop());
     }
     if validate_only {
         add_missing(context, &mut response).await;

@@ -244,8 +244,10 @@ impl PartitionState {
         }
         // Markers are refused too: only the source ends its transactions. The aborts of a stop get
         // through, because the runner that appends them is not in its place meanwhile.
-        if let Some(mirror) = &self.mirror {
-            mirror.check_writable()?;
+        match &self.mirror {
+            Some(mirror) if append.origin == Origin::Client => mirror.check_takes_records()?,
+            Some(mirror) => mirror.check_writable()?,
+            None => {}
         }
         let isr = leader.replicas.isr().len();
         if append.acks != Acks::Leader && isr < leader.min_isr.replicas {

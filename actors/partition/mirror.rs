@@ -20,6 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mirror::push_back::PushPhase;
 use mirror::retry::FailureRetries;
 use mirror::truncation::LogFacts;
 use mirror::{
@@ -134,6 +135,8 @@ pub struct MirrorReport {
     pub delayed_deletion: DelayedDeletion,
     /// What the log spanned when this leader last stopped copying it.
     pub offsets_at_stop: Option<Range<Offset>>,
+    /// How far a stopped partition has been pushed back.
+    pub push_phase: Option<PushPhase>,
 }
 
 /// Conditions in its own partition that the machine waits for, checked whenever something moves.
@@ -163,6 +166,7 @@ pub struct MirrorRunner {
     leader_epoch: LeaderEpoch,
     desired: DesiredState,
     record: ControllerRecord,
+    push_phase: Option<PushPhase>,
     awaited: AwaitedConditions,
     source_start: SourceStart,
     /// The writes that producers will send again.
@@ -204,6 +208,7 @@ impl MirrorRunner {
             leader_epoch,
             desired,
             record,
+            push_phase: role.push_phase(),
             awaited: AwaitedConditions::default(),
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
@@ -234,6 +239,16 @@ impl MirrorRunner {
             }
             .into()),
         }
+    }
+
+    /// Like [`MirrorRunner::check_writable`], for records. A push-back lets markers through, so
+    /// that open transactions can end.
+    pub fn check_takes_records(&self) -> Result<(), Error> {
+        if self.push_phase.is_some_and(PushPhase::is_read_only) {
+            let (topic, mirror) = (self.shared.topic.to_string(), self.mirror.to_string());
+            return Err(Refusal::PushedBack { topic, mirror }.into());
+        }
+        self.check_writable()
     }
 
     /// Whether batches of the source may be appended.
@@ -268,6 +283,7 @@ impl MirrorRunner {
             state: self.machine.state(),
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
+            push_phase: self.push_phase,
             delayed_deletion: self.delayed_deletion(),
             offsets_at_stop: self.offsets_at_stop.clone(),
             high_watermark: self.lease.view.high_watermark(),
@@ -425,6 +441,7 @@ impl MirrorRunner {
         role: &MirrorRole,
         leader_epoch: LeaderEpoch,
     ) {
+        self.push_phase = role.push_phase();
         if leader_epoch > self.leader_epoch {
             self.leader_epoch = leader_epoch;
             self.feed(partition, LeadershipEvent::LeaderEpochRaised { leader_epoch });
@@ -515,12 +532,15 @@ fn mirroring_of(
             let mirrored_before = stop.is_some() || (last_stop.is_none() && !adopted);
             let keeps_local_records = *keeps_local_records;
             let record = record_of(stop, mirrored_before, false);
-            let is_same_source =
-                stop.is_some_and(|stop| match stop.source_cluster_id.as_deref() {
-                    Some(id) => host.image().mirrors.source_cluster_id(mirror) == Some(id),
-                    None => stop.mirror == *mirror,
-                });
-            let record = ControllerRecord { keeps_local_records, is_same_source, ..record };
+            let has_same_source = |stop: &MirrorStop| match stop.source_cluster_id.as_deref() {
+                Some(id) => host.image().mirrors.source_cluster_id(mirror) == Some(id),
+                None => stop.mirror == *mirror,
+            };
+            let is_same_source = stop.is_some_and(has_same_source);
+            let pushed = last_stop.as_deref().filter(|it| has_same_source(it));
+            let pushed = pushed.and_then(|it| Some(it.push_back.as_ref()?.pushed));
+            let record =
+                ControllerRecord { keeps_local_records, is_same_source, pushed, ..record };
             let desired = match desired {
                 MirrorDesired::Active => DesiredState::Active,
                 MirrorDesired::Paused => DesiredState::Paused,
@@ -545,5 +565,6 @@ fn record_of(stop: Option<&MirrorStop>, mirrored_before: bool, stopped: bool) ->
         keeps_local_records: false,
         stop_leader_epoch: stop.map_or(LeaderEpoch::NONE, |stop| stop.leader_epoch),
         is_same_source: true,
+        pushed: None,
     }
 }

@@ -281,7 +281,7 @@ async fn truncation_at_a_mirror_leader_makes_no_follower_count_for_more_than_it_
         is_same_topic: true,
     };
     happens(SourceEvent::Facts(facts).into());
-    let common = CommonPrefix { source_start: Offset::ZERO, end: Offset(2), is_proven: true };
+    let common = CommonPrefix::up_to(Offset(2), true);
     happens(SourceEvent::Compared(common).into());
     permit_truncation(&mut nodes, id).await;
     eventually("the log is truncated", || view.log_end() == Offset(2)).await;
@@ -379,7 +379,7 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         // Nothing is awaited from here on, so that no other reply comes between these.
-        let shared = CommonPrefix { source_start: Offset::ZERO, end: Offset(2), is_proven: true };
+        let shared = CommonPrefix::up_to(Offset(2), true);
         let row = StoredState {
             state: MirroringState::Preparing,
             leader_epoch,
@@ -391,6 +391,7 @@ async fn a_stop_keeps_what_a_start_had_not_truncated_yet() {
             nothing_mirrored: false,
             stop_leader_epoch: LeaderEpoch::NONE,
             is_same_source: true,
+            pushed: None,
             stopped: false,
             last_mirror_epoch: LeaderEpoch::NONE,
             last_mirrored_offset: Offset::NONE,

@@ -5,6 +5,7 @@
 mod bootstrap;
 mod history;
 pub(crate) mod patterns;
+pub(crate) mod push_back;
 mod start;
 mod stop;
 mod stopped;

@@ -26,6 +26,7 @@ use uuid::Uuid;
 
 use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::mirrors::push_back::PushBack;
 use crate::metadata::quotas::ClientQuota;
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
@@ -484,6 +485,8 @@ pub struct MirrorStop {
     pub log_end: Offset,
     /// Whether the log is known to have had all of the source's records.
     pub is_complete: bool,
+    /// What has been pushed back to the source since.
+    pub push_back: Option<Box<PushBack>>,
 }
 
 impl MirrorStop {

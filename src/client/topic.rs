@@ -2,6 +2,7 @@
 //! leaders and retries reads while a leader moves; other errors go to the caller.
 
 mod leaders;
+mod markers;
 mod reader;
 
 use std::collections::BTreeMap;
@@ -16,8 +17,14 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicId, TopicPartition};
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::fetch_response::PartitionData;
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use protocol::messages::{FetchResponse, ListOffsetsResponse, ProduceRequest, ProduceResponse};
+use protocol::messages::{
+    FetchResponse, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    ProduceRequest, ProduceResponse,
+};
 use tokio::sync::watch;
 
 use crate::admin::fetch::{self, FetchOptions, Position};
@@ -117,9 +124,19 @@ impl Topic {
 
     /// Writes one batch with acks=all and returns the offset of its first record.
     pub async fn write(&self, partition: i32, batch: Bytes) -> Result<i64> {
+        self.write_within(partition, batch, DEADLINE).await
+    }
+
+    /// Like [`Topic::write`], for a large batch or a distant cluster.
+    pub async fn write_within(
+        &self,
+        partition: i32,
+        batch: Bytes,
+        deadline: Duration,
+    ) -> Result<i64> {
         let request = ProduceRequest {
             acks: ACKS_ALL,
-            timeout_ms: 5_000,
+            timeout_ms: i32::try_from(deadline.as_millis()).unwrap_or(i32::MAX),
             topic_data: vec![TopicProduceData {
                 name: self.name.to_string(),
                 topic_id: self.id.0,
@@ -130,7 +147,7 @@ impl Topic {
             }],
             ..ProduceRequest::default()
         };
-        let response = self.call_leader(partition, request.into(), DEADLINE).await?;
+        let response = self.call_leader(partition, request.into(), deadline).await?;
         let topic = only(&self.name, ProduceResponse::try_from(response)?.responses)?;
         let result = only(&self.name, topic.partition_responses)?;
         let written = check("", result.error_code, result.error_message.as_deref());
@@ -145,6 +162,24 @@ impl Topic {
     /// The offset up to which consumers may read a partition.
     pub async fn end(&self, partition: i32, isolation: Isolation) -> Result<i64> {
         self.offset(partition, OffsetSpec::Latest(isolation)).await
+    }
+
+    /// The newest leader epoch of a partition that is not above `leader_epoch`, and the offset
+    /// where it ends. `None` if the leader does not know.
+    pub async fn epoch_end(
+        &self,
+        partition: i32,
+        leader_epoch: i32,
+    ) -> Result<Option<(i32, i64)>> {
+        let partitions =
+            vec![OffsetForLeaderPartition { partition, leader_epoch, ..Default::default() }];
+        let topics = vec![OffsetForLeaderTopic { topic: self.name.to_string(), partitions }];
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics };
+        let result = |response: OffsetForLeaderEpochResponse| {
+            let it = response.topics.into_iter().next()?.partitions.into_iter().next()?;
+            Some((it.error_code, (it.end_offset >= 0).then_some((it.leader_epoch, it.end_offset))))
+        };
+        self.query_leader(partition, request.into(), result).await
     }
 
     /// All batches of a partition below `end`. Fails if the log ends earlier.

@@ -112,6 +112,7 @@ pub mod machine;
 pub mod names;
 pub mod overlap;
 pub mod patterns;
+pub mod push_back;
 pub mod removal;
 pub mod retry;
 pub mod states;

@@ -48,6 +48,8 @@ impl fmt::Display for RecordCount {
 pub struct StartPlan {
     /// Where it truncates the log, which may be at its end.
     pub to: Offset,
+    /// Where the records begin that the source lacks: above `to` if some were pushed back.
+    pub local_from: Offset,
     /// The source's log start, which the log then follows.
     pub source_start: Offset,
     /// Whether it removes the log's end, or gives up a transaction that may have begun here. The

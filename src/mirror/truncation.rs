@@ -54,10 +54,20 @@ pub struct Stop {
 pub struct CommonPrefix {
     /// The source is known to have deleted the records below.
     pub source_start: Offset,
+    /// The source's log is known to reach this far.
+    pub source_end: Offset,
     /// No record from this offset on is shared.
     pub end: Offset,
     /// Whether all records below it are known to be.
     pub is_proven: bool,
+}
+
+impl CommonPrefix {
+    /// A prefix of a source whose bounds are not known.
+    #[must_use]
+    pub fn up_to(end: Offset, is_proven: bool) -> CommonPrefix {
+        CommonPrefix { source_start: Offset::ZERO, source_end: Offset::ZERO, end, is_proven }
+    }
 }
 
 /// What the most recent stop says about the common prefix, and the newest leader epoch that it
@@ -83,6 +93,8 @@ pub fn limit(
             let end = Offset(record.last_mirrored_offset.0 + 1);
             (end, record.is_same_source, record.last_mirror_epoch)
         }
+        // The partition was added here after the stop, and at the source by a push-back.
+        _ if record.pushed.is_some() => (Offset::ZERO, true, LeaderEpoch::NONE),
         _ if record.mirrored_before || log.is_empty() => (log.end, false, log.newest_epoch),
         // The partition was added after the source's last sync, so none of it was copied.
         _ if source.has_copied_topic && source.is_same_topic => {
@@ -90,7 +102,7 @@ pub fn limit(
         }
         _ => return None,
     };
-    Some((CommonPrefix { source_start: Offset::ZERO, end: end.min(log.end), is_proven }, epoch))
+    Some((CommonPrefix::up_to(end.min(log.end), is_proven), epoch))
 }
 
 /// Like [`limit`], for a copy whose source has diverged: earlier stops say nothing about that.
@@ -101,7 +113,7 @@ pub fn limit_of_copy(log: &LogFacts, source: &SourceFacts) -> (CommonPrefix, Lea
         LeaderEpoch::NONE => log.newest_epoch,
         known => log.newest_epoch.min(known),
     };
-    (CommonPrefix { source_start: Offset::ZERO, end: log.end, is_proven: false }, epoch)
+    (CommonPrefix::up_to(log.end, false), epoch)
 }
 
 /// The first offset to discard. It may lie below the log start: the log then begins again there.

@@ -4,7 +4,9 @@
 mod dry_run;
 mod export;
 mod plan;
+mod push_back;
 mod render;
+mod source;
 mod stop;
 mod verify;
 mod wait;
@@ -45,6 +47,8 @@ Examples:
       --discard-local-records --export orders.jsonl
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --verify --mirror standby --mirror-config source.properties
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --push-back --mirror standby --mirror-config source.properties --drain
 
 source.properties needs at least bootstrap.servers, the source's addresses.
 
@@ -95,8 +99,14 @@ A copy that is only behind is EQUAL, and one that lacks the source's oldest
 offsets is PARTIAL. With --complete, both count as different.
 
 After --delete, the source can no longer mirror the topics back and discard only
-what differs, because the mirror knew up to where both are equal. A source that
-cannot mirror, such as Apache Kafka, gets topics back through MirrorMaker 2.
+what differs, because the mirror knew up to where both are equal. Nor can they
+be pushed back.
+
+--push-back is the way back to a source that cannot mirror, such as Apache
+Kafka. It deletes nothing there, and can be killed and repeated from any machine
+without duplicates. With --drain it leaves the topics read-only here, until
+--start mirrors them again or --stop allows writes. Its dry run exits with 1 if
+the run would be refused. Details: heliograph guide push-back.
 
 Step by step: heliograph guide migrate, heliograph guide failover.
 
@@ -146,10 +156,17 @@ pub struct Arguments {
     /// Compare mirrored topics with their source
     #[arg(long)]
     verify: bool,
+    /// Write the records produced here since the stop to the source, and move the groups there
+    #[arg(long)]
+    push_back: bool,
+    /// Let --push-back give up equal offsets, which is much faster with many small transactions
+    #[arg(long)]
+    shift_offsets: bool,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     mirror: Option<String>,
-    /// Properties of the connection to the source; required with --create and --verify
+    /// Properties of the connection to the source; required with --create, --verify, --push-back
+    /// and --export alone
     #[arg(long, value_name = "FILE")]
     mirror_config: Option<PathBuf>,
     /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
@@ -172,7 +189,8 @@ pub struct Arguments {
     /// Let --start discard the records that --dry-run counts
     #[arg(long)]
     discard_local_records: bool,
-    /// Save the records that --discard-local-records discards to this new file first
+    /// Save records to this new file: with --start, those that --discard-local-records discards;
+    /// alone or with --push-back, those that only the source has
     #[arg(long, value_name = "FILE")]
     export: Option<PathBuf>,
     /// Let --start wait until all topics have caught up with the source, and --stop until all are
@@ -180,7 +198,7 @@ pub struct Arguments {
     #[arg(long)]
     wait: bool,
     /// Let --stop first wait until the source's clients have left and everything is copied;
-    /// implies --wait
+    /// implies --wait. Let --push-back wait for this cluster's clients, and end their writes
     #[arg(long)]
     drain: bool,
     /// Let the mirror's bootstrap port lead clients to this cluster (with --stop), or to the
@@ -188,7 +206,7 @@ pub struct Arguments {
     #[arg(long)]
     redirect_clients: bool,
     /// How long --drain must see no activity, such as 500ms or 30s [default: for each partition,
-    /// twice the longest gap between its latest batches, from 1s to 1m]
+    /// twice the longest gap between its latest batches, from 1s to 1m; 5s for --push-back]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     quiet_period: Option<Duration>,
     /// Give up --drain after this long, and stop nothing [default: no limit]
@@ -197,7 +215,8 @@ pub struct Arguments {
     /// Let --verify report offsets that only the source has as a difference
     #[arg(long)]
     complete: bool,
-    /// MB per second that --verify reads from each cluster [default: 20]
+    /// MB per second that --verify reads from each cluster [default: 20], or that --push-back
+    /// writes [default: no limit]
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
 }
@@ -303,6 +322,8 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
             Ok(Printout::new(mirror, resume(&admin, mirror, topics).await?))
         }
         Action::Delete { mirror } => delete(&admin, mirror).await,
+        Action::PushBack(options) => Box::pin(push_back::run(&admin, options)).await,
+        Action::Export(options, file) => Box::pin(push_back::export(&admin, options, file)).await,
         Action::List => Ok(success(render::list(&admin.list().await?, terminal_width()))),
         Action::Describe { mirror, topics, json, watch } => {
             let filter = Filter { mirror: mirror.as_deref(), topics: topics.as_ref() };
@@ -322,6 +343,7 @@ async fn check_options(admin: &MirrorAdmin, arguments: &Arguments) -> Result<()>
     let options = [
         ("--dry-run", arguments.dry_run),
         ("--export", arguments.export.is_some()),
+        ("--push-back", arguments.push_back),
         ("--drain", arguments.drain),
         ("--redirect-clients", arguments.redirect_clients),
     ];

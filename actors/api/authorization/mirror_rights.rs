@@ -61,7 +61,7 @@ pub(crate) fn start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> D
 /// Checks the topics that the patterns of a stop match.
 pub(crate) fn stop(access: &Access<'_>, request: StopMirrorTopicsRequest) -> Divided {
     let mirror = &request.mirror_name;
-    let checked = check_stops(access, mirror, &request.patterns, TopicImage::is_read_only)
+    let checked = check_stops(access, mirror, &request.patterns, TopicImage::is_opened_by_stop)
         .and_then(|()| check_redirect(access, mirror, request.redirect_clients));
     all_or_nothing(request.into(), checked)
 }

@@ -54,9 +54,10 @@ impl SourceLog {
             _ => self.prefix_end(log, epoch).await?,
         };
         let SourceLog { client, partition, leader, deadline, .. } = self;
-        let source_start =
-            source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;
-        Ok(CommonPrefix { source_start, end, is_proven })
+        let offset = |which| source::list_offset(client, partition, *leader, which, *deadline);
+        let source_start = offset(source::EARLIEST).await?;
+        let source_end = offset(source::LATEST).await?;
+        Ok(CommonPrefix { source_start, source_end, end, is_proven })
     }
 
     /// Where the common prefix ends, and whether that is proven.

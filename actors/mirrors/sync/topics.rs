@@ -117,7 +117,11 @@ async fn stop(context: &SyncContext, patterns: &TopicPatterns) -> Result<Vec<Str
             && !is_explicit(&image, context.mirror(), &topic.name)
     });
     let topics: Vec<StopMirrorTopic> = excluded
-        .map(|topic| StopMirrorTopic { topic_id: topic.id.0, topic_name: topic.name.to_string() })
+        .map(|topic| StopMirrorTopic {
+            push_back: Vec::new(),
+            topic_id: topic.id.0,
+            topic_name: topic.name.to_string(),
+        })
         .collect();
     if topics.is_empty() {
         return Ok(Vec::new());

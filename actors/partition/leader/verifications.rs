@@ -92,7 +92,7 @@ impl PartitionState {
             return Err(Refusal::NotLeader.into());
         };
         if let Some(mirror) = &mut self.mirror {
-            let writable = mirror.check_writable();
+            let writable = mirror.check_takes_records();
             mirror.refused.keep_order(batch, writable, self.host.clock.now())?;
         }
         let (known, _) = self.lease.view.producer(batch.producer_id);

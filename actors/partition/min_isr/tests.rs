@@ -75,6 +75,7 @@ async fn high_watermark_advances_to_the_end_of_a_failover_and_no_further() {
         log_start: Offset::ZERO,
         log_end: Offset(2),
         is_complete: false,
+        push_back: None,
     };
     let stopped = MirrorPartitionStopped { topic_id: id.topic_id, partition: id.partition, stop };
     nodes.agree(&[MetadataRecord::MirrorPartitionStopped(stopped)]);

@@ -78,13 +78,13 @@ impl MirrorLog {
 
     fn start_removal(
         &self,
-        StartPlan { to, source_start, discards, follows_deletions }: StartPlan,
+        StartPlan { to, local_from, source_start, discards, follows_deletions }: StartPlan,
         until: Instant,
     ) -> Result<StartRemoval, storage::Error> {
         let view = &self.view;
         let (mut removal, end) = (StartRemoval::default(), source_start.min(to));
         if discards {
-            removal.local = own_log::local_records(view, to, until)?;
+            removal.local = own_log::local_records(view, local_from, until)?;
         }
         let starts_over = view.starts_over_at(to);
         if end > view.log_start() && (starts_over || !follows_deletions) {

@@ -39,8 +39,8 @@ macro_rules! results {
 
 impl MetadataImage {
     /// Stops the named topics of a mirror and those that match a pattern; one result per topic. A
-    /// topic that is stopping or stopped already succeeds unchanged. The patterns are removed from
-    /// `mirror.topics.include`.
+    /// topic that is stopping or stopped already succeeds, and is writable again if it was pushed
+    /// back. The patterns are removed from `mirror.topics.include`.
     ///
     /// # Errors
     /// No such mirror (137); an invalid pattern (40); a redirect without a bootstrap port (42).
@@ -50,6 +50,9 @@ impl MetadataImage {
     ) -> Result<Decision<StopMirrorTopicsResponse>, Error> {
         self.check_mirroring_enabled()?;
         let mirror = self.existing_mirror(&request.mirror_name)?;
+        if request.is_push_back {
+            return self.decide_push_back(&mirror, request);
+        }
         patterns::check_length(&request.patterns)?;
         let patterns = Patterns::new(&request.patterns)?;
         let named = request.topics.iter().map(|t| (t.topic_name.clone(), TopicId(t.topic_id)));
@@ -64,6 +67,9 @@ impl MetadataImage {
                 stopped.is_drained = request.is_drained;
             }
         }
+        let stopped = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+        let stopped = stopped.filter_map(|(name, _)| self.topics.by_name(name));
+        records.extend(stopped.flat_map(|topic| topic.reopening_records()));
         let before = self.configs.settings(ResourceKind::Mirror, &mirror);
         let after = patterns::without_included(before, &request.patterns);
         records.extend(config_changes(ResourceKind::Mirror, &mirror, before, &after));
@@ -155,7 +161,7 @@ impl MetadataImage {
     }
 
     /// A topic of the mirror, by name; a given id has to match.
-    fn member(
+    pub(super) fn member(
         &self,
         mirror: &MirrorName,
         name: &str,

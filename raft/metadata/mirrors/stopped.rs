@@ -98,7 +98,10 @@ impl MetadataImage {
             Some(last) => last.source_cluster_id.as_deref(),
             None => self.mirrors.source_cluster_id(mirror),
         };
+        let is_uncompared = Offset(stopped.last_mirrored_offset) == mirror::NEVER_COMPARED;
+        let unchanged = repeated.or(image.stop.last().filter(|_| is_uncompared));
         let stop = MirrorStop {
+            push_back: unchanged.and_then(|last| Some(last.push_back.as_ref()?.reopened())),
             mirror: repeated.map_or(mirror, |last| &last.mirror).clone(),
             source_cluster_id: source.map(str::to_owned),
             leader_epoch: repeated.map_or(request, |last| last.leader_epoch),

@@ -124,6 +124,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 log_start: Offset(7),
                 log_end: Offset(103),
                 is_complete: false,
+                push_back: None,
             },
         }),
         MetadataRecord::MirrorPartitionStarted(MirrorPartitionStarted { topic_id, partition }),

@@ -616,19 +616,28 @@ fn named_topics(args: &Arguments<'_>) -> impl Iterator<Item = (Uuid, String)> {
 
 fn stop(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let topics = named_topics(args).map(|(topic_id, topic_name)| {
-        stop_mirror_topics_request::StopMirrorTopic { topic_id, topic_name }
+        let update = |version| stop_mirror_topics_request::PushBackUpdate {
+            version: parse(version),
+            phase: args.text("phase").map_or(1, parse),
+            ..Default::default()
+        };
+        let push_back = args.text("push-back").map(update).into_iter().collect();
+        stop_mirror_topics_request::StopMirrorTopic { push_back, topic_id, topic_name }
     });
     let request = StopMirrorTopicsRequest {
         mirror_name: args.word(0).to_owned(),
         topics: topics.collect(),
         patterns: args.texts("pattern"),
         redirect_clients: args.text("redirect").is_some(),
+        is_push_back: args.text("push-back").is_some(),
         ..StopMirrorTopicsRequest::default()
     };
     let decision = script.image.decide_stop_mirror_topics(&request);
     finish(script, decision, |response| {
-        let result = |t: &stop_mirror_topics_response::MirrorTopicResult| {
-            outcome(&t.name, t.error_code, t.error_message.as_deref())
+        let result = |t: &stop_mirror_topics_response::MirrorTopicResult| match t.push_back.first()
+        {
+            Some(it) => format!("{}: version {}, phase {}", t.name, it.version, it.phase),
+            None => outcome(&t.name, t.error_code, t.error_message.as_deref()),
         };
         response.topics.iter().map(result).collect()
     })

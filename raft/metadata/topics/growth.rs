@@ -179,6 +179,7 @@ fn new_partition_records(
                 log_start: Offset::NONE,
                 log_end: Offset::NONE,
                 is_complete: false,
+                push_back: None,
             },
         })
     }));

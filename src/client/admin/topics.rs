@@ -19,6 +19,8 @@ use crate::{Result, check, only};
 
 /// How long the controller may take for a change.
 const CHANGE_TIMEOUT_MS: i32 = 30_000;
+/// Write, in a set of authorized operations (KIP-430).
+const WRITE_BIT: i32 = 1 << 4;
 
 /// A topic as a broker's metadata shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +74,16 @@ impl Admin {
         let by_id = |id: &TopicId| MetadataRequestTopic { topic_id: id.0, name: None };
         let topics: Vec<_> = ids.iter().map(by_id).collect();
         self.retry(|| self.metadata(Some(topics.clone()), false)).await
+    }
+
+    /// Those of the topics that the user may describe, but not write to.
+    pub async fn unwritable_topics(&self, names: &[String]) -> Result<Vec<String>> {
+        let mut request = metadata_request(Some(names));
+        request.include_topic_authorized_operations = true;
+        let mut response: MetadataResponse = self.retry(|| self.call_any(request.clone())).await?;
+        // The sign bit stands for unknown rights.
+        response.topics.retain(|it| it.topic_authorized_operations & (WRITE_BIT | i32::MIN) == 0);
+        Ok(response.topics.into_iter().filter_map(|topic| topic.name).collect())
     }
 
     /// Creates a topic. Its partitions may have no leaders yet.

@@ -416,7 +416,7 @@ impl MirrorAdmin {
     }
 
     /// Sends a request until the response is not a retriable error.
-    async fn send<R>(&self, request: Request) -> Result<R>
+    pub(super) async fn send<R>(&self, request: Request) -> Result<R>
     where
         R: TryFrom<Response, Error = protocol::Error>,
     {
@@ -478,6 +478,7 @@ fn partition_row(
         source_offset_age_ms: partition.source_offset_age_ms,
         truncation_offset: partition.truncation_offset,
         copy_incomplete: partition.copy_incomplete,
+        push_back: mirror::push_back::PushPhase::from_code(partition.push_back_phase),
         write_gap_ms: partition.write_gap_ms,
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,

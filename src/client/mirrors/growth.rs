@@ -18,11 +18,14 @@ pub async fn mark(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {
 }
 
 /// The source's end as far as it was known at the stop. Other brokers than Heliograph's report no
-/// high watermark, and cannot query the source.
+/// high watermark, and cannot query the source. A push-back is meant to make it grow.
 fn end_at_stop(row: &PartitionRow) -> Option<i64> {
     let is_known = row.source_offset >= 0 || row.last_mirrored_offset >= 0;
-    (row.is(MirroringState::Stopped) && row.high_watermark >= 0 && is_known)
-        .then(|| row.source_offset.max(row.last_mirrored_offset + 1))
+    (row.is(MirroringState::Stopped)
+        && row.high_watermark >= 0
+        && is_known
+        && row.push_back.is_none())
+    .then(|| row.source_offset.max(row.last_mirrored_offset + 1))
 }
 
 async fn mark_mirror(admin: &MirrorAdmin, rows: &mut [PartitionRow]) {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
+use mirror::push_back::PushPhase;
 
 use super::admin::Description;
 use super::rows::PartitionRow;
@@ -33,8 +34,9 @@ pub fn all(description: &Description) -> Vec<String> {
         lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
+        lines.extend(push_backs(rows).map(|line| format!("Mirror {mirror}, {line}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
-        let stale: Vec<&PartitionRow> = stale.collect();
+        let stale = Vec::from_iter(stale.filter(|row| row.push_back.is_none()));
         if !stale.is_empty() {
             let (places, when) = (places_of(&stale), last_heard(&stale));
             lines.push(format!("Mirror {mirror}, {places}: the source was last heard {when}"));
@@ -123,6 +125,26 @@ fn source_growth(rows: &[PartitionRow]) -> Option<String> {
         places_of(&grown),
         plural(records, "record")
     ))
+}
+
+/// A line for each phase of a push-back that some partitions are in.
+fn push_backs(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
+    let texts = [
+        (PushPhase::Writable, "a push-back has begun; --push-back --drain completes it"),
+        (
+            PushPhase::ReadOnly,
+            "read-only for a push-back that is not complete; --push-back --drain completes it, \
+             and --stop allows writes here again",
+        ),
+        (
+            PushPhase::Finished,
+            "pushed back, and read-only; --start makes this cluster the standby again",
+        ),
+    ];
+    texts.into_iter().filter_map(|(phase, text)| {
+        let affected = Vec::from_iter(rows.iter().filter(|row| row.push_back == Some(phase)));
+        (!affected.is_empty()).then(|| format!("{}: {text}", places_of(&affected)))
+    })
 }
 
 /// Whether a failure is retried without `--start`.

@@ -2,6 +2,7 @@
 
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
+use mirror::push_back::PushPhase;
 use protocol::messages::describe_mirrors_response::DescribedMirror;
 use serde::{Serialize, Serializer};
 
@@ -62,6 +63,9 @@ pub struct PartitionRow {
     /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_deletion: Option<DelayedDeletion>,
+    /// How far a stopped partition has been pushed back to its source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub push_back: Option<PushPhase>,
     /// The offsets that the source has beyond those that were known at the stop.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_growth: Option<i64>,

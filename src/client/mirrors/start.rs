@@ -230,6 +230,7 @@ fn ways_out() -> Vec<String> {
         "Nothing was started, because that would discard them. The ways out:",
         "  --discard-local-records                start, and discard them",
         "  --discard-local-records --export FILE  first save those that the source lacks",
+        "  --push-back                            write them to the source, after a stop",
         "  --stop                                 write here again if a topic is FAILED",
     ]
     .map(str::to_owned)

@@ -134,8 +134,11 @@ impl fmt::Display for MirrorEffect {
                 write!(f, "compare-logs epoch={epoch}")
             }
             MirrorEffect::CountRemoval(plan) => {
-                let StartPlan { to, source_start, discards, follows_deletions } = plan;
+                let StartPlan { to, local_from, source_start, discards, follows_deletions } = plan;
                 write!(f, "count-removal to={to} source-start={source_start}")?;
+                if local_from != to {
+                    write!(f, " local-from={local_from}")?;
+                }
                 f.write_str(if *follows_deletions { " follows-deletions" } else { "" })?;
                 f.write_str(if *discards { "" } else { " discards-nothing" })
             }

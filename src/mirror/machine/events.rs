@@ -2,6 +2,7 @@
 
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId};
 
+use crate::push_back::PushedRange;
 use crate::removal::StartRemoval;
 use crate::retry::FailureRetries;
 use crate::states::DesiredState;
@@ -54,6 +55,8 @@ pub struct ControllerRecord {
     pub stop_leader_epoch: LeaderEpoch,
     /// Whether that stop ended a copy from the cluster that is the source now.
     pub is_same_source: bool,
+    /// What was pushed back to the present source after the latest stop.
+    pub pushed: Option<PushedRange>,
 }
 
 impl ControllerRecord {

@@ -229,8 +229,12 @@ fn on_facts(context: Box<Context>, log: LogFacts, facts: SourceFacts) -> Outcome
         false => truncation::limit(&log, &context.lead.record, &facts),
     };
     match limit {
-        // Records that stay need the source's log start, even without an epoch to compare.
-        Some((limit, LeaderEpoch::NONE)) if truncation::point(limit, limit) <= log.start => {
+        // Records that stay need the source's log start, even without an epoch to compare, and
+        // those that were pushed back need its end.
+        Some((limit, LeaderEpoch::NONE))
+            if context.lead.record.pushed.is_none()
+                && truncation::point(limit, limit) <= log.start =>
+        {
             truncate_to(context, &log, source_epoch, (limit, limit))
         }
         Some((limit, epoch)) => {
@@ -260,7 +264,10 @@ fn truncate_to(
     let discards = has_open_transaction || (to < log.end && !log.is_empty());
     let may_lose_records = discards || (source_start > log.start && !log.is_empty());
     let follows_deletions = context.row.has_diverged;
-    let (plan, log_end) = (StartPlan { to, source_start, discards, follows_deletions }, log.end);
+    let pushed = context.lead.record.pushed.filter(|_| was_writable);
+    let local_from = pushed.map_or(to, |it| it.first_unsaved(to, compared.source_end));
+    let plan = StartPlan { to, local_from, source_start, discards, follows_deletions };
+    let log_end = log.end;
     let step = if context.keeps_records() && may_lose_records {
         PreparingStep::CountingRemoval { plan, log_end, source_epoch, has_open_transaction }
     } else {

@@ -9,8 +9,8 @@
 //! If the records cannot be saved, the topics are stopped again, and so writable as before. Those
 //! with an open transaction are not: a stop aborts it, even if its commit was acknowledged.
 
-mod file;
-mod lost;
+pub(super) mod file;
+pub(super) mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -8,7 +8,7 @@ use client::mirrors::request::TopicSelector;
 use client::mirrors::stop::QUIET_PERIOD_MIN;
 use config::schema::split_list;
 
-use super::Arguments;
+use super::{Arguments, push_back};
 use crate::cluster;
 
 /// Printed when the tool is called without arguments.
@@ -59,6 +59,9 @@ pub enum Action {
     Delete {
         mirror: String,
     },
+    PushBack(push_back::Options),
+    /// Saves the records that only the source has.
+    Export(push_back::Options, PathBuf),
     List,
     Describe {
         mirror: Option<String>,
@@ -131,6 +134,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     }
     if arguments.json
         && !(arguments.describe || arguments.verify || arguments.stop || arguments.dry_run)
+        && !matches!(name, ActionName::PushBack | ActionName::Export)
     {
         return refuse(
             "--json is only supported for describing mirrors, --verify, --stop and --dry-run",
@@ -144,20 +148,25 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 11] = {
-    use ActionName::{Create, Describe, Pause, Resume, Start, Stop, Verify};
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 12] = {
+    use ActionName::{Create, Describe, Export, Pause, PushBack, Resume, Start, Stop, Verify};
     [
-        ("topics", |it| it.topics.is_some(), &[Start, Stop, Pause, Resume, Describe, Verify]),
-        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify]),
-        ("dry-run", |it| it.dry_run, &[Start, Stop]),
+        (
+            "topics",
+            |it| it.topics.is_some(),
+            &[Start, Stop, Pause, Resume, Describe, Verify, PushBack, Export],
+        ),
+        ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify, PushBack, Export]),
+        ("dry-run", |it| it.dry_run, &[Start, Stop, PushBack]),
         ("discard-local-records", |it| it.discard_local_records, &[Start]),
-        ("export", |it| it.export.is_some(), &[Start]),
+        ("export", |it| it.export.is_some() && !is_export(it), &[Start, PushBack]),
+        ("shift-offsets", |it| it.shift_offsets, &[PushBack]),
         ("wait", |it| it.wait, &[Start, Stop]),
-        ("drain", |it| it.drain, &[Stop]),
+        ("drain", |it| it.drain, &[Stop, PushBack]),
         ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
         ("complete", |it| it.complete, &[Verify]),
         ("watch", |it| it.watch, &[Describe]),
-        ("rate", |it| it.rate.is_some(), &[Verify]),
+        ("rate", |it| it.rate.is_some(), &[Verify, PushBack]),
     ]
 };
 
@@ -176,7 +185,7 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
         return refuse("--mirror is not valid with --list, which shows all mirrors");
     }
     if (arguments.quiet_period.is_some() || arguments.timeout.is_some()) && !arguments.drain {
-        return refuse("--quiet-period and --timeout are only valid with --stop --drain");
+        return refuse("--quiet-period and --timeout are only valid with --drain");
     }
     if arguments.timeout.is_some_and(|it| it <= arguments.quiet_period.unwrap_or(QUIET_PERIOD_MIN))
     {
@@ -188,13 +197,13 @@ fn check_unused(action: ActionName, arguments: &Arguments) -> Result<(), UsageEr
     if arguments.dry_run && arguments.wait {
         return refuse("--dry-run changes nothing, so there is nothing to --wait for");
     }
-    if arguments.export.is_some() && !arguments.discard_local_records {
+    if arguments.start && arguments.export.is_some() && !arguments.discard_local_records {
         return refuse(
             "--export saves what --discard-local-records discards: give both, or neither to keep \
              the records here",
         );
     }
-    if arguments.export.is_some() && arguments.dry_run {
+    if arguments.start && arguments.export.is_some() && arguments.dry_run {
         return refuse("--dry-run discards nothing, so there is nothing to --export");
     }
     Ok(())
@@ -219,16 +228,18 @@ enum ActionName {
     List,
     Describe,
     Verify,
+    PushBack,
+    Export,
 }
 
 impl ActionName {
     /// Such as `--create`.
     fn option(self) -> String {
-        format!("--{self:?}").to_lowercase()
+        format!("--{self:?}").replace("Back", "-back").to_lowercase()
     }
 }
 
-const ACTIONS: [(ActionName, IsGiven); 9] = [
+const ACTIONS: [(ActionName, IsGiven); 10] = [
     (ActionName::Create, |arguments| arguments.create),
     (ActionName::Start, |arguments| arguments.start),
     (ActionName::Stop, |arguments| arguments.stop),
@@ -238,11 +249,20 @@ const ACTIONS: [(ActionName, IsGiven); 9] = [
     (ActionName::List, |arguments| arguments.list),
     (ActionName::Describe, |arguments| arguments.describe),
     (ActionName::Verify, |arguments| arguments.verify),
+    (ActionName::PushBack, |arguments| arguments.push_back),
 ];
+
+/// `--export` is an action of its own if no other is given.
+fn is_export(arguments: &Arguments) -> bool {
+    arguments.export.is_some() && !ACTIONS.iter().any(|(_, is_given)| is_given(arguments))
+}
 
 fn chosen_actions(arguments: &Arguments) -> Vec<ActionName> {
     let chosen = ACTIONS.iter().filter(|(_, is_given)| is_given(arguments));
-    chosen.map(|(name, _)| *name).collect()
+    chosen
+        .map(|(name, _)| *name)
+        .chain(is_export(arguments).then_some(ActionName::Export))
+        .collect()
 }
 
 fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError> {
@@ -274,6 +294,11 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
             Action::Resume { mirror: mirror()?, topics: topics(arguments, "resuming")? }
         }
         ActionName::Delete => Action::Delete { mirror: mirror()? },
+        ActionName::PushBack => Action::PushBack(push_options(mirror()?, arguments)?),
+        ActionName::Export => {
+            let file = arguments.export.clone().unwrap_or_default();
+            Action::Export(push_options(mirror()?, arguments)?, file)
+        }
         ActionName::List => Action::List,
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
@@ -292,6 +317,27 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
             rate_mb: arguments.rate.unwrap_or(RATE_MB),
             complete: arguments.complete,
         },
+    })
+}
+
+fn push_options(mirror: String, arguments: &Arguments) -> Result<push_back::Options, UsageError> {
+    let drain = push_back::Drain {
+        quiet_period: arguments.quiet_period.unwrap_or(push_back::QUIET_PERIOD),
+        timeout: arguments.timeout.unwrap_or(Duration::MAX),
+    };
+    let servers = arguments.bootstrap_server.iter().map(|it| format!("--bootstrap-server {it}"));
+    let login =
+        arguments.command_config.iter().map(|it| format!(" --command-config {}", it.display()));
+    Ok(push_back::Options {
+        mirror,
+        config: mirror_config(arguments, "connecting to the source of")?,
+        topics: arguments.topics.as_ref().map(|_| topics(arguments, "selecting")).transpose()?,
+        export: arguments.export.clone(),
+        is_dry_run: arguments.dry_run,
+        shifts_offsets: arguments.shift_offsets,
+        rate_mb: arguments.rate,
+        drain: arguments.drain.then_some(drain),
+        connection: servers.chain(login).collect(),
     })
 }
 
@@ -375,16 +421,17 @@ mod tests {
         let json =
             "--json is only supported for describing mirrors, --verify, --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
-        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe \
-                      and --verify";
+        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe, \
+                      --verify, --push-back and --export";
         assert_eq!(with("--list --topics t"), topics);
         let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
-        assert!(stop("--timeout 5s").ends_with("only valid with --stop --drain"));
+        assert!(stop("--timeout 5s").ends_with("only valid with --drain"));
         assert!(stop("--drain --timeout 5s --quiet-period 1m").contains("must be longer"));
         assert!(stop("--drain --dry-run").contains("cannot be combined"));
         assert_eq!(with("--create --mirror m --mirror-config f --topics t"), topics);
         assert!(with("--list --mirror m").starts_with("--mirror is not valid with --list"));
-        let config = "--mirror-config is only valid with --create and --verify";
+        let config =
+            "--mirror-config is only valid with --create, --verify, --push-back and --export";
         assert_eq!(with("--start --mirror m --topics t --mirror-config f"), config);
     }
 

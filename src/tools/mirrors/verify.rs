@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use client::admin::Admin;
 use client::admin::configs::Resource;
 use client::mirrors::admin::MirrorAdmin;
@@ -19,10 +19,8 @@ use client::mirrors::count::Count;
 use client::mirrors::request::TopicSelector;
 use client::mirrors::rows::PartitionRow;
 use client::mirrors::selection::{Scope, select};
-use client::settings::ClientSettings;
 use client::text::plural;
 use client::topic::Topic;
-use config::MirrorConfig;
 use mirror::MirroringState;
 use net::Client;
 use serde_json::{Value, json};
@@ -31,13 +29,11 @@ use self::difference::Difference;
 use self::partition::{Findings, Pair, Reporter};
 use self::side::Rate;
 use super::Printout;
+use super::source::{check_same_topic, check_source, source_client};
 use crate::layout::{columns, paragraph};
 use crate::progress::Progress;
-use crate::properties::read_properties;
 use crate::terminal_width;
 
-/// Deadline for the source's first response.
-const SOURCE_DEADLINE: Duration = Duration::from_secs(30);
 const SETTINGS_DEADLINE: Duration = Duration::from_secs(20);
 const CLEANUP_POLICY: &str = "cleanup.policy";
 /// Interval between lines of progress.
@@ -58,7 +54,7 @@ pub(super) async fn run(
     rate_mb: u32,
     complete: bool,
 ) -> Result<Printout> {
-    let source = source_client(config)?;
+    let source = source_client(config, "verify")?;
     check_source(admin, mirror, &source, config).await?;
     let mut rows = admin.describe(Some(mirror)).await?;
     let selection = select(topics, Scope::All, &rows)?;
@@ -121,37 +117,6 @@ fn only_there(
     missing
 }
 
-/// Refuses another cluster than the mirror's source: this one would be equal to itself.
-async fn check_source(
-    admin: &MirrorAdmin,
-    mirror: &str,
-    source: &Client,
-    config: &Path,
-) -> Result<()> {
-    // If the source does not respond, that is reported for each topic.
-    let Ok(view) = source.refresh(SOURCE_DEADLINE).await else { return Ok(()) };
-    let found = view.cluster_id.unwrap_or_default();
-    let mirrors = admin.list().await?;
-    let known = mirrors.iter().find(|row| row.mirror == mirror);
-    let expected = known.map_or("", |row| &row.source_cluster_id);
-    if !expected.is_empty() && expected != found {
-        bail!(
-            "{} leads to cluster {found}, but the source of mirror {mirror} is {expected}",
-            config.display()
-        );
-    }
-    Ok(())
-}
-
-/// The client for the source, as the mirror itself would connect to it.
-fn source_client(config: &Path) -> Result<Client> {
-    let context = || config.display().to_string();
-    let settings = MirrorConfig::from_settings(&read_properties(config)?).with_context(context)?;
-    let servers = Vec::from_iter(settings.bootstrap_servers.iter().map(ToString::to_string));
-    let client_id = "kafka-mirrors-verify".to_owned();
-    Ok(ClientSettings { client_id, security: settings.security }.client(&servers.join(",")))
-}
-
 async fn pair(admin: &MirrorAdmin, source: &Client, topic: &str, rate: Rate) -> Result<Pair> {
     let here = admin.client();
     let pair = Pair {
@@ -161,11 +126,7 @@ async fn pair(admin: &MirrorAdmin, source: &Client, topic: &str, rate: Rate) -> 
             || is_compacted(here, topic).await.context("here")?,
         rate,
     };
-    let (theirs, ours) = (pair.source.id(), pair.here.id());
-    // Sources before Kafka 2.8 have no topic ids.
-    if !theirs.is_zero() && theirs != ours {
-        bail!("the source has another topic of this name (id {theirs}, here {ours})");
-    }
+    check_same_topic(&pair.source, &pair.here)?;
     Ok(pair)
 }
 

@@ -17,6 +17,7 @@ fn stop() -> Arc<MirrorStop> {
         log_start: Offset::ZERO,
         log_end: Offset::NONE,
         is_complete: false,
+        push_back: None,
     })
 }
 

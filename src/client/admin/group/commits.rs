@@ -29,6 +29,10 @@ pub struct Commit {
 /// Commits by partition.
 pub type Commits = BTreeMap<TopicPartition, Commit>;
 
+/// The text that consumers store with their commits, by partition. Kafka Streams keeps its stream
+/// time there.
+pub type CommitMetadata = BTreeMap<TopicPartition, String>;
+
 /// Who commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committer {
@@ -45,18 +49,36 @@ impl Committer {
 impl Group {
     /// All committed offsets. With `stable`, waits for those of open transactions.
     pub async fn committed(&self, stable: bool) -> Result<Commits> {
+        Ok(self.committed_with_metadata(stable).await?.0)
+    }
+
+    /// Like [`Group::committed`].
+    pub async fn committed_with_metadata(
+        &self,
+        stable: bool,
+    ) -> Result<(Commits, CommitMetadata)> {
         self.admin.retry(|| self.committed_once(stable)).await
     }
 
     /// Commits offsets, and retries while the coordinator moves.
     pub async fn commit(&self, committer: &Committer, commits: &Commits) -> Result<()> {
+        self.commit_with_metadata(committer, commits, &CommitMetadata::new()).await
+    }
+
+    /// Like [`Group::commit`].
+    pub async fn commit_with_metadata(
+        &self,
+        committer: &Committer,
+        commits: &Commits,
+        metadata: &CommitMetadata,
+    ) -> Result<()> {
         if commits.is_empty() {
             return Ok(());
         }
-        self.admin.retry(|| self.commit_once(committer, commits)).await
+        self.admin.retry(|| self.commit_once(committer, commits, metadata)).await
     }
 
-    async fn committed_once(&self, stable: bool) -> Result<Commits> {
+    async fn committed_once(&self, stable: bool) -> Result<(Commits, CommitMetadata)> {
         let request = |version: i16| {
             let (group_id, require_stable) = (self.id.clone(), stable && version >= 7);
             let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
@@ -71,22 +93,31 @@ impl Group {
         let response: OffsetFetchResponse =
             self.call_versioned(ApiKey::OffsetFetch, Duration::ZERO, request).await?;
         self.check(response.error_code, None)?;
-        let mut commits = Commits::new();
-        let mut add = |topic: &str, index, code, offset, leader_epoch| -> Result<()> {
+        let (mut commits, mut metadata) = (Commits::new(), CommitMetadata::new());
+        let mut add = |topic: &str, index, code, offset, leader_epoch, text: Option<&str>| {
             self.check(code, None)?;
             if offset >= 0 {
-                commits.insert(TopicPartition::new(topic, index), Commit { offset, leader_epoch });
+                let id = TopicPartition::new(topic, index);
+                metadata.extend(text.map(|text| (id.clone(), text.to_owned())));
+                commits.insert(id, Commit { offset, leader_epoch });
             }
-            Ok(())
+            Ok::<(), crate::Error>(())
         };
         for topic in &response.topics {
             for it in &topic.partitions {
                 let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-                add(&topic.name, it.partition_index, it.error_code, offset, epoch)?;
+                add(
+                    &topic.name,
+                    it.partition_index,
+                    it.error_code,
+                    offset,
+                    epoch,
+                    it.metadata.as_deref(),
+                )?;
             }
         }
         if response.groups.is_empty() {
-            return Ok(commits);
+            return Ok((commits, metadata));
         }
         let group = only(&self.id, response.groups)?;
         self.check(group.error_code, None)?;
@@ -100,21 +131,33 @@ impl Group {
             let name = names.get(&TopicId(topic.topic_id)).unwrap_or(&topic.name);
             for it in topic.partitions.iter().filter(|_| !name.is_empty()) {
                 let (offset, epoch) = (it.committed_offset, it.committed_leader_epoch);
-                add(name, it.partition_index, it.error_code, offset, epoch)?;
+                add(
+                    name,
+                    it.partition_index,
+                    it.error_code,
+                    offset,
+                    epoch,
+                    it.metadata.as_deref(),
+                )?;
             }
         }
-        Ok(commits)
+        Ok((commits, metadata))
     }
 
     /// Leaves out the offsets of topics that have been deleted.
-    async fn commit_once(&self, committer: &Committer, commits: &Commits) -> Result<()> {
+    async fn commit_once(
+        &self,
+        committer: &Committer,
+        commits: &Commits,
+        metadata: &CommitMetadata,
+    ) -> Result<()> {
         let existing = self.admin.topics_once(&topic_names(commits.keys()), false).await?;
         let partitions = commits.iter().map(|(partition, commit)| {
             let committed = OffsetCommitRequestPartition {
                 partition_index: partition.partition.0,
                 committed_offset: commit.offset,
                 committed_leader_epoch: commit.leader_epoch,
-                committed_metadata: Some(String::new()),
+                committed_metadata: Some(metadata.get(partition).cloned().unwrap_or_default()),
             };
             (partition, committed)
         });

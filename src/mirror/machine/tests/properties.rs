@@ -52,6 +52,7 @@ fn record() -> impl Strategy<Value = ControllerRecord> {
                 nothing_mirrored,
                 stop_leader_epoch: LeaderEpoch::NONE,
                 is_same_source: true,
+                pushed: None,
                 stopped,
                 last_mirror_epoch,
                 last_mirrored_offset,
@@ -108,7 +109,7 @@ fn source() -> impl Strategy<Value = SourceEvent> {
         2 => (offset(), any::<bool>())
             .prop_map(|(end, is_proven)| {
             let source_start = Offset(end.0 / 2);
-            SourceEvent::Compared(CommonPrefix { source_start, end, is_proven })
+            SourceEvent::Compared(CommonPrefix { source_start, source_end: end, end, is_proven })
         }),
         3 => error().prop_map(SourceEvent::Failed),
         1 => Just(SourceEvent::Reached),
@@ -218,6 +219,7 @@ fn lead(epoch: LeaderEpoch, log: LogFacts) -> LeadershipEvent {
             nothing_mirrored: false,
             stop_leader_epoch: LeaderEpoch::NONE,
             is_same_source: true,
+            pushed: None,
             stopped: false,
             last_mirror_epoch: epoch,
             last_mirrored_offset: log.end,
@@ -253,6 +255,7 @@ fn fit(
             PreparingStep::ReadingLog => LogEvent::Facts(log).into(),
             PreparingStep::QueryingSource { .. } => SourceEvent::Facts(facts).into(),
             PreparingStep::Comparing { .. } => SourceEvent::Compared(CommonPrefix {
+                source_end: Offset::ZERO,
                 source_start: log.start,
                 end: log.end,
                 is_proven: true,

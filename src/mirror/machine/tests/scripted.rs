@@ -72,6 +72,11 @@ impl<'a> Words<'a> {
             last_mirror_epoch: self.epoch("lme"),
             last_mirrored_offset: Offset(self.number("last", -1)),
             keeps_local_records: self.has("keeps-local"),
+            pushed: self.has("pushed").then(|| crate::push_back::PushedRange {
+                start: self.offset("from"),
+                end: self.offset("to"),
+                source_end: self.offset("source-end"),
+            }),
         }
     }
 
@@ -246,6 +251,7 @@ fn work_event(name: &str, words: &Words<'_>) -> MirrorEvent {
         .into(),
         "compared" => SourceEvent::Compared(CommonPrefix {
             source_start: words.offset("source-start"),
+            source_end: words.offset("source-end"),
             end: words.offset("end"),
             is_proven: !words.has("unproven"),
         })

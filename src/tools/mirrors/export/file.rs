@@ -2,7 +2,7 @@
 //! once it is complete and on disk, and never replaces an existing one.
 
 use std::fs::File;
-use std::io::{BufWriter, Write};
+use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -57,6 +57,11 @@ impl ExportFile {
         if path.symlink_metadata().is_ok() {
             bail!("{} exists: choose another file", path.display());
         }
+        ExportFile::create_or_confirm(path)
+    }
+
+    /// For a command that may be repeated: the file may exist, if it has exactly these records.
+    pub fn create_or_confirm(path: &Path) -> Result<ExportFile> {
         let name = path.file_name().with_context(|| format!("{} is no file", path.display()))?;
         let partial = tempfile::Builder::new()
             .prefix(&format!("{}.", name.to_string_lossy()))
@@ -94,6 +99,13 @@ impl ExportFile {
         let context = || format!("cannot write {}", path.display());
         let partial = self.writer.into_inner().map_err(|error| error.into_error());
         let partial = partial.with_context(context)?;
+        if let Ok(existing) = File::open(&path) {
+            let is_equal = partial.reopen().and_then(|new| has_same_lines(new, existing));
+            if !is_equal.with_context(context)? {
+                bail!("{} exists, and has other records: choose another file", path.display());
+            }
+            return Ok(());
+        }
         partial.as_file().sync_all().with_context(context)?;
         partial.persist_noclobber(&path).map_err(|error| error.error).with_context(context)?;
         // The name is durable once the directory is synced.
@@ -101,6 +113,16 @@ impl ExportFile {
             .and_then(|directory| directory.sync_all())
             .with_context(context)
     }
+}
+
+fn has_same_lines(first: File, second: File) -> std::io::Result<bool> {
+    let mut others = BufReader::new(second).split(b'\n');
+    for line in BufReader::new(first).split(b'\n') {
+        if Some(line?) != others.next().transpose()? {
+            return Ok(false);
+        }
+    }
+    Ok(others.next().is_none())
 }
 
 fn directory(path: &Path) -> &Path {

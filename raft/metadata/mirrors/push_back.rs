@@ -1,0 +1,169 @@
+//! Stores how far stopped partitions have been pushed back to their source, so that the tool can
+//! continue from any machine. Each update must follow the stored version: that fences a run once
+//! another has taken over.
+
+use std::collections::BTreeSet;
+
+use mirror::push_back::{PushPhase, PushedRange};
+use protocol::ids::{Offset, PartitionIndex, TopicId};
+use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
+use protocol::messages::stop_mirror_topics_response::{MirrorTopicResult, StoredPushBack};
+use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
+use serde::{Deserialize, Serialize};
+
+use crate::metadata::decision::Decision;
+use crate::metadata::error::Error;
+use crate::metadata::image::{MetadataImage, MirrorRole, StopState, TopicImage};
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::{MetadataRecord, MirrorPartitionStopped, MirrorStop};
+
+/// Every node keeps the checkpoints in memory.
+const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
+/// Bounds the size of a response, and of an entry in the metadata log.
+const PARTITIONS_MAX: usize = 256;
+
+/// The push-back of one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushBack {
+    /// Counts the updates, from 1.
+    pub version: i32,
+    /// Whether clients may still write.
+    pub phase: PushPhase,
+    /// The records that a start may discard without consent.
+    pub pushed: PushedRange,
+    /// What else the tool needs to continue.
+    pub checkpoint: String,
+}
+
+impl PushBack {
+    fn parse(update: &PushBackUpdate) -> Result<PushBack, Error> {
+        let phase = PushPhase::from_code(update.phase);
+        let Some(phase) = phase.filter(|_| update.checkpoint.len() <= CHECKPOINT_BYTES_MAX) else {
+            let reason = "a push-back has an unknown phase, or too long a checkpoint".to_owned();
+            return Err(Error::InvalidRequest { reason });
+        };
+        let [start, end, source_end] =
+            [update.start_offset, update.end_offset, update.source_end_offset].map(Offset);
+        let pushed = PushedRange { start, end, source_end };
+        Ok(PushBack {
+            version: update.version,
+            phase,
+            pushed,
+            checkpoint: update.checkpoint.clone(),
+        })
+    }
+
+    fn describe(&self, partition: PartitionIndex) -> StoredPushBack {
+        StoredPushBack {
+            partition_index: partition.0,
+            version: self.version,
+            phase: self.phase.code(),
+            start_offset: self.pushed.start.0,
+            end_offset: self.pushed.end.0,
+            source_end_offset: self.pushed.source_end.0,
+            checkpoint: self.checkpoint.clone(),
+        }
+    }
+
+    /// After a stop: the partition takes writes again, and a run that is still alive is fenced.
+    pub(super) fn reopened(&self) -> Box<PushBack> {
+        let version = self.version.saturating_add(1);
+        Box::new(PushBack { version, phase: PushPhase::Writable, ..self.clone() })
+    }
+}
+
+impl MirrorRole {
+    /// How far a stopped partition has been pushed back.
+    pub fn push_phase(&self) -> Option<PushPhase> {
+        let MirrorRole::Stopped { stop, .. } = self else { return None };
+        Some(stop.push_back.as_ref()?.phase)
+    }
+}
+
+impl TopicImage {
+    /// Whether a stop would open one of its partitions for writes.
+    pub fn is_opened_by_stop(&self) -> bool {
+        self.is_read_only() || self.reopening_records().next().is_some()
+    }
+
+    /// Makes the partitions writable that a push-back has made read-only.
+    pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.partitions.iter().filter_map(|(partition, image)| {
+            let StopState::Stopped(stop) = &image.stop else { return None };
+            let push_back = stop.push_back.as_ref().filter(|it| it.phase.is_read_only())?;
+            Some(record(self.id, *partition, stop, push_back.reopened()))
+        })
+    }
+}
+
+impl MetadataImage {
+    /// Decides a StopMirrorTopics request with IsPushBack.
+    pub(super) fn decide_push_back(
+        &self,
+        mirror: &MirrorName,
+        request: &StopMirrorTopicsRequest,
+    ) -> Result<Decision<StopMirrorTopicsResponse>, Error> {
+        let mut seen = BTreeSet::new();
+        for topic in &request.topics {
+            for update in &topic.push_back {
+                let is_new = seen.insert((&topic.topic_name, update.partition_index));
+                if !is_new || seen.len() > PARTITIONS_MAX {
+                    let reason = format!("name at most {PARTITIONS_MAX} partitions, each once");
+                    return Err(Error::InvalidRequest { reason });
+                }
+            }
+        }
+        let (mut records, mut response) = (Vec::new(), StopMirrorTopicsResponse::default());
+        for topic in &request.topics {
+            let push_back = self.update_push_back(mirror, topic, &mut records)?;
+            let name = topic.topic_name.clone();
+            response.topics.push(MirrorTopicResult { name, push_back, ..Default::default() });
+        }
+        if request.validate_only {
+            records.clear();
+        }
+        Ok(Decision::new(records, response))
+    }
+
+    fn update_push_back(
+        &self,
+        mirror: &MirrorName,
+        requested: &StopMirrorTopic,
+        records: &mut Vec<MetadataRecord>,
+    ) -> Result<Vec<StoredPushBack>, Error> {
+        let (topic, member) =
+            self.member(mirror, &requested.topic_name, TopicId(requested.topic_id))?;
+        let mut stored = Vec::new();
+        for update in &requested.push_back {
+            let partition = PartitionIndex(update.partition_index);
+            let StopState::Stopped(stop) = &topic.partition(partition)?.stop else {
+                let (topic, state) = (topic.name.clone(), member.state_name());
+                let remedy = "only stopped topics can be pushed back";
+                return Err(Error::InvalidMirrorStates { topic, partition, state, remedy });
+            };
+            let version = stop.push_back.as_ref().map_or(0, |it| it.version);
+            if version.checked_add(1) == Some(update.version) {
+                let updated = Box::new(PushBack::parse(update)?);
+                stored.push(updated.describe(partition));
+                // A partition that was added after the stop has had no source so far.
+                let source = self.mirrors.source_cluster_id(mirror).map(str::to_owned);
+                let source_cluster_id = stop.source_cluster_id.clone().or(source);
+                let stop = MirrorStop { source_cluster_id, ..MirrorStop::clone(stop) };
+                records.push(record(topic.id, partition, &stop, updated));
+            } else {
+                stored.extend(stop.push_back.as_ref().map(|it| it.describe(partition)));
+            }
+        }
+        Ok(stored)
+    }
+}
+
+fn record(
+    topic_id: TopicId,
+    partition: PartitionIndex,
+    stop: &MirrorStop,
+    push_back: Box<PushBack>,
+) -> MetadataRecord {
+    let stop = MirrorStop { push_back: Some(push_back), ..stop.clone() };
+    MetadataRecord::MirrorPartitionStopped(MirrorPartitionStopped { topic_id, partition, stop })
+}

@@ -1,0 +1,46 @@
+//! Writes abort markers, as Kafka lets an operator do for a hanging transaction (KIP-664).
+
+use protocol::error_code::ErrorCode;
+use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+
+use super::{READ_DEADLINE, Topic};
+use crate::{Error, Result, check};
+
+impl Topic {
+    /// Appends `count` abort markers of a producer in epoch 0. The request is sent once, since it
+    /// is not idempotent. Kafka merges the results, so success is certain only for one marker.
+    pub async fn write_aborts(
+        &self,
+        partition: i32,
+        producer_id: i64,
+        coordinator_epoch: i32,
+        count: usize,
+    ) -> Result<()> {
+        let marker = WritableTxnMarker { producer_id, coordinator_epoch, ..self.abort(partition) };
+        let request = WriteTxnMarkersRequest { markers: vec![marker; count] };
+        let response = self.call_leader(partition, request.into(), READ_DEADLINE).await?;
+        codes(response.try_into()?).try_for_each(|code| check("", code, None))
+    }
+
+    /// Whether the cluster takes markers from this user. Tries a partition that does not exist.
+    pub async fn may_write_markers(&self) -> Result<bool> {
+        let request = WriteTxnMarkersRequest { markers: vec![self.abort(i32::MAX)] };
+        let denied = ErrorCode::ClusterAuthorizationFailed.code();
+        match self.admin.send(request).await {
+            Err(Error::Net(net::Error::Unsupported { .. })) => Ok(false),
+            response => Ok(codes(response?).all(|code| code != denied)),
+        }
+    }
+
+    fn abort(&self, partition: i32) -> WritableTxnMarker {
+        let (name, partition_indexes) = (self.name.to_string(), vec![partition]);
+        let topics = vec![WritableTxnMarkerTopic { name, partition_indexes }];
+        WritableTxnMarker { topics, ..WritableTxnMarker::default() }
+    }
+}
+
+fn codes(response: WriteTxnMarkersResponse) -> impl Iterator<Item = i16> {
+    let topics = response.markers.into_iter().flat_map(|marker| marker.topics);
+    topics.flat_map(|topic| topic.partitions).map(|partition| partition.error_code)
+}

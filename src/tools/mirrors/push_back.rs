@@ -1,0 +1,374 @@
+//! `--push-back`: produces what was written here since a stop to a source that cannot mirror, and
+//! moves the groups there. The tool is a client of both clusters, and deletes nothing in either.
+//!
+//! 1. Take over the checkpoints of earlier runs (`store`).
+//! 2. Count and export the records that only the source has (`survey`).
+//! 3. Push the committed records (`partition`); with `--drain`, until the topics are read-only.
+//! 4. Commit the groups' translated offsets at the source (`groups`).
+
+mod checkpoint;
+mod drain;
+mod groups;
+mod meter;
+mod partition;
+mod records;
+mod report;
+mod store;
+mod survey;
+mod topics;
+mod translate;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use client::admin::offsets::{OffsetSpec, Offsets, topic_names};
+use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::problems::some_of;
+use client::mirrors::request::TopicSelector;
+use client::text::plural;
+use client::topic::Isolation;
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use mirror::bootstrap::BootstrapTarget;
+use mirror::push_back::PushPhase;
+use protocol::batch::BatchHeader;
+use protocol::ids::TopicPartition;
+
+use self::checkpoint::{Checkpoint, Shift};
+use self::groups::{Group, Obstacle};
+use self::meter::Meter;
+use self::partition::Partition;
+use self::store::Store;
+use super::Printout;
+use super::export::file::ExportFile;
+use super::export::lost::LostRecords;
+use super::source::{check_source, source_client};
+use crate::layout::fit;
+use crate::progress::with_spinner;
+use crate::terminal_width;
+
+/// How long `--drain` must see no new record, unless `--quiet-period` is given.
+pub const QUIET_PERIOD: Duration = Duration::from_secs(5);
+/// Partitions or groups that are worked on at once. A partition holds up to 20 MB.
+const CONCURRENCY: usize = 16;
+/// Kafka's default `transaction.timeout.ms`, and time for its coordinator to act on it.
+const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
+
+/// The command line of `--push-back`.
+#[derive(Debug, PartialEq)]
+pub struct Options {
+    pub mirror: String,
+    /// The properties of the connection to the source.
+    pub config: PathBuf,
+    /// All stopped topics by default.
+    pub topics: Option<TopicSelector>,
+    pub export: Option<PathBuf>,
+    pub is_dry_run: bool,
+    pub shifts_offsets: bool,
+    pub rate_mb: Option<u32>,
+    pub drain: Option<Drain>,
+    /// The options that lead to this cluster, for the commands that are suggested.
+    pub connection: String,
+}
+
+/// The options of `--drain`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Drain {
+    pub quiet_period: Duration,
+    pub timeout: Duration,
+}
+
+/// One run.
+struct PushBack<'a> {
+    options: &'a Options,
+    store: Store<'a>,
+    here: Admin,
+    source: Admin,
+    /// The selected topics, including those that an earlier run has finished.
+    names: Vec<String>,
+    /// Sorted.
+    partitions: Vec<Partition>,
+    groups: Vec<Group>,
+    port_leads_here: bool,
+    /// Whether an earlier run has stored checkpoints.
+    is_resumed: bool,
+    exported: u64,
+    notes: Vec<String>,
+}
+
+/// Pushes the topics back, or says what that would do.
+pub(super) async fn run(admin: &MirrorAdmin, options: &Options) -> Result<Printout> {
+    let no_fillers = options.shifts_offsets.then_some(Shift::Requested);
+    let mut run = with_spinner("Connecting", PushBack::open(admin, options, no_fillers)).await?;
+    // The applications of finished topics may be running on the source.
+    let unfinished = run.partitions.iter().filter(|it| it.phase != PushPhase::Finished);
+    let unfinished: BTreeSet<_> = unfinished.map(|it| it.id.topic.clone()).collect();
+    run.partitions.retain(|it| unfinished.contains(&it.id.topic));
+    run.note_unmirrored_topics().await?;
+    let failures = match options.is_dry_run {
+        _ if unfinished.is_empty() => Vec::new(),
+        true => Box::pin(run.preview()).await?,
+        false => match Box::pin(run.execute()).await {
+            Ok(refusals) => refusals,
+            Err(error) => vec![format!("The push-back failed: {error:#}")],
+        },
+    };
+    Ok(run.report(failures))
+}
+
+/// `--export` alone: saves the records that only the source has, and changes nothing.
+pub(super) async fn export(admin: &MirrorAdmin, options: &Options, to: &Path) -> Result<Printout> {
+    let mut file = ExportFile::create(to)?;
+    let work = async {
+        let mut run = Box::pin(PushBack::open(admin, options, Some(Shift::Requested))).await?;
+        let (ends, open) = run.locate(Duration::ZERO).await?;
+        for it in &run.partitions {
+            let (source, tail) = (&it.topic.source, it.checkpoint.start..ends[&it.id]);
+            let is_own = |_: &LostRecords, batch: &BatchHeader| !it.checkpoint.is_pushed(batch);
+            survey::save_tail(source, it.index(), tail, is_own, Some(&mut file)).await?;
+        }
+        for topic in topics::of(&run.partitions) {
+            let source = &topic.source;
+            for &added in source.listed_partitions().iter().skip(topic.partition_counts().0) {
+                let all = 0..source.end(added, Isolation::Uncommitted).await?;
+                survey::save_tail(source, added, all, |_, _| true, Some(&mut file)).await?;
+            }
+        }
+        anyhow::Ok(open)
+    };
+    let open = with_spinner("Reading the source", Box::pin(work)).await?;
+    let notes = open.map(|it| format!("{it} Its saved records may never be committed."));
+    let records = file.records();
+    file.finish()?;
+    let output = format!("Saved {} to {}\n", plural(records, "record"), to.display());
+    let json = serde_json::json!({ "recordsExported": records });
+    Ok(Printout { output, json, notes: Vec::from_iter(notes), ..Printout::default() })
+}
+
+impl<'a> PushBack<'a> {
+    async fn open(
+        admin: &'a MirrorAdmin,
+        options: &'a Options,
+        no_fillers: Option<Shift>,
+    ) -> Result<PushBack<'a>> {
+        let store = Store { admin, mirror: &options.mirror };
+        let source = Admin::new(source_client(&options.config, "push-back")?, TIMEOUT);
+        let source = source.with_notices(|text| say(&format!("The source: {text}")));
+        let rows = topics::selected(options, admin.describe(Some(store.mirror)).await?)?;
+        if !source.wait_for_brokers().await.context("cannot reach the source")? {
+            bail!("no broker of the source is ready");
+        }
+        check_source(admin, store.mirror, source.client(), &options.config).await?;
+        let here = Admin::new(admin.client().clone(), TIMEOUT);
+        let mut partitions = Box::pin(topics::open((&here, &source), &rows, no_fillers)).await?;
+        store.load(&mut partitions).await?;
+        let mut ports = rows.iter().flat_map(|row| &row.bootstrap);
+        Ok(PushBack {
+            names: topic_names(partitions.iter().map(|it| &it.id)),
+            port_leads_here: ports.any(|port| port.leads_to == BootstrapTarget::Here),
+            is_resumed: partitions.iter().any(|it| it.version > 0),
+            options,
+            store,
+            here,
+            source,
+            partitions,
+            groups: Vec::new(),
+            exported: 0,
+            notes: Vec::new(),
+        })
+    }
+
+    /// Applications may have created topics since the failover.
+    async fn note_unmirrored_topics(&mut self) -> Result<()> {
+        let rows = self.store.admin.describe(None).await?;
+        let mirrored: BTreeSet<&str> = rows.iter().map(|row| row.topic.as_str()).collect();
+        let all = self.here.all_topics().await?;
+        let names = all.iter().filter(|it| !it.is_internal).map(|it| it.name.as_str());
+        let names = Vec::from_iter(names.filter(|name| !mirrored.contains(name)));
+        if !names.is_empty() {
+            let names = some_of(&names);
+            self.notes.push(format!("These topics are in no mirror, and stay here: {names}."));
+        }
+        Ok(())
+    }
+
+    /// Returns why the run would be refused.
+    async fn preview(&mut self) -> Result<Vec<String>> {
+        let refusals = self.survey(Duration::ZERO).await?;
+        self.push_all().await?;
+        self.groups = self.find_groups(false).await?;
+        Ok(refusals)
+    }
+
+    /// Returns why the run is refused.
+    async fn execute(&mut self) -> Result<Vec<String>> {
+        let new_id = async || self.source.producer_id().await.map(|(id, _)| id.0);
+        let ids = tokio::try_join!(new_id(), new_id()).context("at the source")?;
+        // The source hands out each producer id once, so it can identify this run too.
+        self.store.take_over(&mut self.partitions, ids.0).await?;
+        let refusals = self.survey(TRANSACTION_PATIENCE).await?;
+        if !refusals.is_empty() {
+            return Ok(refusals);
+        }
+        topics::grow_source(&self.source, &self.partitions).await?;
+        let starts = offsets(&self.source, &self.ids(), OffsetSpec::Earliest).await?;
+        for Partition { id, checkpoint, .. } in &mut self.partitions {
+            // The source remembers the sequences of batches that its retention has deleted.
+            checkpoint.producer_ids.take_if(|_| starts[id] > checkpoint.after_last);
+            checkpoint.producer_ids.get_or_insert(ids);
+            checkpoint.run = ids.0;
+        }
+        self.store.save(&mut self.partitions).await?;
+        self.push_all().await?;
+        let drain = self.options.drain;
+        if let Some(drain) = drain {
+            Box::pin(self.drain(drain)).await?;
+        }
+        let mut groups = self.find_groups(drain.is_some()).await?;
+        // A run that has been fenced must not move groups.
+        self.store.save(&mut self.partitions).await?;
+        let moved = with_spinner("Moving the groups", self.move_groups(&mut groups)).await;
+        self.groups = groups;
+        moved?;
+        if drain.is_some() {
+            let mut obstacles = self.groups.iter().filter_map(|it| it.obstacle);
+            if obstacles.any(|it| it != Obstacle::Excluded) || self.unsettled().await?.is_some() {
+                bail!("a client came back during the last step");
+            }
+            self.enter(PushPhase::Finished).await?;
+        }
+        Ok(Vec::new())
+    }
+
+    /// Gives new partitions their checkpoints. Returns the source's ends, and a sentence if a
+    /// transaction is still open there after `patience`.
+    async fn locate(&mut self, patience: Duration) -> Result<(Offsets, Option<String>)> {
+        let exists = |it: &&Partition| it.topic.source.listed_partitions().contains(&it.index());
+        let ids = Vec::from_iter(self.partitions.iter().filter(exists).map(|it| it.id.clone()));
+        let latest = |isolation| offsets(&self.source, &ids, OffsetSpec::Latest(isolation));
+        let (began, mut has_said) = (Instant::now(), false);
+        let (mut ends, open) = loop {
+            let ends = latest(Isolation::Uncommitted).await.context("at the source")?;
+            let stable = latest(Isolation::Committed).await.context("at the source")?;
+            let open = ids.iter().find(|id| stable[id] < ends[id]);
+            let open = open.map(|id| format!("A transaction is open in {id} at the source."));
+            let Some(text) = open.as_ref().filter(|_| began.elapsed() < patience) else {
+                break (ends, open);
+            };
+            if !std::mem::replace(&mut has_said, true) {
+                say(&format!("{text} Waiting for its end or its timeout."));
+            }
+            tokio::time::sleep(RETRY_PAUSE * 5).await;
+        };
+        for it in &self.partitions {
+            ends.entry(it.id.clone()).or_insert(0);
+        }
+        let new = self.partitions.iter_mut().filter(|it| it.version == 0);
+        concurrently(new.map(async |it| {
+            let start = survey::common_end(it, ends[&it.id]).await;
+            it.checkpoint =
+                Checkpoint::new(start.with_context(|| it.id.to_string())?, ends[&it.id]);
+            Ok(())
+        }))
+        .await?;
+        Ok((ends, open))
+    }
+
+    /// Accounts for all that the source has, and returns why the run may not go on.
+    async fn survey(&mut self, patience: Duration) -> Result<Vec<String>> {
+        let (ends, open) = Box::pin(self.locate(patience)).await?;
+        let counting = concurrently(self.partitions.iter_mut().map(async |it| {
+            let read = survey::read_source(it, ends[&it.id], None).await;
+            let (checkpoint, foreign) = read.with_context(|| it.id.to_string())?;
+            it.totals.stranded = survey::stranded(it, None).await?;
+            it.totals.only_at_source = foreign;
+            Ok(checkpoint)
+        }));
+        let checkpoints = with_spinner("Reading the source", counting).await?;
+        let open = open.map(|it| format!("{it} It has to end or time out first."));
+        let mut refusals = Vec::from_iter(open);
+        let denied = self.source.unwritable_topics(&self.names).await?;
+        refusals.extend(denied.iter().map(|it| format!("No right to Write {it} at the source.")));
+        let to_save = |it: &Partition| it.totals.only_at_source + it.totals.stranded;
+        let count: u64 = self.partitions.iter().map(to_save).sum();
+        match &self.options.export {
+            None if count > 0 => refusals.push(format!(
+                "Found {} that only the source has. Add --export FILE to save them and go on.",
+                plural(count, "record")
+            )),
+            Some(path) if count > 0 && refusals.is_empty() && !self.options.is_dry_run => {
+                let mut file = ExportFile::create_or_confirm(path)?;
+                for it in self.partitions.iter().filter(|it| to_save(it) > 0) {
+                    Box::pin(survey::stranded(it, Some(&mut file))).await?;
+                    let saving = survey::read_source(it, ends[&it.id], Some(&mut file));
+                    with_spinner("Exporting", saving).await?;
+                }
+                let records = file.records();
+                file.finish()?;
+                self.exported = records;
+            }
+            _ => {}
+        }
+        self.partitions.iter_mut().zip(checkpoints).for_each(|(it, new)| it.checkpoint = new);
+        Ok(refusals)
+    }
+
+    /// Pushes what is committed now, and returns whether there was anything.
+    async fn push_all(&mut self) -> Result<bool> {
+        let (ids, store) = (self.ids(), Some(self.store).filter(|_| !self.options.is_dry_run));
+        let ends = offsets(&self.here, &ids, OffsetSpec::Latest(Isolation::Committed)).await?;
+        let behind = |it: &Partition| (ends[&it.id] - it.checkpoint.next).max(0);
+        let total = self.partitions.iter().map(behind).sum();
+        let label = if store.is_some() { "pushed" } else { "counted" };
+        let meter = Meter::new(label, total, self.options.rate_mb);
+        concurrently(self.partitions.iter_mut().filter(|it| behind(it) > 0).map(async |it| {
+            it.push(ends[&it.id], store, &meter).await.with_context(|| it.id.to_string())?;
+            if let Some(store) = store { it.save(store).await } else { Ok(()) }
+        }))
+        .await?;
+        if store.is_some() {
+            // Another writer may be in a partition that had nothing to push.
+            let ends = offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
+            let ends = ends.await.context("at the source")?;
+            let has_moved = |it: &&mut Partition| ends[&it.id] != it.checkpoint.source_end;
+            for it in self.partitions.iter_mut().filter(has_moved) {
+                it.save(self.store).await?;
+                it.reconcile().await.with_context(|| it.id.to_string())?;
+            }
+        }
+        Ok(total > 0)
+    }
+
+    fn ids(&self) -> Vec<TopicPartition> {
+        self.partitions.iter().map(|it| it.id.clone()).collect()
+    }
+}
+
+/// An offset for every one of the partitions, once they all have leaders.
+async fn offsets(admin: &Admin, ids: &[TopicPartition], spec: OffsetSpec) -> Result<Offsets> {
+    let began = Instant::now();
+    loop {
+        let found = Box::pin(admin.offsets(ids, spec)).await?;
+        match ids.iter().find(|id| !found.contains_key(id)) {
+            None => return Ok(found),
+            Some(id) if began.elapsed() > TIMEOUT => bail!("{id} has no leader"),
+            Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+    }
+}
+
+/// Runs a bounded number of tasks at a time, until one fails. The results keep the tasks' order.
+async fn concurrently<T>(
+    tasks: impl Iterator<Item = impl Future<Output = Result<T>>>,
+) -> Result<Vec<T>> {
+    let tasks = tasks.enumerate().map(|(index, task)| task.map_ok(move |done| (index, done)));
+    let mut done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).try_collect().await?;
+    done.sort_unstable_by_key(|(index, _)| *index);
+    Ok(done.into_iter().map(|(_, result)| result).collect())
+}
+
+fn say(text: &str) {
+    eprint!("{}", fit(text, terminal_width()));
+}

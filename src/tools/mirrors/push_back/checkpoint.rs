@@ -1,0 +1,257 @@
+//! How far one partition has been pushed back, and the rules that advance it. No I/O.
+//!
+//! All runs produce with the same producer id and epoch, and a record's sequence is the number of
+//! records pushed before it. So the source itself refuses or deduplicates a late request of an
+//! earlier run. The offsets of the next records are stored before they are sent; afterwards the
+//! sequences in the source's log say which of them have arrived, whatever compaction has removed
+//! here meanwhile.
+
+use std::collections::VecDeque;
+
+use protocol::batch::BatchHeader;
+use protocol::ids::Sequence;
+use serde::{Deserialize, Serialize};
+
+/// Fillers that a log with gaps may take, and how many more each record allows.
+const FILLERS_FREE: i64 = 10_000;
+const FILLERS_PER_RECORD: i64 = 4;
+/// Sequences wrap around at this number.
+const SEQUENCES: i64 = 1 << 31;
+
+/// Why records get other offsets at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Shift {
+    Occupied,
+    NoRight,
+    LargeGaps,
+    Requested,
+}
+
+impl Shift {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Shift::Occupied => "the source has records or markers of its own at those offsets",
+            Shift::NoRight => "filling unused offsets needs the right ClusterAction at the source",
+            Shift::LargeGaps => "compaction or retention has left gaps too large to fill",
+            Shift::Requested => "--shift-offsets was given",
+        }
+    }
+}
+
+/// Whether offsets without a visible record get an abort marker at the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fillers {
+    Always,
+    /// For a log whose gaps may be far larger than its content.
+    Limited,
+    Never(Shift),
+}
+
+/// The progress of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Checkpoint {
+    /// The run that has stored it.
+    pub run: i64,
+    /// The producer ids of the records and of the fillers.
+    pub producer_ids: Option<(i64, i64)>,
+    /// The offset at which the two logs part.
+    pub start: i64,
+    /// The first offset here that has not been pushed.
+    pub next: i64,
+    /// The number of records pushed.
+    pub records: i64,
+    /// The source's end before the first run wrote anything.
+    pub origin: i64,
+    /// The offset after the last pushed record at the source; `origin` before the first.
+    pub after_last: i64,
+    /// Whatever the source has below this offset was pushed or exported, or is invisible.
+    pub source_end: i64,
+    /// The pushed records below this offset have the same offsets on both sides.
+    pub equal_end: i64,
+    /// The number of those records.
+    pub equal_records: i64,
+    pub shift: Option<Shift>,
+    /// The offsets of the records that may be on their way, as half-open ranges.
+    pub planned: VecDeque<(i64, i64)>,
+}
+
+impl Checkpoint {
+    /// For logs that part at `start`, where the source's goes on to `origin`.
+    pub fn new(start: i64, origin: i64) -> Checkpoint {
+        let (next, source_end, equal_end, after_last) = (start, start, start, origin);
+        Checkpoint { start, next, origin, after_last, source_end, equal_end, ..Self::default() }
+    }
+
+    /// The sequence of the next record.
+    pub fn sequence(&self) -> Sequence {
+        Sequence(i32::try_from(self.records % SEQUENCES).expect("the remainder has 31 bits"))
+    }
+
+    /// Announces the next records. Later ones of an earlier plan stay: they may be on their way.
+    pub fn plan(&mut self, offsets: impl IntoIterator<Item = i64>) {
+        let earlier = std::mem::take(&mut self.planned);
+        for offset in offsets {
+            match self.planned.back_mut() {
+                Some((_, end)) if *end == offset => *end += 1,
+                _ => self.planned.push_back((offset, offset + 1)),
+            }
+        }
+        let covered = self.planned.back().map_or(self.next, |(_, end)| *end);
+        let later = earlier.into_iter().filter(|(_, end)| *end > covered);
+        self.planned.extend(later.map(|(start, end)| (start.max(covered), end)));
+    }
+
+    /// The number of fillers that give a record its `offset` at the source. If none can, offsets
+    /// shift from here on.
+    pub fn fillers_before(&mut self, offset: i64, fillers: Fillers) -> i64 {
+        let (gap, total) = (offset - self.source_end, offset - self.origin - self.records);
+        self.shift = self.shift.or(match fillers {
+            _ if gap < 0 => Some(Shift::Occupied),
+            _ if gap == 0 => None,
+            Fillers::Always => None,
+            Fillers::Limited => (total > FILLERS_FREE + FILLERS_PER_RECORD * self.records)
+                .then_some(Shift::LargeGaps),
+            Fillers::Never(shift) => Some(shift),
+        });
+        if self.shift.is_some() { 0 } else { gap }
+    }
+
+    /// Whether a batch at the source has the producer id of the pushed records.
+    pub fn is_pushed(&self, batch: &BatchHeader) -> bool {
+        self.producer_ids.is_some_and(|(records, _)| records == batch.producer_id.0)
+    }
+
+    /// Advances past a batch at the source. False, without a change, if it was not planned.
+    pub fn confirm(&mut self, batch: &BatchHeader) -> bool {
+        // This includes the records of earlier batches that the source has already cleaned up.
+        let count = records_between(self.records, batch.last_sequence()) + 1;
+        let planned: i64 = self.planned.iter().map(|(start, end)| end - start).sum();
+        let is_planned = self.is_pushed(batch) && count <= planned;
+        if is_planned {
+            self.advance(count, batch.base_offset.0, batch.next_offset().0);
+        }
+        is_planned
+    }
+
+    /// Notes that `count` planned records have arrived, the last ones in a batch from `base` to
+    /// below `end`.
+    pub fn advance(&mut self, count: i64, base: i64, end: i64) {
+        let (mut left, mut contiguous_from) = (count, self.next);
+        while left > 0
+            && let Some((first, range_end)) = self.planned.pop_front()
+        {
+            contiguous_from = if first == self.next { contiguous_from } else { first };
+            self.next = range_end.min(first + left);
+            left -= self.next - first;
+            if self.next < range_end {
+                self.planned.push_front((self.next, range_end));
+            }
+        }
+        (self.records, self.after_last, self.source_end) = (self.records + count, end, end);
+        if self.shift.is_none() && self.next == end && contiguous_from <= base {
+            (self.equal_end, self.equal_records) = (end, self.records);
+        } else {
+            self.shift.get_or_insert(Shift::Occupied);
+        }
+    }
+
+    /// Where a group with this committed offset resumes at the source; `None` if that has to be
+    /// looked up in the logs.
+    pub fn translate(&self, offset: i64) -> Option<i64> {
+        if offset < self.start {
+            Some(offset)
+        } else if offset < self.equal_end {
+            Some(offset.max(self.origin))
+        } else {
+            (offset >= self.next || self.records == self.equal_records).then_some(self.after_last)
+        }
+    }
+}
+
+/// How many records lie between the one with number `record` and the next with this sequence.
+pub fn records_between(record: i64, sequence: Sequence) -> i64 {
+    (i64::from(sequence.0) - record).rem_euclid(SEQUENCES)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::batch::BatchBuilder;
+    use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+
+    use super::*;
+
+    fn planned(origin: i64, offsets: &[i64]) -> Checkpoint {
+        let mut checkpoint = Checkpoint::new(10, origin);
+        (checkpoint.producer_ids, checkpoint.source_end) = (Some((7, 8)), origin);
+        checkpoint.plan(offsets.iter().copied());
+        checkpoint
+    }
+
+    fn batch(offset: i64, sequence: i32, count: i32) -> BatchHeader {
+        let batch = BatchBuilder::new().base_offset(Offset(offset)).last_offset_delta(count - 1);
+        let batch = batch.producer(ProducerId(7), ProducerEpoch(0), Sequence(sequence));
+        batch.record(TimestampMs(0), None, None).build_batch().header
+    }
+
+    #[test]
+    fn sequences_at_the_source_say_which_planned_records_arrived() {
+        let mut checkpoint = planned(10, &[11, 12, 15, 16, 20]);
+        // The source has compacted the first batch away.
+        assert!(checkpoint.confirm(&batch(15, 2, 2)));
+        assert_eq!((checkpoint.next, checkpoint.records, checkpoint.shift), (17, 4, None));
+        assert!(!checkpoint.confirm(&batch(17, 2, 2)), "a duplicate");
+        assert!(!checkpoint.confirm(&batch(20, 4, 2)), "more than was planned");
+        let foreign = BatchHeader { producer_id: ProducerId(9), ..batch(20, 4, 1) };
+        assert!(!checkpoint.confirm(&foreign));
+        assert_eq!(checkpoint.planned, [(20, 21)]);
+    }
+
+    #[test]
+    fn late_batch_of_a_longer_earlier_plan_is_recognized() {
+        let mut checkpoint = planned(10, &[10, 11, 12, 13]);
+        checkpoint.plan([10, 11]);
+        assert!(checkpoint.confirm(&batch(10, 0, 4)));
+        assert_eq!((checkpoint.next, checkpoint.shift), (14, None));
+    }
+
+    #[test]
+    fn batch_that_only_ends_at_the_same_offset_is_shifted() {
+        let mut checkpoint = planned(13, &[11, 14]);
+        assert!(checkpoint.confirm(&batch(13, 0, 2)));
+        assert_eq!((checkpoint.shift, checkpoint.translate(12)), (Some(Shift::Occupied), None));
+    }
+
+    #[test]
+    fn sequences_wrap_around() {
+        let mut checkpoint = Checkpoint { records: SEQUENCES - 1, ..planned(10, &[10, 11, 12]) };
+        assert!(checkpoint.confirm(&batch(10, i32::MAX, 3)));
+        assert_eq!((checkpoint.next, checkpoint.sequence()), (13, Sequence(2)));
+    }
+
+    #[test]
+    fn offsets_shift_only_where_fillers_are_needed_and_impossible() {
+        let no_right = Fillers::Never(Shift::NoRight);
+        let cases = [
+            (12, no_right, 0, None),
+            (13, no_right, 0, Some(Shift::NoRight)),
+            (11, Fillers::Always, 0, Some(Shift::Occupied)),
+            (50_012, Fillers::Always, 50_000, None),
+            (512, Fillers::Limited, 500, None),
+            (50_012, Fillers::Limited, 0, Some(Shift::LargeGaps)),
+        ];
+        for (offset, fillers, count, shift) in cases {
+            let mut checkpoint = planned(12, &[]);
+            let found = checkpoint.fillers_before(offset, fillers);
+            assert_eq!((found, checkpoint.shift), (count, shift), "{offset}");
+        }
+    }
+
+    #[test]
+    fn groups_skip_the_sources_own_records_and_never_pass_its_end() {
+        let mut checkpoint = planned(11, &[11, 12]);
+        assert!(checkpoint.confirm(&batch(11, 0, 2)));
+        checkpoint.next = 14;
+        let translated = [4, 10, 12, 13, 14].map(|offset| checkpoint.translate(offset));
+        assert_eq!(translated, [4, 11, 12, 13, 13].map(Some));
+    }
+}

@@ -1,0 +1,127 @@
+//! Finds the groups that read the pushed topics, and commits their offsets at the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result};
+use client::admin::configs::{MIRROR, Resource};
+use client::admin::group::GroupListing;
+use client::admin::group::commits::{Commit, CommitMetadata, Commits, Committer};
+use config::schema::split_list;
+use mirror::patterns::TopicPatterns;
+use protocol::ids::TopicPartition;
+
+use super::translate::{Translation, translate};
+use super::{PushBack, concurrently};
+
+const PATTERN_KEYS: [&str; 2] = ["mirror.groups.include", "mirror.groups.exclude"];
+
+/// Why a group's offsets cannot be moved.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Obstacle {
+    Excluded,
+    MembersHere,
+    MembersAtSource,
+}
+
+impl Obstacle {
+    pub fn text(self) -> &'static str {
+        match self {
+            Obstacle::Excluded => "left out by the mirror's group patterns",
+            Obstacle::MembersHere => "with members here",
+            Obstacle::MembersAtSource => "with members at the source",
+        }
+    }
+}
+
+/// A group that reads pushed partitions here.
+#[derive(Default)]
+pub struct Group {
+    pub id: String,
+    pub commits: Commits,
+    metadata: CommitMetadata,
+    pub obstacle: Option<Obstacle>,
+    /// Its offsets at the source, once it is moved.
+    pub moved: Commits,
+    /// Whether it may read records again.
+    pub is_inexact: bool,
+    /// Whether the source had later offsets, which were kept.
+    pub was_ahead: bool,
+}
+
+/// For each partition, the source's end before the push-back, and the translated offsets.
+type Translations = BTreeMap<TopicPartition, (i64, BTreeMap<i64, Translation>)>;
+
+impl PushBack<'_> {
+    /// The groups as they are now. With `stable`, waits for offsets in open transactions.
+    pub(super) async fn find_groups(&self, stable: bool) -> Result<Vec<Group>> {
+        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
+        let settings = self.here.settings(&mirror, &PATTERN_KEYS).await?;
+        let [include, exclude] = PATTERN_KEYS.map(|key| settings.get(key).map_or("", |it| it));
+        let patterns = TopicPatterns::new(&split_list(include), &split_list(exclude))?;
+        let theirs = self.source.groups().await.context("at the source")?;
+        let busy: BTreeSet<_> = theirs.iter().filter(|it| is_busy(it)).map(|it| &it.id).collect();
+        let ids: BTreeSet<_> = self.partitions.iter().map(|it| &it.id).collect();
+        let listed = self.here.groups().await?;
+        let groups = concurrently(listed.iter().map(async |listing| {
+            let (id, group) = (listing.id.clone(), self.here.group(&listing.id));
+            let described = if is_busy(listing) { group.describe().await? } else { None };
+            let (mut commits, metadata) =
+                group.committed_with_metadata(stable && described.is_none()).await?;
+            commits.retain(|id, _| ids.contains(id));
+            let is_reading = described.is_some_and(|it| {
+                let mut assigned = it.members.iter().flat_map(|member| &member.assignment);
+                assigned.any(|id| ids.contains(id))
+                    || (it.state != "Stable" && !commits.is_empty())
+            });
+            let obstacles = [
+                (Obstacle::Excluded, !patterns.matches(&id)),
+                (Obstacle::MembersHere, is_reading),
+                (Obstacle::MembersAtSource, busy.contains(&id)),
+            ];
+            let obstacle = obstacles.into_iter().find_map(|(it, holds)| holds.then_some(it));
+            let group = Group { id, commits, metadata, obstacle, ..Group::default() };
+            Ok((is_reading || !group.commits.is_empty()).then_some(group))
+        }));
+        Ok(groups.await?.into_iter().flatten().collect())
+    }
+
+    /// Commits the offsets of the groups without an obstacle.
+    pub(super) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
+        let movable = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
+        let translations = concurrently(self.partitions.iter().map(async |it| {
+            let offsets = movable.iter().filter_map(|group| group.commits.get(&it.id));
+            let translated = translate(it, offsets.map(|commit| commit.offset).collect()).await;
+            let translated = translated.with_context(|| it.id.to_string())?;
+            Ok((it.id.clone(), (it.checkpoint.origin, translated)))
+        }));
+        let translations = Translations::from_iter(translations.await?);
+        let moves = movable.into_iter().map(|group| self.move_group(group, &translations));
+        concurrently(moves).await.map(|_| ()).context("cannot move a group to the source")
+    }
+
+    async fn move_group(&self, group: &mut Group, translations: &Translations) -> Result<()> {
+        let there = self.source.group(&group.id);
+        let theirs = there.committed(true).await?;
+        let (mut commits, mut kept) = (Commits::new(), Commits::new());
+        for (id, ours) in &group.commits {
+            let (origin, translated) = &translations[id];
+            let Translation { offset, is_exact } = translated[&ours.offset];
+            // The group has already read pushed records there.
+            if let Some(ahead) = theirs.get(id).filter(|it| it.offset > offset.max(*origin)) {
+                kept.insert(id.clone(), *ahead);
+                continue;
+            }
+            group.is_inexact |= !is_exact;
+            // Our leader epochs are higher than any that the source knows.
+            commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
+        }
+        there.commit_with_metadata(&Committer::OUTSIDER, &commits, &group.metadata).await?;
+        group.was_ahead = !kept.is_empty();
+        group.moved = commits.into_iter().chain(kept).collect();
+        Ok(())
+    }
+}
+
+fn is_busy(group: &GroupListing) -> bool {
+    !matches!(group.state.as_str(), "" | "Empty" | "Dead")
+}

@@ -1,0 +1,215 @@
+//! Words the result of a push-back or of its dry run, as text and as JSON.
+
+use std::collections::BTreeMap;
+
+use client::mirrors::problems::some_of;
+use client::text::plural;
+use serde_json::{Value, json};
+
+use super::checkpoint::Shift;
+use super::groups::Group;
+use super::partition::Partition;
+use super::{PushBack, topics};
+use crate::layout::{columns, fit};
+use crate::mirrors::Printout;
+use crate::terminal_width;
+
+const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
+
+impl PushBack<'_> {
+    /// `failures` has the reasons why the run has ended early, or would be refused.
+    pub(super) fn report(&self, mut failures: Vec<String>) -> Printout {
+        let is_dry_run = self.options.is_dry_run;
+        let is_read_only = self.partitions.iter().any(|it| it.phase.is_read_only());
+        let is_complete = self.partitions.is_empty() || self.options.drain.is_some();
+        let is_complete = is_complete && failures.is_empty();
+        let redirect = if self.port_leads_here { " --redirect-clients" } else { "" };
+        let next = is_complete.then(|| self.command(&format!("--start --wait{redirect}")));
+        let mut output = self.summary();
+        if let Some(command) = &next {
+            let text = if self.port_leads_here {
+                "Make this cluster the standby again, which also turns the bootstrap port.\n\
+                 Then restart the applications:"
+            } else {
+                "Restart the applications on the source now: its leader epochs are lower.\n\
+                 Then make this cluster the standby again:"
+            };
+            output += "\nThe source has everything, and the topics are read-only here.\n";
+            output += &format!("{text}\n  {command}\n");
+        } else if is_read_only {
+            let text = "The topics are read-only here, and the push-back is not complete. Repeat \
+                        it with --drain, or make them writable again:";
+            output += &format!("\n{}  {}\n", fit(text, terminal_width()), self.command("--stop"));
+        } else if !is_dry_run && failures.is_empty() {
+            output += "\nThe topics are still writable here. Before you move the applications,\n\
+                       repeat this with --drain.\n";
+        }
+        if !is_dry_run && !failures.is_empty() {
+            failures.push("It is safe to repeat the command: no record is pushed twice.".into());
+        }
+        let json = json!({
+            "mirror": self.options.mirror,
+            "dryRun": is_dry_run,
+            "readOnly": is_read_only || is_complete,
+            "partitions": Vec::from_iter(self.partitions.iter().map(partition_json)),
+            "groups": Vec::from_iter(self.groups.iter().map(group_json)),
+            "recordsExported": self.exported,
+            "nextCommand": next,
+        });
+        let notes = [self.record_notes(), self.topic_notes(), self.group_notes()].concat();
+        let notes = [notes, self.notes.clone()].concat();
+        Printout { output, notes, failures, json, ..Printout::default() }
+    }
+
+    fn command(&self, action: &str) -> String {
+        let (connection, mirror) = (&self.options.connection, &self.options.mirror);
+        let topics = self.names.join(",");
+        format!(
+            "heliograph kafka-mirrors {connection} --mirror {mirror} --topics {topics} {action}"
+        )
+    }
+
+    fn summary(&self) -> String {
+        if self.partitions.is_empty() {
+            return "An earlier run has completed the push-back.\n".to_owned();
+        }
+        let rows = self.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|topic| {
+            let totals = || topic.iter().map(|it| it.totals);
+            let shifts = topic.iter().any(|it| it.checkpoint.shift.is_some());
+            [
+                topic[0].id.topic.to_string(),
+                totals().map(|it| it.records).sum::<usize>().to_string(),
+                totals().map(|it| it.bytes).sum::<usize>().to_string(),
+                totals().map(|it| it.fillers).sum::<i64>().to_string(),
+                totals().map(|it| it.only_at_source).sum::<u64>().to_string(),
+                if shifts { "shifted" } else { "equal" }.to_owned(),
+            ]
+        });
+        let mut text = columns(HEADER, &Vec::from_iter(rows), &[0], terminal_width());
+        if let Some(file) = self.options.export.as_ref().filter(|_| self.exported > 0) {
+            text += &format!("Saved {} to {}\n", plural(self.exported, "record"), file.display());
+        }
+        let records = self.partitions.iter().map(|it| it.totals.records).sum::<usize>();
+        let records = plural(records, "record");
+        let groups = |counts: fn(&&Group) -> bool| {
+            plural(self.groups.iter().filter(counts).count(), "group")
+        };
+        text + &if self.options.is_dry_run {
+            let groups = groups(|it| it.obstacle.is_none());
+            format!("Would push {records} and move {groups}. Nothing was changed.\n")
+        } else {
+            format!("Pushed {records} and moved {}.\n", groups(|it| !it.moved.is_empty()))
+        }
+    }
+
+    fn record_notes(&self) -> Vec<String> {
+        let mut texts = Vec::new();
+        for Partition { id, checkpoint, totals, stop, .. } in &self.partitions {
+            let shift = checkpoint.shift.map(Shift::reason).unwrap_or_default();
+            let shift = format!(
+                "offsets shift, because {shift}. Those of groups are translated, but not those \
+                 that applications store elsewhere."
+            );
+            let cases = [
+                (checkpoint.shift.is_some(), shift.as_str()),
+                (
+                    totals.only_at_source > 0 && !self.is_resumed,
+                    "the records that only the source has stay there, but groups will not read \
+                     them, except those that are still below the offset of the stop.",
+                ),
+                (
+                    totals.only_at_source > 0 && self.is_resumed,
+                    "the records that only the source has stay there, but groups that resume \
+                     after them will not read them.",
+                ),
+                (
+                    checkpoint.start < stop.1 && totals.records > 0,
+                    "the source has lost records that were mirrored. They are pushed too.",
+                ),
+                (
+                    totals.stranded > 0,
+                    "the source has lost the end of a committed transaction. Its earlier records \
+                     stay invisible there, so --export saves them too.",
+                ),
+                (totals.expired > 0, "some offsets were deleted here before they were pushed."),
+            ];
+            let cases = cases.into_iter().filter(|(holds, _)| *holds);
+            texts.extend(cases.map(|(_, text)| (text.to_owned(), id.to_string())));
+        }
+        grouped(texts).map(|(text, names)| format!("{names}: {text}")).collect()
+    }
+
+    fn topic_notes(&self) -> Vec<String> {
+        let texts = topics::of(&self.partitions).flat_map(|topic| {
+            let (ours, theirs) = topic.partition_counts();
+            let cases = [
+                (
+                    topic.has_append_time,
+                    "records get new timestamps at the source (LogAppendTime).",
+                ),
+                (ours > theirs, "the partitions that were added here are added at the source."),
+                (ours < theirs, "the source has more partitions, which are left as they are."),
+            ];
+            let name = topic.here.name();
+            cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, name.to_owned()))
+        });
+        grouped(texts).map(|(text, names)| format!("{names}: {text}")).collect()
+    }
+
+    fn group_notes(&self) -> Vec<String> {
+        let texts = self.groups.iter().flat_map(|group| {
+            let cases = [
+                (group.is_inexact, "may read records again, because of compaction since the push"),
+                (group.was_ahead, "keep the later offsets that they have at the source"),
+            ];
+            cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, group.id.clone()))
+        });
+        let moved = grouped(texts).map(|(text, names)| format!("These groups {text}: {names}."));
+        let blocked = blocked_groups(&self.groups).map(|it| format!("Not moved are the {it}."));
+        moved.chain(blocked).collect()
+    }
+}
+
+/// A phrase for each reason why groups cannot be moved.
+pub fn blocked_groups(groups: &[Group]) -> impl Iterator<Item = String> {
+    let blocked = groups.iter().filter_map(|it| Some((it.obstacle?, it.id.clone())));
+    grouped(blocked).map(|(obstacle, names)| format!("groups {}: {names}", obstacle.text()))
+}
+
+/// Lists some of the names that have each key.
+fn grouped<K: Ord>(
+    names: impl IntoIterator<Item = (K, String)>,
+) -> impl Iterator<Item = (K, String)> {
+    let mut by_key: BTreeMap<K, Vec<String>> = BTreeMap::new();
+    for (key, name) in names {
+        by_key.entry(key).or_default().push(name);
+    }
+    let list = |names: Vec<String>| some_of(&Vec::from_iter(names.iter().map(String::as_str)));
+    by_key.into_iter().map(move |(key, names)| (key, list(names)))
+}
+
+fn partition_json(Partition { id, checkpoint, totals, .. }: &Partition) -> Value {
+    json!({
+        "topic": id.topic.as_str(),
+        "partition": id.partition.0,
+        "records": totals.records,
+        "bytes": totals.bytes,
+        "fillers": totals.fillers,
+        "recordsOnlyAtSource": totals.only_at_source,
+        "offsetsEqual": checkpoint.shift.is_none(),
+        "shiftReason": checkpoint.shift.map(Shift::reason),
+        "sourceEndOffset": checkpoint.source_end,
+    })
+}
+
+fn group_json(group: &Group) -> Value {
+    let offsets = group.commits.iter().map(|(id, commit)| {
+        json!({
+            "topic": id.topic.as_str(),
+            "partition": id.partition.0,
+            "offset": commit.offset,
+            "sourceOffset": group.moved.get(id).map(|it| it.offset),
+        })
+    });
+    json!({"group": group.id, "moved": !group.moved.is_empty(), "offsets": Vec::from_iter(offsets)})
+}

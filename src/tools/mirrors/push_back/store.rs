@@ -1,0 +1,90 @@
+//! Keeps the checkpoints in this cluster's metadata log, where a run on any machine finds them.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use client::mirrors::admin::MirrorAdmin;
+use mirror::push_back::PushPhase;
+use protocol::messages::stop_mirror_topics_request::PushBackUpdate;
+use protocol::messages::stop_mirror_topics_response::StoredPushBack;
+
+use super::partition::Partition;
+
+/// A run writes to the source only this long after it has stored a checkpoint, and one that takes
+/// over waits longer than that. Timing protects only the equal offsets, because a marker cannot be
+/// fenced without writing another; it is the sequences that prevent duplicates.
+pub const LEASE: Duration = Duration::from_secs(1);
+const TAKEOVER_PAUSE: Duration = Duration::from_secs(2);
+/// A run that is still alive may store its next checkpoint first.
+const TAKEOVER_ATTEMPTS: usize = 100;
+
+/// The checkpoints of one mirror.
+#[derive(Clone, Copy)]
+pub struct Store<'a> {
+    pub admin: &'a MirrorAdmin,
+    pub mirror: &'a str,
+}
+
+impl Store<'_> {
+    /// Reads what earlier runs have stored.
+    pub async fn load(self, partitions: &mut [Partition]) -> Result<()> {
+        let reads = partitions.iter().map(|it| (it.id.clone(), PushBackUpdate::default()));
+        let stored = self.admin.update_push_back(self.mirror, &Vec::from_iter(reads)).await?;
+        partitions.iter_mut().try_for_each(|it| adopt(stored.get(&it.id), it))
+    }
+
+    /// Fences earlier runs, and gives their last requests time to arrive.
+    pub async fn take_over(self, partitions: &mut [Partition], run: i64) -> Result<()> {
+        for _ in 0..TAKEOVER_ATTEMPTS {
+            let is_foreign = |it: &&mut Partition| it.version > 0 && it.checkpoint.run != run;
+            let mut foreign = Vec::from_iter(partitions.iter_mut().filter(is_foreign));
+            if foreign.is_empty() {
+                if partitions.iter().any(|it| !it.checkpoint.planned.is_empty()) {
+                    tokio::time::sleep(TAKEOVER_PAUSE).await;
+                }
+                return Ok(());
+            }
+            foreign.iter_mut().for_each(|it| it.checkpoint.run = run);
+            let updates = Vec::from_iter(foreign.iter().map(|it| (it.id.clone(), update(it))));
+            let stored = self.admin.update_push_back(self.mirror, &updates).await?;
+            foreign.into_iter().try_for_each(|it| adopt(stored.get(&it.id), it))?;
+        }
+        bail!("another run keeps pushing these topics back: end it first")
+    }
+
+    /// Stores the checkpoints and phases, unless this run has been fenced.
+    pub async fn save(self, partitions: &mut [Partition]) -> Result<()> {
+        let updates = Vec::from_iter(partitions.iter().map(|it| (it.id.clone(), update(it))));
+        let stored = self.admin.update_push_back(self.mirror, &updates).await?;
+        for (partition, (id, sent)) in partitions.iter_mut().zip(&updates) {
+            let found = stored.get(id).map(|it| (it.version, it.phase, &it.checkpoint));
+            if found != Some((sent.version, sent.phase, &sent.checkpoint)) {
+                bail!("another run, or a --stop, has taken over");
+            }
+            (partition.version, partition.saved_at) = (sent.version, Instant::now());
+        }
+        Ok(())
+    }
+}
+
+fn update(partition: &Partition) -> PushBackUpdate {
+    let checkpoint = &partition.checkpoint;
+    PushBackUpdate {
+        partition_index: partition.index(),
+        version: partition.version.saturating_add(1),
+        phase: partition.phase.code(),
+        start_offset: checkpoint.start,
+        end_offset: checkpoint.next,
+        source_end_offset: checkpoint.after_last,
+        checkpoint: serde_json::to_string(checkpoint).expect("numbers always serialize"),
+    }
+}
+
+fn adopt(stored: Option<&StoredPushBack>, partition: &mut Partition) -> Result<()> {
+    let Some(stored) = stored else { return Ok(()) };
+    let unreadable = || format!("the stored checkpoint of {} cannot be read", partition.id);
+    partition.checkpoint = serde_json::from_str(&stored.checkpoint).with_context(unreadable)?;
+    partition.phase = PushPhase::from_code(stored.phase).with_context(unreadable)?;
+    partition.version = stored.version;
+    Ok(())
+}

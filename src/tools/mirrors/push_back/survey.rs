@@ -1,0 +1,105 @@
+//! Finds where the two logs of a partition part, and what the source has beyond that. Only reads.
+
+use std::ops::Range;
+
+use anyhow::{Result, bail};
+use client::topic::{Isolation, PartitionReader, Topic};
+use protocol::batch::BatchHeader;
+
+use super::checkpoint::Checkpoint;
+use super::partition::Partition;
+use crate::mirrors::export::file::ExportFile;
+use crate::mirrors::export::lost::LostRecords;
+
+/// The offset up to which the source, which ends at `source_end`, has what was mirrored. After a
+/// power cut or an unclean election, that is less than all.
+pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
+    let (topic, index) = (&partition.topic, partition.index());
+    let (mut epoch, stop_end) = partition.stop;
+    let mut end = stop_end.min(source_end);
+    while epoch >= 0 && end > 0 {
+        let Some((theirs, their_end)) = topic.source.epoch_end(index, epoch).await? else {
+            if topic.source.start(index).await? >= end {
+                break;
+            }
+            bail!(
+                "the source does not know leader epoch {epoch}, which was mirrored from it, so \
+                 the logs cannot be compared. Was it restored from a backup?"
+            );
+        };
+        end = end.min(their_end);
+        if theirs >= epoch {
+            break;
+        }
+        let ours = topic.here.epoch_end(index, theirs).await?.unwrap_or((theirs, end));
+        (epoch, end) = (ours.0.min(theirs), end.min(ours.1));
+    }
+    Ok(end)
+}
+
+/// Reads the source from the checkpoint to `end`. Returns the checkpoint that includes the pushed
+/// batches there, and the number of other records.
+pub async fn read_source(
+    partition: &Partition,
+    end: i64,
+    file: Option<&mut ExportFile>,
+) -> Result<(Checkpoint, u64)> {
+    let mut checkpoint = partition.checkpoint.clone();
+    let offsets = checkpoint.source_end..end;
+    if end < offsets.start {
+        bail!(
+            "the source has lost records since the push-back began: it ends at offset {end}, not \
+             {}. This cluster still has them; see 'heliograph guide push-back'",
+            offsets.start
+        );
+    }
+    let is_foreign = |_: &LostRecords, batch: &BatchHeader| !checkpoint.confirm(batch);
+    let source = &partition.topic.source;
+    let foreign = save_tail(source, partition.index(), offsets, is_foreign, file).await?;
+    Ok((Checkpoint { source_end: end, ..checkpoint }, foreign))
+}
+
+/// Counts the committed records below the first pushed offset whose marker the source has lost. It
+/// has aborted them, and pushing them now would break the order.
+pub async fn stranded(partition: &Partition, file: Option<&mut ExportFile>) -> Result<u64> {
+    if partition.version > 0 {
+        return Ok(0);
+    }
+    let start = partition.checkpoint.start;
+    let is_stranded = |tail: &LostRecords, batch: &BatchHeader| {
+        batch.next_offset().0 <= start && tail.is_committed(batch)
+    };
+    let lost = start..partition.stop.1;
+    save_tail(&partition.topic.here, partition.index(), lost, is_stranded, file).await
+}
+
+/// Counts and saves the records at `offsets` that are not aborted, and the earlier ones of
+/// transactions that end there, in the batches that `is_wanted` accepts.
+pub async fn save_tail(
+    topic: &Topic,
+    partition: i32,
+    offsets: Range<i64>,
+    mut is_wanted: impl FnMut(&LostRecords, &BatchHeader) -> bool,
+    mut file: Option<&mut ExportFile>,
+) -> Result<u64> {
+    if offsets.is_empty() {
+        return Ok(0);
+    }
+    let tail = Box::pin(LostRecords::find(topic, partition, offsets, |_| {})).await?;
+    let mut reader =
+        PartitionReader::new(topic, partition, tail.range.clone(), Isolation::Uncommitted);
+    let mut count = 0;
+    while let Some(batch) = reader.next().await? {
+        let first = tail.first_in(&batch.header).filter(|_| is_wanted(&tail, &batch.header));
+        let Some(first) = first else { continue };
+        batch.verify_crc()?;
+        for record in batch.records()? {
+            let record = record?;
+            if record.offset.0 >= first {
+                count += 1;
+                file.iter_mut().try_for_each(|it| it.write(topic.name(), partition, &record))?;
+            }
+        }
+    }
+    Ok(count)
+}

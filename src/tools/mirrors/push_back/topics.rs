@@ -1,0 +1,139 @@
+//! Selects the stopped topics of a mirror, and opens them on both clusters.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use anyhow::{Context, Result, bail};
+use client::admin::Admin;
+use client::admin::configs::Setting;
+use client::mirrors::rows::PartitionRow;
+use client::mirrors::selection::{Scope, select};
+use client::topic::Topic;
+use mirror::MirroringState;
+use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+
+use super::checkpoint::{Fillers, Shift};
+use super::partition::Partition;
+use super::{Options, concurrently};
+use crate::mirrors::source::check_same_topic;
+
+/// Kafka's default for `max.message.bytes`, roughly. Larger batches would gain little.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+type Settings = BTreeMap<String, BTreeMap<String, Setting>>;
+
+/// A topic on both clusters.
+pub struct TopicPair {
+    pub here: Topic,
+    pub source: Topic,
+    /// Whether this cluster compacts it.
+    pub is_compacted: bool,
+    /// Whether the source replaces the records' timestamps.
+    pub has_append_time: bool,
+    /// The limit for a batch's records before compression.
+    pub batch_bytes_max: usize,
+    pub fillers: Fillers,
+}
+
+impl TopicPair {
+    /// The numbers of partitions here and at the source, when the topic was opened.
+    pub fn partition_counts(&self) -> (usize, usize) {
+        (self.here.listed_partitions().len(), self.source.listed_partitions().len())
+    }
+}
+
+/// The rows of the selected topics, sorted. By default, those of all stopped topics.
+pub fn selected(options: &Options, mut rows: Vec<PartitionRow>) -> Result<Vec<PartitionRow>> {
+    let mirror = &options.mirror;
+    if let Some(topics) = &options.topics {
+        let selection = select(topics, Scope::All, &rows)?;
+        if let Some(failure) = selection.failures.first() {
+            bail!("{}", failure.lines(mirror).join(" "));
+        }
+        let is_unknown = |name: &&String| !rows.iter().any(|row| row.topic == **name);
+        if let Some(name) = selection.names.iter().find(is_unknown) {
+            bail!("Topic {name} is not in mirror {mirror}.");
+        }
+        rows.retain(|row| selection.names.binary_search(&row.topic).is_ok());
+    } else {
+        rows.retain(PartitionRow::has_left_source);
+    }
+    if rows.is_empty() {
+        bail!("Mirror {mirror} has no stopped topics, and this command is for after a failover.");
+    }
+    if let Some(row) = rows.iter().find(|row| !row.is(MirroringState::Stopped)) {
+        bail!("{}-{} is {}: select only stopped topics.", row.topic, row.partition, row.state);
+    }
+    rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(rows)
+}
+
+/// Opens the partitions of these rows. `no_fillers` says why none will be written.
+pub async fn open(
+    (here, source): (&Admin, &Admin),
+    rows: &[PartitionRow],
+    no_fillers: Option<Shift>,
+) -> Result<Vec<Partition>> {
+    let topics = Vec::from_iter(rows.chunk_by(|a, b| a.topic == b.topic));
+    let names = Vec::from_iter(topics.iter().map(|rows| rows[0].topic.clone()));
+    let ours = here.topic_settings(&names).await?;
+    let theirs =
+        source.topic_settings(&names).await.context("cannot read the source's settings")?;
+    let opened = concurrently(names.iter().map(async |name| {
+        let remedy = || format!("topic {name} (leave it out with --topics)");
+        let here = Topic::open(here.client(), name).await?;
+        let source = Topic::open(source.client(), name).await;
+        let source = source.context("at the source").with_context(remedy)?;
+        check_same_topic(&source, &here).with_context(remedy)?;
+        Ok((here, source))
+    }))
+    .await?;
+    let no_fillers = match (no_fillers, opened.first()) {
+        (None, Some((_, source))) if !source.may_write_markers().await? => Some(Shift::NoRight),
+        _ => no_fillers,
+    };
+    let mut partitions = Vec::new();
+    for ((here, source), rows) in opened.into_iter().zip(topics) {
+        let value = |settings: &Settings, key: &str| {
+            let setting = settings.get(&rows[0].topic).and_then(|topic| topic.get(key));
+            setting.and_then(|it| it.value.clone()).unwrap_or_default()
+        };
+        let limits = ["max.message.bytes", "segment.bytes"].map(|key| value(&theirs, key).parse());
+        let limit = limits.into_iter().flatten().fold(BATCH_BYTES_MAX, usize::min);
+        let is_compacted = value(&ours, "cleanup.policy").contains("compact");
+        let fillers = if is_compacted { Fillers::Limited } else { Fillers::Always };
+        let topic = Rc::new(TopicPair {
+            here,
+            source,
+            is_compacted,
+            has_append_time: value(&theirs, "message.timestamp.type") == "LogAppendTime",
+            // Compression can make random bytes longer.
+            batch_bytes_max: (limit / 5 * 4).saturating_sub(protocol::batch::HEADER_BYTES),
+            fillers: no_fillers.map_or(fillers, Fillers::Never),
+        });
+        partitions.extend(rows.iter().map(|row| Partition::new(row, Rc::clone(&topic))));
+    }
+    Ok(partitions)
+}
+
+/// The topics of sorted partitions, each once.
+pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
+    partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|same| &*same[0].topic)
+}
+
+/// Adds the partitions at the source that were added here.
+pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
+    for topic in of(partitions) {
+        let (name, (ours, theirs)) = (topic.here.name(), topic.partition_counts());
+        if ours > theirs {
+            let count = i32::try_from(ours)?;
+            let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
+            for result in source.grow_topics(vec![grown]).await? {
+                result.context("cannot add partitions at the source")?;
+            }
+            Topic::find(source.client(), name, count).await?;
+            topic.source.refresh().await;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,105 @@
+//! Translates a committed offset where offsets have shifted. The pushed records are numbered by
+//! their sequences, so the number of records that a group has yet to read here says which of them
+//! is its next one at the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use anyhow::Result;
+use client::topic::{Isolation, PartitionReader};
+use protocol::record::Record;
+
+use super::checkpoint::records_between;
+use super::partition::Partition;
+use super::records::Chunks;
+
+/// Where a group resumes at the source.
+#[derive(Clone, Copy, Debug)]
+pub struct Translation {
+    pub offset: i64,
+    /// False if it may read some records again: both clusters have compacted its next one's
+    /// surroundings since they were pushed.
+    pub is_exact: bool,
+}
+
+/// Translates committed offsets of one partition.
+pub async fn translate(
+    partition: &Partition,
+    mut offsets: BTreeSet<i64>,
+) -> Result<BTreeMap<i64, Translation>> {
+    let (checkpoint, topic) = (&partition.checkpoint, &partition.topic);
+    // An offset that is followed by no record keeps the default.
+    let known = |it: &i64| checkpoint.translate(*it).unwrap_or(checkpoint.after_last);
+    let exact = offsets.iter().map(|it| (*it, Translation { offset: known(it), is_exact: true }));
+    let mut translated = BTreeMap::from_iter(exact);
+    offsets.retain(|offset| checkpoint.translate(*offset).is_none());
+    let Some(&lowest) = offsets.first() else { return Ok(translated) };
+    // Only a count of all shifted records shows whether compaction has removed some since.
+    let from = if topic.is_compacted { checkpoint.equal_end } else { lowest };
+    let from = from.max(topic.here.start(partition.index()).await?);
+    let mut chunks = Chunks::new(&topic.here, partition.index(), from..checkpoint.next);
+    let (mut count, mut unread) = (0, Vec::new());
+    while let Some(chunk) = chunks.next().await? {
+        for local in chunk {
+            while let Some(offset) = offsets.first().copied().filter(|it| *it <= local.offset()) {
+                offsets.remove(&offset);
+                unread.push((offset, count, local.record.clone()));
+            }
+            count += 1;
+        }
+    }
+    for (offset, earlier, record) in unread {
+        let highest = checkpoint.records - (count - earlier);
+        let lowest = match topic.is_compacted {
+            true => (checkpoint.equal_records + earlier)
+                .max(checkpoint.records - (checkpoint.next - record.offset.0)),
+            false => highest,
+        };
+        translated.insert(offset, find(partition, lowest..=highest, &record).await?);
+    }
+    Ok(translated)
+}
+
+/// Finds a record at the source, among the pushed ones with these numbers.
+async fn find(
+    partition: &Partition,
+    numbers: RangeInclusive<i64>,
+    wanted: &Record,
+) -> Result<Translation> {
+    let (checkpoint, topic, index) = (&partition.checkpoint, &partition.topic, partition.index());
+    // Each earlier record takes an offset, and whatever else the source has only moves it up.
+    let from = checkpoint.equal_end.max(checkpoint.origin);
+    let from = from + (numbers.start() - checkpoint.equal_records);
+    let offsets = from.max(topic.source.start(index).await?)..checkpoint.after_last;
+    let mut reader = PartitionReader::new(&topic.source, index, offsets, Isolation::Committed)
+        .with_fetch_bytes(1 << 20);
+    let (mut first, mut equal) = (None, None);
+    'log: while let Some(batch) = reader.next().await? {
+        let header = batch.header;
+        if !checkpoint.is_pushed(&header) {
+            continue;
+        }
+        // Sequences wrap around, so take the number that is nearest to the wanted ones.
+        let below = numbers.start() - (1 << 30);
+        let base_number = below + records_between(below, header.base_sequence);
+        for record in batch.records()? {
+            let record = record?;
+            let number = base_number + (record.offset.0 - header.base_offset.0);
+            if number >= *numbers.start() {
+                first.get_or_insert(record.offset.0);
+            }
+            let is_equal = (&record.key, &record.value) == (&wanted.key, &wanted.value)
+                && (topic.has_append_time || record.timestamp == wanted.timestamp);
+            if numbers.contains(&number) && is_equal {
+                // Of identical records the first is safe: the group then skips nothing.
+                equal = Some(equal.map_or((record.offset.0, true), |(first, _)| (first, false)));
+            }
+            if number >= *numbers.end() {
+                break 'log;
+            }
+        }
+    }
+    let first = (first.unwrap_or(checkpoint.after_last), numbers.start() == numbers.end());
+    let (offset, is_exact) = equal.unwrap_or(first);
+    Ok(Translation { offset, is_exact })
+}
