@@ -41,6 +41,8 @@ enum Guide {
     Failover,
     /// Configure producers and consumers to follow a failover without a restart.
     Clients,
+    /// Push topics and groups back to Apache Kafka after a failover.
+    PushBack,
     /// Move applications with state, such as Flink, Debezium and Kafka Streams.
     Applications,
     /// Break a cluster on purpose, by hand or from a test.
@@ -82,6 +84,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Clients => include_str!("../guides/clients.md"),
+        Guide::PushBack => include_str!("../guides/push-back.md"),
         Guide::Applications => include_str!("../guides/applications.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
         Guide::Console => include_str!("../guides/console.md"),

@@ -501,7 +501,7 @@ fn with_remedy(error: Error) -> Error {
     let code = ErrorCode::UnsupportedVersion.code();
     let remedy = if key.is_mirroring() {
         "--bootstrap-server must name the destination cluster, which does the mirroring. Apache \
-         Kafka cannot: to copy topics back to it, use MirrorMaker 2."
+         Kafka cannot: to copy topics back to it, run --push-back on its standby."
     } else {
         "The cluster is too old for this tool."
     };
