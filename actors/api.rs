@@ -381,6 +381,8 @@ apis! {
             quorum::submit(&context, request).await;
         RecordMirrorAcls, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorEvents, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        RecordMirrorQuotas, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
+        RecordMirrorStatus, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordMirrorStops, Nodes, Cluster(ClusterAction): quorum::submit(&context, request).await;
         RecordSourceClusterId, Nodes, Cluster(ClusterAction):
             quorum::submit(&context, request).await;

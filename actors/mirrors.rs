@@ -21,6 +21,7 @@ pub(crate) mod sync;
 pub mod sync_status;
 pub(crate) mod throttled;
 mod unmirrored;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -140,6 +140,12 @@ pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
     raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
 }
 
+/// The settings that `standby.properties` sets.
+pub fn standby_keys() -> impl Iterator<Item = &'static str> {
+    let lines = include_str!("samples/standby.properties").lines();
+    lines.filter(|line| !line.starts_with('#')).filter_map(|line| Some(line.split_once('=')?.0))
+}
+
 /// All settings of a mirror, built or not.
 pub fn mirror_keys() -> &'static [Key] {
     MIRROR

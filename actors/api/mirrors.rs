@@ -10,6 +10,7 @@ pub(crate) mod drain_lease;
 pub(crate) mod early_writes;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
+pub(crate) mod readiness;
 pub(crate) mod retry;
 pub(crate) mod start;
 pub(crate) mod summary;
@@ -241,7 +242,7 @@ async fn add_missing(context: &RequestContext, response: &mut StopMirrorTopicsRe
     let mirror_names = vec![response.mirror_name.clone()];
     let request =
         DescribeMirrorsRequest { mirror_names, whole_cluster: true, ..Default::default() };
-    let described = describe::describe(context, request).await;
+    let described = describe::describe(&context.broker, request).await;
     let topics = described.mirrors.iter().flat_map(|mirror| &mirror.topics);
     for topic in topics {
         let copying =
@@ -323,7 +324,18 @@ async fn describe_after_stops(
         let wait = Duration::from_millis(wait_ms).min(AWAIT_STOPS_MAX);
         context.broker.host.wait_for_image(wait, |image| !is_stopping(image, mirror)).await;
     }
-    describe::describe(context, request).await
+    let (is_whole, only_protection) =
+        (request.whole_cluster && !request.led_here, request.only_protection);
+    let timeout = u64::try_from(request.check_timeout_ms).ok().map(Duration::from_millis);
+    let timeout = timeout.filter(|_| request.mirror_names.len() == 1);
+    let mut response = describe::describe(&context.broker, request).await;
+    for mirror in &mut response.mirrors {
+        if is_whole && mirror.error_code == 0 {
+            readiness::add(context, mirror, timeout).await;
+            mirror.topics.retain(|_| !only_protection);
+        }
+    }
+    response
 }
 
 fn is_stopping(image: &MetadataImage, mirror: &str) -> bool {

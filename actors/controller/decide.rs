@@ -157,6 +157,12 @@ fn decide_request(
         Decidable::RecordMirrorAcls(request) => {
             to_response(whole, image.decide_record_mirror_acls(request))
         }
+        Decidable::RecordMirrorQuotas(request) => {
+            to_response(whole, image.decide_record_mirror_quotas(request))
+        }
+        Decidable::RecordMirrorStatus(request) => {
+            to_response(whole, image.decide_record_mirror_status(request))
+        }
         Decidable::RecordMirrorEvents(request) => {
             image.decide_record_mirror_events(request).map(Response::from)
         }

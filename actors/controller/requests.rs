@@ -54,6 +54,8 @@ decidable! {
     PauseMirrorTopics(PauseMirrorTopicsRequest),
     RecordMirrorAcls(RecordMirrorAclsRequest),
     RecordMirrorEvents(RecordMirrorEventsRequest),
+    RecordMirrorQuotas(RecordMirrorQuotasRequest),
+    RecordMirrorStatus(RecordMirrorStatusRequest),
     RecordMirrorStops(RecordMirrorStopsRequest),
     RecordSourceClusterId(RecordSourceClusterIdRequest),
     ResumeMirrorTopics(ResumeMirrorTopicsRequest),

@@ -218,6 +218,7 @@ impl Supervisor for MirrorState {
         state.refresh();
         state.schedule_refresh();
         state.schedule_offset_copy();
+        state.spawn(super::watch::run(Arc::clone(&state.host), Arc::clone(&state.shared)));
         Ok(state)
     }
 

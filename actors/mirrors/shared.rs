@@ -6,7 +6,7 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::shared_budget::{MIRROR_BYTES_MAX, SharedBudget};
 use super::source::survey::TopicListing;
@@ -33,6 +33,10 @@ pub struct MirrorShared {
     pub syncs: SyncStatus,
     /// One copy of the groups' offsets at a time: an older one must not overwrite a newer one.
     pub(super) offset_copies: Semaphore,
+    /// One comparison with the source at a time, however many clients ask for a check.
+    pub(crate) comparisons: Semaphore,
+    /// Tells the watcher that the mirror's state may have changed.
+    pub(super) changed: Notify,
     /// Why the source refused the last login.
     pub(super) refusal: ArcSwapOption<String>,
 }
@@ -50,6 +54,8 @@ impl MirrorShared {
             unreachable_since: Mutex::new(None),
             syncs: SyncStatus::default(),
             offset_copies: Semaphore::new(1),
+            comparisons: Semaphore::new(1),
+            changed: Notify::new(),
             refusal: ArcSwapOption::empty(),
         }
     }
@@ -69,7 +75,9 @@ impl MirrorShared {
     }
 
     pub(super) fn set_unreachable_since(&self, since: Option<TimestampMs>) {
-        *self.unreachable_since.lock() = since;
+        if std::mem::replace(&mut *self.unreachable_since.lock(), since) != since {
+            self.changed.notify_one();
+        }
         self.offsets.set_down_since(since);
     }
 }

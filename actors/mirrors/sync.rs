@@ -6,6 +6,7 @@
 //! take part: paused ones stay as they are, and stopped ones belong to this cluster.
 
 mod acls;
+pub(crate) mod comparison;
 pub(crate) mod delayed_settings;
 mod epochs;
 pub(super) mod groups;
@@ -13,6 +14,7 @@ mod locate;
 mod offset_copy;
 mod offsets;
 mod partitions;
+mod quotas;
 pub(crate) mod settings;
 mod topics;
 
@@ -70,11 +72,13 @@ pub async fn run(context: SyncContext) {
         Err(error) => {
             settings::note_unread(&context, &error);
             Box::pin(acls::sync(&context, Err(&error))).await;
+            Box::pin(quotas::sync(&context, Err(&error))).await;
             return context.shared.syncs.fail_all(&error);
         }
     };
     record(Step::Topics, topics::sync(&context, &config, &survey).await.map(|()| None));
     Box::pin(acls::sync(&context, Ok(()))).await;
+    Box::pin(quotas::sync(&context, Ok(()))).await;
     let copied = locate::copied_topics(&context).await;
     record(
         Step::Partitions,
@@ -94,6 +98,7 @@ pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, Strin
     let permit = context.shared.offset_copies.acquire().await;
     let (config, _survey) = survey_source(context).await?;
     Box::pin(acls::sync(context, Ok(()))).await;
+    Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
     let result = settings::sync(context, &config, &copied).await.map(|()| None);
     let now = context.host.clock.wall_time();
@@ -102,8 +107,14 @@ pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, Strin
     copy_offsets(context).await
 }
 
-/// Lists everything that the source has.
+/// Lists everything that the source has, and remembers its topics.
 async fn survey_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), String> {
+    let (config, survey) = list_source(context).await?;
+    context.shared.set_inventory(Some(survey.listing()));
+    Ok((config, survey))
+}
+
+async fn list_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), String> {
     let image = context.host.image();
     let config = image.mirror_config(context.mirror()).map_err(|error| error.to_string())?;
     let everything = SurveyPlan { topics: None, mirrors_of: None };
@@ -111,7 +122,6 @@ async fn survey_source(context: &SyncContext) -> Result<(MirrorConfig, Survey), 
     let survey = survey.map_err(explain)?;
     check_cluster(&context.host, context.mirror(), survey.cluster_id.as_deref())
         .map_err(|error| explain(CallError::Source(error)))?;
-    context.shared.set_inventory(Some(survey.listing()));
     Ok((config, survey))
 }
 

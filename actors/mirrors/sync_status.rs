@@ -25,6 +25,8 @@ pub enum Step {
     Epochs,
     /// ACLs are created and deleted, if the mirror is set to copy them.
     Acls,
+    /// Likewise, quotas are set and removed.
+    Quotas,
 }
 
 impl Step {
@@ -41,6 +43,7 @@ impl Step {
             Step::Groups => "group offsets",
             Step::Epochs => "leader epochs",
             Step::Acls => "ACLs",
+            Step::Quotas => "quotas",
         }
     }
 }

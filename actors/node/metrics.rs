@@ -5,6 +5,7 @@ mod families;
 mod groups;
 mod mirrors;
 mod node;
+mod protection;
 
 use std::sync::Arc;
 
@@ -23,8 +24,12 @@ pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
     let mut families = Families::default();
     node::collect(broker, &mut families);
-    mirrors::collect(broker, &mut families).await;
-    let groups = groups::collect(broker).await;
+    let ((), states, groups) = tokio::join!(
+        mirrors::collect(broker, &mut families),
+        protection::collect(broker),
+        groups::collect(broker)
+    );
+    states.iter().for_each(|(mirror, state)| protection::add(&mut families, mirror, state));
     let text = run_blocking(move || {
         groups.add_to(&mut families);
         families.text()

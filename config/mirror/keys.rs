@@ -7,6 +7,12 @@ use crate::schema::{Key, Valid};
 /// The setting that gives clients one address for both clusters.
 pub const BOOTSTRAP_PORT: &str = "mirror.bootstrap.port";
 
+/// The setting that selects the quotas to copy.
+pub const QUOTAS_INCLUDE: &str = "mirror.quotas.include";
+
+/// The setting with the names that a check ignores.
+pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
+
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
 pub(crate) const TOPIC_PROPERTIES_EXCLUDE: &str = "follower.replication.throttled.replicas,\
 leader.replication.throttled.replicas,message.timestamp.difference.max.ms,\
@@ -32,6 +38,9 @@ pub(crate) const MIRROR: &[Key] = &[
          ports.",
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
+    Key::new(CHECK_EXCLUDE, List, Some(""),
+        "Patterns of the users, topics, groups and other names that kafka-mirrors --check ignores.",
+    ).valid(Valid::Regex),
     Key::new(
         "mirror.deletion.delay.ms",
         Long,
@@ -87,6 +96,9 @@ pub(crate) const MIRROR: &[Key] = &[
          record at a partition's last offset need on-write.",
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
+    Key::new(QUOTAS_INCLUDE, List, Some(""),
+        "Patterns of the users, client ids and addresses whose quotas are copied.",
+    ).valid(Valid::Regex),
     Key::new(
         "mirror.topic.properties.exclude",
         List,

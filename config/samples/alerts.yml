@@ -6,8 +6,36 @@
 groups:
   - name: heliograph-mirrors
     rules:
+      - alert: MirrorNotProtected
+        expr: max by (job, mirror) (heliograph_mirror_state{state="not-protected"})
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is not protected"
+          description: "'heliograph kafka-mirrors --list' says since when, and why."
+
+      - alert: MirrorNotReady
+        expr: >-
+          max by (job, mirror) (heliograph_mirror_check_blockers) > 0
+          unless on (job, mirror) heliograph_mirror_state{state="failed-over"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is not ready for a failover"
+          description: "'heliograph kafka-mirrors --check' says what applications would miss."
+
+      - alert: MirrorSourceStillInUse
+        expr: max by (job, mirror) (heliograph_mirror_source_in_use) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} has failed over, but its source is in use"
+          description: "Move the producers here or, after a rehearsal, start the topics again."
+
       - alert: MirrorSourceDown
-        expr: min by (job, mirror) (heliograph_mirror_source_up) == 0
+        expr: >-
+          min by (job, mirror) (heliograph_mirror_source_up) == 0
+          unless on (job, mirror) heliograph_mirror_state{state="failed-over"}
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -65,7 +93,9 @@ groups:
           description: "The source has stopped reporting where the partitions end."
 
       - alert: MirrorSyncFailing
-        expr: sum by (job, mirror, sync) (increase(heliograph_mirror_sync_errors_total[5m])) > 0
+        expr: >-
+          sum by (job, mirror, sync) (increase(heliograph_mirror_sync_errors_total[5m])) > 0
+          unless on (job, mirror) heliograph_mirror_state{state="failed-over"}
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
+pub use copies::applies_to_any;
 pub use image::{AclsImage, Caller};
 pub use rules::{ACL_INCLUDE, AclRules};
 

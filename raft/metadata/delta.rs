@@ -94,6 +94,8 @@ impl MetadataDelta {
             | MetadataRecord::MirrorAcl(_)
             | MetadataRecord::TopicAwaitsAcls(_)
             | MetadataRecord::ClientQuota(_)
+            | MetadataRecord::MirrorQuota(_)
+            | MetadataRecord::MirrorStatus(_)
             | MetadataRecord::Scram(_)
             | MetadataRecord::RequestCompleted(_)
             | MetadataRecord::DeletedMirrorTopics(_) => {}

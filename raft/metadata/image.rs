@@ -99,6 +99,8 @@ impl MetadataImage {
                 Arc::make_mut(&mut self.acls).set_awaiting(&r.topic, r.mirror.as_ref());
             }
             MetadataRecord::ClientQuota(r) => self.quotas.replay(r),
+            MetadataRecord::MirrorQuota(r) => self.quotas.replay_copy(r),
+            MetadataRecord::MirrorStatus(r) => self.replay_mirror_status(r),
             MetadataRecord::Scram(r) => self.scram.replay(r),
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::MirrorClientsRedirected(r) => self.replay_clients_redirected(r),

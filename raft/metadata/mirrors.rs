@@ -6,6 +6,7 @@ mod bootstrap;
 mod history;
 pub(crate) mod patterns;
 mod start;
+mod status;
 mod stop;
 mod stopped;
 
@@ -18,6 +19,7 @@ use protocol::messages::{
 
 pub use history::MirrorEventKind;
 pub use start::StartArgs;
+pub use status::MirrorStatus;
 
 use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;

@@ -2,6 +2,7 @@
 //! changing them. Nothing here measures what a client uses.
 
 mod alter;
+mod copies;
 mod describe;
 mod mutations;
 
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use mutations::MutationAllowance;
 
+use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
 use crate::metadata::records::MetadataRecord;
 
@@ -105,6 +107,13 @@ pub struct ClientQuota {
     pub value: Option<QuotaValue>,
 }
 
+/// A mirror has set a quota, and may change or remove it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorQuota {
+    pub mirror: MirrorName,
+    pub quota: ClientQuota,
+}
+
 /// The quota that applies to a caller.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Quota<'a> {
@@ -129,6 +138,8 @@ pub enum QuotaGroup<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QuotasImage {
     by_entity: OrdMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>,
+    /// The mirror of each quota that is a copy.
+    copiers: OrdMap<(QuotaEntity, QuotaKey), MirrorName>,
 }
 
 impl QuotasImage {
@@ -180,6 +191,7 @@ impl QuotasImage {
     }
 
     pub(crate) fn replay(&mut self, record: &ClientQuota) {
+        self.copiers.remove(&(record.entity.clone(), record.key));
         let mut values = self.by_entity.remove(&record.entity).unwrap_or_default();
         values.remove(&record.key);
         values.extend(record.value.map(|value| (record.key, value)));
@@ -190,10 +202,10 @@ impl QuotasImage {
 
     /// The records that build it.
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
-        self.by_entity.iter().flat_map(|(entity, values)| {
-            values.iter().map(|(&key, &value)| {
-                let (entity, value) = (entity.clone(), Some(value));
-                MetadataRecord::ClientQuota(ClientQuota { entity, key, value })
+        self.by_entity.iter().flat_map(move |(entity, values)| {
+            values.iter().map(move |(&key, &value)| {
+                let quota = ClientQuota { entity: entity.clone(), key, value: Some(value) };
+                quota.into_record(self.copiers.get(&(entity.clone(), key)))
             })
         })
     }

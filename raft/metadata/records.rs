@@ -26,7 +26,8 @@ use uuid::Uuid;
 
 use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::quotas::ClientQuota;
+use crate::metadata::mirrors::MirrorStatus;
+use crate::metadata::quotas::{ClientQuota, MirrorQuota};
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +72,10 @@ pub enum MetadataRecord {
     MirrorSourceClusterId(MirrorSourceClusterId),
     /// Where a mirror's bootstrap port leads.
     MirrorClientsRedirected(MirrorClientsRedirected),
+    /// What brokers have seen of a mirror.
+    MirrorStatus(MirrorStatus),
+    /// A quota that a mirror has copied.
+    MirrorQuota(MirrorQuota),
     /// The desired state of a topic in a mirror.
     MirrorTopicState(MirrorTopicState),
     /// A topic no longer belongs to any mirror.

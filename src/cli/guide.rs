@@ -35,6 +35,8 @@ enum Guide {
     Security,
     /// Mirror topics from Kafka.
     Mirror,
+    /// Know that a standby is ready: its state, and what applications would miss.
+    Check,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
     /// Fail over to a standby cluster, and back.
@@ -79,6 +81,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Mirror => include_str!("../guides/mirror.md"),
+        Guide::Check => include_str!("../guides/check.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Clients => include_str!("../guides/clients.md"),

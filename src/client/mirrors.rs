@@ -4,6 +4,7 @@
 pub mod admin;
 pub mod bootstrap;
 pub mod catch_up;
+pub mod check;
 pub mod start;
 pub mod stop;
 pub mod wait;

@@ -7,7 +7,7 @@ use protocol::ids::{Offset, TimestampMs};
 pub const NO_GROUPS: TimestampMs = TimestampMs(-2);
 
 /// How long a lag counts as known after a fetch response: then the source may have grown.
-const LAG_KNOWN_FOR_MS: i64 = 5_000;
+pub(crate) const LAG_KNOWN_FOR_MS: i64 = 5_000;
 
 /// What the leader of a mirror partition has seen of the source since it became leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -112,6 +112,8 @@ pub mod machine;
 pub mod names;
 pub mod overlap;
 pub mod patterns;
+pub mod protection;
+pub mod readiness;
 pub mod removal;
 pub mod retry;
 pub mod states;

@@ -36,7 +36,7 @@ pub enum Error {
 }
 
 /// A set of patterns, one of which must match a whole name; the empty set matches nothing.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct PatternSet {
     /// `None` for the empty set.
     regex: Option<Regex>,

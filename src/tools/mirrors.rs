@@ -1,6 +1,7 @@
 //! `heliograph kafka-mirrors`: creates mirrors and manages their topics, with the options, texts
 //! and columns of KIP-1279. The operations themselves are in `client::mirrors`.
 
+mod check;
 mod dry_run;
 mod export;
 mod plan;
@@ -37,6 +38,8 @@ Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --describe --mirror standby --watch
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --check --mirror standby
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --stop --mirror standby --topics orders --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --stop --mirror standby --topics '.*' --drain --timeout 10m
@@ -62,6 +65,11 @@ copied again. --export writes a line of JSON for each record of the first two
 kinds, with headers, key and value in base64; the topic takes no writes from
 then on, and no record is discarded before the file is complete. Both options
 also apply to a partition that is FAILED because its source has lost records.
+
+--check has the brokers compare topics, groups, settings, users, ACLs and quotas
+with the source's, using the mirror's own login. They also do so every five
+minutes, and keep the last result for --check and --stop --dry-run to show when
+the source is gone. See heliograph guide check.
 
 --stop works without the source. Afterwards it queries the source for a second
 at most. RECORDS-LOST is exact only if that succeeds, no write is seen, and the
@@ -107,7 +115,7 @@ Exit codes:
      running after 30 s without --wait, or Ctrl-C during --wait (both continue);
      Ctrl-C or --timeout during --drain (nothing is stopped), a source below its
      minimum ISR (likewise), or a write to it between the drain and the stop
-  2  --verify has found a difference";
+  2  --verify has found a difference, or --check a blocker";
 
 /// Create cluster mirrors and manage mirrored topics.
 #[derive(clap::Args, Default)]
@@ -143,6 +151,9 @@ pub struct Arguments {
     /// Show state, offsets and lag of each mirrored partition
     #[arg(long)]
     describe: bool,
+    /// Check whether applications could fail over now
+    #[arg(long)]
+    check: bool,
     /// Compare mirrored topics with their source
     #[arg(long)]
     verify: bool,
@@ -160,7 +171,7 @@ pub struct Arguments {
     /// the mirror already has by a pattern are stopped
     #[arg(long, value_name = "LIST")]
     exclude: Option<String>,
-    /// Print the result of --describe, --verify, --stop or --dry-run as one line of JSON
+    /// Print the result of --describe, --check, --verify, --stop or --dry-run as one line of JSON
     #[arg(long)]
     json: bool,
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
@@ -202,7 +213,7 @@ pub struct Arguments {
     rate: Option<u32>,
 }
 
-/// The exit code if `--verify` finds a difference.
+/// The exit code if `--verify` finds a difference, or `--check` a blocker.
 const DIFFERENT: u8 = 2;
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
@@ -213,7 +224,7 @@ struct Printout {
     output: String,
     notes: Vec<String>,
     failures: Vec<String>,
-    /// `--verify` has found a difference.
+    /// `--verify` has found a difference, or `--check` a blocker.
     differs: bool,
     /// The object that `--json` prints instead of `output`; null if the action failed early.
     json: serde_json::Value,
@@ -303,7 +314,8 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
             Ok(Printout::new(mirror, resume(&admin, mirror, topics).await?))
         }
         Action::Delete { mirror } => delete(&admin, mirror).await,
-        Action::List => Ok(success(render::list(&admin.list().await?, terminal_width()))),
+        Action::List => check::list(&admin).await,
+        Action::Check { mirror } => check::run(&admin, mirror).await,
         Action::Describe { mirror, topics, json, watch } => {
             let filter = Filter { mirror: mirror.as_deref(), topics: topics.as_ref() };
             match watch {
@@ -400,7 +412,13 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
     }
     let terminal = terminal_width();
     let mut text = render::table(&description.rows, terminal);
+    let mut states = description.protection();
+    if states.len() < description.problems.len() && filter.topics.is_none() {
+        // A mirror without topics has no rows.
+        states = admin.protection(filter.mirror).await?;
+    }
     let below = [
+        client::mirrors::check::lines(&states),
         bootstrap::lines(&description),
         syncs::lines(&description.syncs),
         syncs::offset_copies(&description.rows),

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use config::BOOTSTRAP_PORT;
 use config::schema::{Key, split_list};
+use config::{BOOTSTRAP_PORT, CHECK_EXCLUDE, QUOTAS_INCLUDE};
 use mirror::patterns::PatternSet;
 use protocol::api::Request;
 use protocol::messages::incremental_alter_configs_request::{
@@ -31,6 +31,13 @@ const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 
 /// The settings that decide which records and settings a mirror writes to its topics.
 const CONTENT_KEYS: [&str; 2] = ["bootstrap.servers", "mirror.topic.properties.exclude"];
+
+/// The settings that trust the source with more than records, and what it then does.
+const TRUSTING_KEYS: [(&str, &str); 3] = [
+    (ACL_INCLUDE, "decides who has rights here"),
+    (QUOTAS_INCLUDE, "decides which quotas apply here"),
+    (BOOTSTRAP_PORT, "gets clients' passwords"),
+];
 
 /// Why a command is not passed on.
 struct Refusal {
@@ -128,9 +135,9 @@ fn check_resource(
     change.check()?;
     if change.affects_connection() && !access.allows_on_cluster(Operation::Alter) {
         // None of these is set. The deletions ensure that even if another change comes first.
-        let guarded = change
-            .unnamed_keys()
-            .filter(|key| is_secret(key) || [ACL_INCLUDE, BOOTSTRAP_PORT].contains(&key.name));
+        let guarded = change.unnamed_keys().filter(|key| {
+            is_secret(key) || TRUSTING_KEYS.iter().any(|(name, _)| *name == key.name)
+        });
         let deletions = Vec::from_iter(guarded.map(|key| AlterableConfig {
             name: key.name.to_owned(),
             config_operation: DELETE,
@@ -172,13 +179,14 @@ impl Change<'_> {
         {
             return Some(format!("Brokers would open '{}' with their own rights.", key.name));
         }
-        let copies_acls = is_set(self.before, ACL_INCLUDE) || is_set(self.after, ACL_INCLUDE);
-        if copies_acls && (self.named.contains(ACL_INCLUDE) || self.affects_connection()) {
-            return Some(format!("With '{ACL_INCLUDE}', the source decides who has rights here."));
+        for (key, effect) in TRUSTING_KEYS {
+            let is_used = is_set(self.before, key) || is_set(self.after, key);
+            if is_used && (self.named.contains(key) || self.affects_connection()) {
+                return Some(format!("With '{key}', the source {effect}."));
+            }
         }
-        let has_port = is_set(self.before, BOOTSTRAP_PORT) || is_set(self.after, BOOTSTRAP_PORT);
-        if has_port && (self.named.contains(BOOTSTRAP_PORT) || self.affects_connection()) {
-            return Some(format!("With '{BOOTSTRAP_PORT}', the source gets clients' passwords."));
+        if self.named.contains(CHECK_EXCLUDE) && is_set(self.after, CHECK_EXCLUDE) {
+            return Some(format!("'{CHECK_EXCLUDE}' could be used to guess the source's users."));
         }
         let kept = self.unnamed_keys().find(|key| is_secret(key) && is_set(self.after, key.name));
         if let Some(key) = kept.filter(|_| self.affects_connection()) {

@@ -35,7 +35,6 @@ use crate::partition::min_isr::MinIsr;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::mirror::{MirrorInput, MirrorReport};
 use crate::request::broker::Broker;
-use crate::request::context::RequestContext;
 
 /// Deadline for the report of one partition.
 const REPORT_DEADLINE: Duration = Duration::from_secs(2);
@@ -68,16 +67,14 @@ impl Overview {
 
 /// Handles a DescribeMirrors request.
 pub async fn describe(
-    context: &RequestContext,
+    broker: &Arc<Broker>,
     request: DescribeMirrorsRequest,
 ) -> DescribeMirrorsResponse {
-    let broker = &context.broker;
     let image = broker.host.image();
-    let gap_topics = &request.write_gap_topics;
     let named: BTreeSet<String> = if request.mirror_names.is_empty() {
         image.mirror_names().map(|name| name.to_string()).collect()
     } else {
-        request.mirror_names.into_iter().collect()
+        request.mirror_names.iter().cloned().collect()
     };
     let (known, unknown): (Vec<String>, Vec<String>) =
         named.into_iter().partition(|name| image.mirror_exists(name));
@@ -86,19 +83,19 @@ pub async fn describe(
             locate::mirror_coordinator(&image, mirror) == Some(broker.host.node_id())
         };
         let coordinated = known.iter().filter(coordinates);
-        source_ends::refresh(broker, &image, &known).await;
+        source_ends::refresh(broker, &image, &known, request.only_protection).await;
         (led_here(broker, &image, &known).await, overviews_here(broker, &image, coordinated))
     } else if !request.whole_cluster {
         (own_share(broker, &image, &known).await, Overviews::new())
     } else {
-        let (rows, mut overviews) = query_brokers(broker, &image, &known, gap_topics).await;
+        let (rows, mut overviews) = query_brokers(broker, &image, &known, &request).await;
         // If a mirror's coordinator is down, report the problems that this broker knows of.
         let unreported = known.iter().filter(|mirror| !overviews.contains_key(*mirror));
         let here = overviews_here(broker, &image, unreported);
         overviews.extend(here);
         (complete(broker, &image, &known, rows, |_| true).await, overviews)
     };
-    write_gaps::add(broker, &image, gap_topics, &mut rows).await;
+    write_gaps::add(broker, &image, &request.write_gap_topics, &mut rows).await;
     let missing = unknown.into_iter().map(|mirror_name| DescribedMirror {
         error_code: if request.whole_cluster { MirrorErrorCode::UnknownMirror.code() } else { 0 },
         mirror_name,
@@ -302,7 +299,7 @@ pub fn should_copy(state: MirroringState) -> bool {
 async fn own_share(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[String]) -> Rows {
     let me = broker.host.node_id();
     let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
-    source_ends::refresh(broker, image, mirrors).await;
+    source_ends::refresh(broker, image, mirrors, false).await;
     let rows = led_here(broker, image, mirrors).await;
     complete(broker, image, mirrors, rows, |leader| leader.or(lowest) == Some(me)).await
 }
@@ -312,7 +309,7 @@ async fn query_brokers(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
-    gap_topics: &[String],
+    options: &DescribeMirrorsRequest,
 ) -> (Rows, Overviews) {
     let leaders = mirrors
         .iter()
@@ -323,7 +320,7 @@ async fn query_brokers(
         mirrors.iter().filter_map(|mirror| locate::mirror_coordinator(image, mirror));
     let brokers: BTreeSet<NodeId> = leaders.chain(coordinators).collect();
     let responses =
-        brokers.into_iter().map(|node| query_broker(broker, image, mirrors, gap_topics, node));
+        brokers.into_iter().map(|node| query_broker(broker, image, mirrors, options, node));
     let (mut rows, mut overviews) = (Rows::new(), Overviews::new());
     for (broker_rows, broker_overviews) in join_all(responses).await {
         rows.extend(broker_rows);
@@ -336,18 +333,19 @@ async fn query_broker(
     broker: &Arc<Broker>,
     image: &MetadataImage,
     mirrors: &[String],
-    gap_topics: &[String],
+    options: &DescribeMirrorsRequest,
     node: NodeId,
 ) -> (Rows, Overviews) {
     if node == broker.host.node_id() {
-        source_ends::refresh(broker, image, mirrors).await;
+        source_ends::refresh(broker, image, mirrors, options.only_protection).await;
         // The caller adds this node's overviews of mirrors that have none.
         return (led_here(broker, image, mirrors).await, Overviews::new());
     }
     let request = DescribeMirrorsRequest {
         mirror_names: mirrors.to_vec(),
         led_here: true,
-        write_gap_topics: gap_topics.to_vec(),
+        write_gap_topics: options.write_gap_topics.clone(),
+        only_protection: options.only_protection,
         ..DescribeMirrorsRequest::default()
     };
     let leads = |image: &MetadataImage| {

@@ -16,7 +16,7 @@ use crate::mirrors::sync_status::UncopiedOffsets;
 use crate::request::context::RequestContext;
 
 /// Upper limit for the timeout in a request.
-const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
 /// Time for the coordinator's response to arrive after the check has timed out there.
 const FORWARDING_SLACK: Duration = Duration::from_millis(100);

@@ -20,10 +20,16 @@ const SLACK_MS: i64 = 1_000;
 const AGE_MAX_MS: i64 = 4_000;
 
 /// Refreshes the source end offsets of these mirrors. Does not wait for a source that is down.
-pub async fn refresh(broker: &Broker, image: &MetadataImage, mirrors: &[String]) {
+/// `only_active` leaves out paused and stopped topics.
+pub async fn refresh(
+    broker: &Broker,
+    image: &MetadataImage,
+    mirrors: &[String],
+    only_active: bool,
+) {
     let queries = mirrors.iter().filter_map(|name| {
         let mirror = broker.mirrors.get(name.as_str())?;
-        let topics = image.mirror_topics(name);
+        let topics = image.mirror_topics(name).filter(|it| !only_active || it.is_active_in(name));
         let partitions: Vec<UnfetchedPartition> =
             topics.flat_map(|topic| unfetched(broker, &mirror, topic)).collect();
         (!partitions.is_empty()).then_some(async move { mirror.refresh_ends(partitions).await })

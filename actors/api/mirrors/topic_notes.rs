@@ -14,6 +14,8 @@ use crate::mirrors::sync::delayed_settings::DelayedSettings;
 use crate::mirrors::sync::join_errors;
 use crate::mirrors::sync::settings::{differences, effective};
 
+pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
+
 const OUT_OF_TOUCH: &str = "it is compacted and was out of touch with the source for longer than \
     its delete.retention.ms, so it may keep deleted keys and serve aborted records as committed; \
     to copy it again, delete it here and start it again";
@@ -63,7 +65,7 @@ impl TopicNotes {
                         .or_insert_with(|| effective(explicit, settings.broker()));
                     let found = differences(ours, &theirs, topic.is_read_only()).join("; ");
                     if !found.is_empty() {
-                        problems.push(format!("some settings are not copied: {found}"));
+                        problems.push(format!("{UNCOPIED_SETTINGS}: {found}"));
                     }
                 }
                 Some(Err(error)) => {

@@ -32,6 +32,7 @@ const RECORD_DEADLINE: Duration = Duration::from_secs(20);
 impl MirrorState {
     /// Handles a change of this mirror in the image.
     pub(super) fn on_image_changed(&mut self) {
+        self.shared.changed.notify_one();
         self.release_departed();
         self.reassign_throttled();
         let image = self.host.image();

@@ -21,6 +21,9 @@ const ANY: i8 = 1;
 /// Bounds the memory for a source's ACLs, whose response names each resource only once.
 const SELECTED_BYTES_MAX: usize = 32 << 20;
 
+pub(super) const NO_AUTHORIZER: &str = "the source has no authorizer";
+pub(super) const NEEDS_DESCRIBE: &str = "the mirror's user needs DESCRIBE on the source cluster";
+
 /// Runs the step and records its result. `source` is the outcome of checking the source's id.
 pub(super) async fn sync(context: &SyncContext, source: Result<(), &str>) {
     let (host, mirror, status) = (&context.host, context.mirror(), &context.shared.syncs);
@@ -87,7 +90,7 @@ async fn copy(context: &SyncContext, before: &MetadataImage) -> StepResult {
     Ok(notes.reduce(|a, b| format!("{a}; {b}")))
 }
 
-async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, String> {
+pub(super) async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, String> {
     let all = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -101,16 +104,14 @@ async fn describe(context: &SyncContext) -> Result<DescribeAclsResponse, String>
         expect(context.client.call_any(all, SOURCE_DEADLINE).await)?;
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
-        ErrorCode::SecurityDisabled => Err("the source has no authorizer".to_owned()),
-        ErrorCode::ClusterAuthorizationFailed => {
-            Err("the mirror's user needs DESCRIBE on the source cluster".to_owned())
-        }
+        ErrorCode::SecurityDisabled => Err(NO_AUTHORIZER.to_owned()),
+        ErrorCode::ClusterAuthorizationFailed => Err(NEEDS_DESCRIBE.to_owned()),
         other => Err(format!("the source does not list its ACLs: {other}")),
     }
 }
 
 /// The ACLs that the rules select, the denials that they omit, and how many ACLs are invalid.
-fn select(
+pub(super) fn select(
     response: DescribeAclsResponse,
     rules: &AclRules,
 ) -> Result<(Vec<SourceAcl>, Vec<Acl>, usize), String> {

@@ -40,6 +40,9 @@ const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 /// The type of groups whose offsets are copied, but whose members cannot join here as they are.
 const STREAMS_TYPE: &str = "streams";
 
+pub(super) const HIDDEN: &str =
+    "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
+
 /// The source's groups that match a mirror's patterns.
 #[derive(Default)]
 pub(super) struct SourceGroups {
@@ -50,6 +53,8 @@ pub(super) struct SourceGroups {
     pub(super) streams: Vec<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
+    /// The groups whose error is a missing right.
+    pub(super) denied: Vec<String>,
     /// The patterns that selected them, unless the mirror copies no group.
     pub(super) patterns: Option<TopicPatterns>,
 }
@@ -93,13 +98,15 @@ pub(super) async fn read(
                 }
                 code => {
                     groups.errors.push(group_error("DESCRIBE on group", &group.group_id, code));
+                    if code == ErrorCode::GroupAuthorizationFailed {
+                        groups.denied.push(group.group_id);
+                    }
                 }
             }
         }
     }
     if !sees_groups && groups.errors.is_empty() && are_groups_hidden(client).await? {
-        let error = "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
-        return Err(error.to_owned());
+        return Err(HIDDEN.to_owned());
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
     groups.streams.retain(|name| groups.offsets.contains_key(name));

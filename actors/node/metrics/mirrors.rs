@@ -162,7 +162,7 @@ fn add_row(families: &mut Families, labels: [&str; 3], row: &DescribedMirrorPart
     let [mirror, topic, partition] = labels;
     families.add(&STATE, &[mirror, topic, partition, &row.state], 1.0);
     // No fetch updates these values while a partition is paused or stopped, and metrics send no
-    // requests to the source.
+    // requests to the source for them.
     if !is_copied(row) {
         return;
     }
@@ -193,6 +193,6 @@ fn add_totals(families: &mut Families, labels: &[&str], totals: &MirrorTotals) {
     }
 }
 
-fn seconds(ms: i64) -> f64 {
+pub(super) fn seconds(ms: i64) -> f64 {
     ms as f64 / 1_000.0
 }

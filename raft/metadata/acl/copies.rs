@@ -246,8 +246,9 @@ impl<'a> Grants<'a> {
     }
 }
 
-/// If a name or prefix matches any topic, it matches the first that does not sort before it.
-fn applies_to_any<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> bool {
+/// Whether the ACL concerns one of the topics. If a name or prefix matches any, it matches the
+/// first that does not sort before it.
+pub fn applies_to_any<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> bool {
     let from = if acl.name == WILDCARD { "" } else { acl.name.as_str() };
     acl.resource_type == ResourceType::Topic
         && topics.range::<&str, _>(from..).next().is_some_and(|topic| acl.applies_to(topic))

@@ -121,6 +121,9 @@ impl MetadataImage {
         if record.resource == ResourceKind::Mirror && record.key == ACL_INCLUDE {
             self.on_acl_rules_changed(&record.name);
         }
+        if record.resource == ResourceKind::Mirror && record.key == config::QUOTAS_INCLUDE {
+            self.on_quota_patterns_changed(&record.name);
+        }
         // A port that is set later begins by leading to the source.
         let is_port = record.resource == ResourceKind::Mirror && record.key == BOOTSTRAP_PORT;
         if is_port

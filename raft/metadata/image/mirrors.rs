@@ -5,10 +5,12 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use mirror::protection::Timeline;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicName};
 
 use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::mirrors::MirrorStatus;
 use crate::metadata::records::{
     DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId,
     MirrorTopicListing, ResourceKind,
@@ -30,6 +32,10 @@ pub struct MirrorImage {
     pub listings: OrdMap<TopicName, Listing>,
     /// Whether its bootstrap port leads to this cluster instead of the source.
     pub port_leads_here: bool,
+    /// When it was protected.
+    pub timeline: Timeline,
+    /// Its last comparison with the source, as JSON.
+    pub comparison: Option<Arc<[u8]>>,
 }
 
 impl MirrorsImage {
@@ -46,6 +52,11 @@ impl MirrorsImage {
     /// Whether a stop has redirected a mirror's clients to this cluster.
     pub fn port_leads_here(&self, mirror: &str) -> bool {
         self.get(mirror).is_some_and(|image| image.port_leads_here)
+    }
+
+    /// When a mirror was protected.
+    pub fn timeline(&self, mirror: &str) -> Timeline {
+        self.get(mirror).map(|image| image.timeline).unwrap_or_default()
     }
 
     /// How a mirror's discovery treats a topic's name, if not by its patterns.
@@ -144,6 +155,17 @@ impl MetadataImage {
         Arc::make_mut(mirror).port_leads_here = record.leads_here;
         // A snapshot has no record for an empty entry.
         if **mirror == MirrorImage::default() {
+            self.mirrors.forget(&record.mirror);
+        }
+    }
+
+    pub(super) fn replay_mirror_status(&mut self, record: &MirrorStatus) {
+        let mirror = Arc::make_mut(self.mirrors.mirrors.entry(record.mirror.clone()).or_default());
+        mirror.timeline = record.timeline.unwrap_or(mirror.timeline);
+        if let Some(comparison) = &record.comparison {
+            mirror.comparison = Some(Arc::from(comparison.as_slice()));
+        }
+        if *mirror == MirrorImage::default() {
             self.mirrors.forget(&record.mirror);
         }
     }

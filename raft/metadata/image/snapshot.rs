@@ -2,6 +2,7 @@
 
 use super::{MetadataImage, StopState, TopicImage};
 use crate::metadata::error::ReplayError;
+use crate::metadata::mirrors::MirrorStatus;
 use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
     MirrorClientsRedirected, MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped,
@@ -72,6 +73,13 @@ impl MetadataImage {
             if image.port_leads_here {
                 let record = MirrorClientsRedirected { mirror: mirror.clone(), leads_here: true };
                 records.push(MetadataRecord::MirrorClientsRedirected(record));
+            }
+            if image.timeline != Default::default() || image.comparison.is_some() {
+                records.push(MetadataRecord::MirrorStatus(MirrorStatus {
+                    mirror: mirror.clone(),
+                    timeline: Some(image.timeline),
+                    comparison: image.comparison.as_deref().map(<[u8]>::to_vec),
+                }));
             }
             for (topic, listing) in &image.listings {
                 records.push(MetadataRecord::MirrorTopicListing(MirrorTopicListing {

@@ -64,7 +64,8 @@ impl QuotasImage {
                 return Err(invalid(format!("{} is changed more than once.", key.name())));
             }
             let value = (!operation.remove).then(|| value(key, operation.value)).transpose()?;
-            if value != self.get(entity, key) {
+            let is_copy = self.copiers.contains_key(&(entity.clone(), key));
+            if value != self.get(entity, key) || is_copy {
                 let entity = entity.clone();
                 records.push(MetadataRecord::ClientQuota(ClientQuota { entity, key, value }));
             }
@@ -73,7 +74,7 @@ impl QuotasImage {
     }
 }
 
-fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Error> {
+pub(super) fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Error> {
     if parts.is_empty() {
         return Err(invalid("The entity must have a user, a client-id or an ip."));
     }
@@ -103,7 +104,7 @@ fn entity(parts: &[EntityData]) -> Result<QuotaEntity, Error> {
     Ok(entity)
 }
 
-fn key(entity: &QuotaEntity, name: &str) -> Result<QuotaKey, Error> {
+pub(super) fn key(entity: &QuotaEntity, name: &str) -> Result<QuotaKey, Error> {
     let keys = if entity.ip == EntityName::Absent { CLIENT_KEYS } else { ADDRESS_KEYS };
     keys.iter().copied().find(|key| key.name() == name).ok_or_else(|| {
         let names = Vec::from_iter(keys.iter().map(|key| key.name())).join(", ");
@@ -111,7 +112,7 @@ fn key(entity: &QuotaEntity, name: &str) -> Result<QuotaKey, Error> {
     })
 }
 
-fn value(key: QuotaKey, value: f64) -> Result<QuotaValue, Error> {
+pub(super) fn value(key: QuotaKey, value: f64) -> Result<QuotaValue, Error> {
     let name = key.name();
     if !value.is_finite() || value <= 0.0 {
         return Err(invalid(format!("{name} must be a finite number above 0, not {value}.")));

@@ -33,6 +33,8 @@ numbered!(MetadataRecord {
     32 => MirrorAcl(record),
     33 => TopicAwaitsAcls(record),
     34 => MirrorClientsRedirected(record),
+    35 => MirrorStatus(record),
+    36 => MirrorQuota(record),
 });
 
 numbered!(ResourceKind {

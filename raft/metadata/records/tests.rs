@@ -93,6 +93,23 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             mirror: mirror.clone(),
             leads_here: true,
         }),
+        MetadataRecord::MirrorStatus(MirrorStatus {
+            mirror: mirror.clone(),
+            timeline: Some(mirror::protection::Timeline {
+                protected_ms: Some(1),
+                lapsed_ms: Some(2),
+                source_written_ms: None,
+            }),
+            comparison: Some(b"{}".to_vec()),
+        }),
+        MetadataRecord::MirrorQuota(MirrorQuota {
+            mirror: mirror.clone(),
+            quota: ClientQuota {
+                entity: Default::default(),
+                key: QuotaKey::ConsumerByteRate,
+                value: Some(QuotaValue(1024.0)),
+            },
+        }),
         MetadataRecord::MirrorSourceClusterId(MirrorSourceClusterId {
             mirror: mirror.clone(),
             cluster_id: "s".to_owned(),

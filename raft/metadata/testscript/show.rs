@@ -49,6 +49,8 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
             format!("Config {:?} '{}' {} {value}", r.resource, r.name, r.key)
         }
         MetadataRecord::ClientQuota(r) => format!("{r:?}"),
+        MetadataRecord::MirrorQuota(r) => format!("{r:?}"),
+        MetadataRecord::MirrorStatus(r) => format!("{r:?}"),
         MetadataRecord::ProducerIds(r) => {
             format!("ProducerIds broker={} next={}", r.broker, r.next_producer_id)
         }

@@ -20,6 +20,7 @@ use protocol::messages::{
     stop_mirror_topics_response,
 };
 
+use super::check::Protection;
 use super::count::Count;
 use super::problems::MirrorProblems;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
@@ -359,6 +360,7 @@ impl MirrorAdmin {
             let name = &described.mirror_name;
             check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
             let port = BootstrapPort::of(&described);
+            let protection = serde_json::from_slice::<Protection>(&described.protection).ok();
             let syncs: Vec<SyncRow> = described.syncs.into_iter().map(SyncRow::from).collect();
             for topic in &described.topics {
                 let partitions = topic.partitions.iter().cloned();
@@ -366,6 +368,7 @@ impl MirrorAdmin {
                     problems: described.problems.clone(),
                     syncs: syncs.clone(),
                     bootstrap: port.clone(),
+                    protection: protection.clone(),
                     offsets_copied_ms: topic.offsets_copied_ms,
                     topic_problems: topic.problems.clone(),
                     ..partition_row(name, &topic.topic_name, part)
@@ -416,7 +419,7 @@ impl MirrorAdmin {
     }
 
     /// Sends a request until the response is not a retriable error.
-    async fn send<R>(&self, request: Request) -> Result<R>
+    pub(super) async fn send<R>(&self, request: Request) -> Result<R>
     where
         R: TryFrom<Response, Error = protocol::Error>,
     {

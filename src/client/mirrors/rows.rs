@@ -5,6 +5,7 @@ use mirror::bootstrap::BootstrapTarget;
 use protocol::messages::describe_mirrors_response::DescribedMirror;
 use serde::{Serialize, Serializer};
 
+use super::check::Protection;
 use super::syncs::SyncRow;
 
 /// A mirror in the list of all.
@@ -68,6 +69,9 @@ pub struct PartitionRow {
     /// The mirror's bootstrap port, repeated in each of its rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapPort>,
+    /// The mirror's state, repeated in each of its rows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protection: Option<Protection>,
 }
 
 /// The port of `mirror.bootstrap.port`.

@@ -19,6 +19,7 @@ use self::removals::Removals;
 use self::report::Report;
 use super::admin::{Description, MirrorAdmin, TopicOutcome};
 use super::bootstrap::stop_notes;
+use super::check::{self, Readiness};
 use super::outcome::{OperationError, Outcome, succeeded};
 use super::problems::some_of;
 use super::request::TopicRequest;
@@ -41,6 +42,8 @@ pub struct Stopped {
     pub earlier: Vec<String>,
     /// What the topics lack; `None` unless the operation got that far.
     pub report: Option<Report>,
+    /// Whether applications would work here; only in a preview.
+    pub readiness: Option<Readiness>,
 }
 
 impl Stopped {
@@ -146,7 +149,7 @@ async fn stop(
     if is_drained && report.source_has_more() {
         outcome.failures.push(OperationError::WrittenAfterDrain);
     }
-    Ok(Stopped { outcome, earlier, report: Some(report) })
+    Ok(Stopped { outcome, earlier, report: Some(report), readiness: None })
 }
 
 /// What [`run`] would do. Changes nothing.
@@ -170,7 +173,19 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let earlier = names.into_iter().filter(|name| !running.contains(*name));
     let earlier = earlier.map(str::to_owned).collect();
     outcome.notes.extend(report.warnings());
-    Ok(Stopped { outcome, earlier, report: Some(report) })
+    let timeout = if is_alive { check::TIMEOUT } else { Duration::ZERO };
+    let mut readiness = admin.check(request.mirror, timeout).await;
+    match &mut readiness {
+        Ok(_) if running.is_empty() => {}
+        Ok(readiness) => {
+            if !is_alive {
+                readiness.source_error = Some("it does not answer".to_owned());
+            }
+            outcome.notes.extend(check::preview_notes(readiness));
+        }
+        Err(error) => outcome.notes.push(format!("Warning: logins were not checked: {error}")),
+    }
+    Ok(Stopped { outcome, earlier, report: Some(report), readiness: readiness.ok() })
 }
 
 /// The topics that this request stops. For those stopped earlier, the source's end no longer says

@@ -59,6 +59,9 @@ pub enum Action {
     Delete {
         mirror: String,
     },
+    Check {
+        mirror: String,
+    },
     List,
     Describe {
         mirror: Option<String>,
@@ -130,10 +133,11 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
         return refuse("--exclude is only valid with --start");
     }
     if arguments.json
+        && !arguments.check
         && !(arguments.describe || arguments.verify || arguments.stop || arguments.dry_run)
     {
         return refuse(
-            "--json is only supported for describing mirrors, --verify, --stop and --dry-run",
+            "--json is only supported for describing mirrors, --check, --verify, --stop and --dry-run",
         );
     }
     check_unused(name, arguments)?;
@@ -218,6 +222,7 @@ enum ActionName {
     Delete,
     List,
     Describe,
+    Check,
     Verify,
 }
 
@@ -228,7 +233,7 @@ impl ActionName {
     }
 }
 
-const ACTIONS: [(ActionName, IsGiven); 9] = [
+const ACTIONS: [(ActionName, IsGiven); 10] = [
     (ActionName::Create, |arguments| arguments.create),
     (ActionName::Start, |arguments| arguments.start),
     (ActionName::Stop, |arguments| arguments.stop),
@@ -237,6 +242,7 @@ const ACTIONS: [(ActionName, IsGiven); 9] = [
     (ActionName::Delete, |arguments| arguments.delete),
     (ActionName::List, |arguments| arguments.list),
     (ActionName::Describe, |arguments| arguments.describe),
+    (ActionName::Check, |arguments| arguments.check),
     (ActionName::Verify, |arguments| arguments.verify),
 ];
 
@@ -275,6 +281,7 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
         }
         ActionName::Delete => Action::Delete { mirror: mirror()? },
         ActionName::List => Action::List,
+        ActionName::Check => Action::Check { mirror: mirror()? },
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
             topics: arguments
@@ -372,8 +379,7 @@ mod tests {
         assert_eq!(refusal("--bootstrap-server , --list"), "--bootstrap-server must be specified");
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
-        let json =
-            "--json is only supported for describing mirrors, --verify, --stop and --dry-run";
+        let json = "--json is only supported for describing mirrors, --check, --verify, --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
         let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe \
                       and --verify";

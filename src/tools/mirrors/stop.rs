@@ -32,7 +32,10 @@ pub(super) async fn run(
             stop::after_drain(admin, request, quiet_period, draining, options).await?
         }
     };
-    let json = stopped.report.as_ref().map(|report| report.json()).unwrap_or_default();
+    let mut json = stopped.report.as_ref().map(|report| report.json()).unwrap_or_default();
+    if let Some(readiness) = &stopped.readiness {
+        json["check"] = serde_json::to_value(readiness)?;
+    }
     let below = match mode {
         StopMode::UntilStopped | StopMode::Drain { .. } => {
             let (lines, details) = stopped.summary();

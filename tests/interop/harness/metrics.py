@@ -1,12 +1,23 @@
 """Reads the metrics of a cluster's nodes, with Prometheus's own parser."""
 
 import http.client
+import shutil
+import subprocess
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from harness import servers
+from harness import ROOT, servers
 
 PREFIX = "heliograph_"
+RULES = ROOT / "config" / "samples" / "alerts.yml"
+
+
+def promtool(*arguments, text=None):
+    """Only for long tests, whose setup installs it."""
+    program = shutil.which("promtool") or ROOT / "target" / "tools" / "bin" / "promtool"
+    done = subprocess.run([program, *arguments], input=text, cwd=RULES.parent, text=True,
+                          capture_output=True, timeout=60)
+    assert done.returncode == 0, done.stdout + done.stderr
 
 
 def request(url, path, method="GET", timeout=15, **headers):

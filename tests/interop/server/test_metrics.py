@@ -1,8 +1,6 @@
 """A node's HTTP port: metrics, read by Prometheus's own parser, and health checks."""
 
 import re
-import shutil
-import subprocess
 import time
 
 import harness
@@ -11,13 +9,12 @@ from confluent_kafka import Producer
 from harness import servers, wire
 from harness.confluent import commit
 from harness.dev_tool import assert_one_sentence, dev
-from harness.metrics import PREFIX, Scrape, http_urls, request
+from harness.metrics import PREFIX, RULES, Scrape, http_urls, promtool, request
 from harness.topics import create_topic, produce
 
 pytestmark = pytest.mark.mirroring
 
 TABLE = harness.ROOT / "src" / "guides" / "metrics.md"
-RULES = harness.ROOT / "config" / "samples" / "alerts.yml"
 
 
 def documented():
@@ -156,13 +153,6 @@ def test_log_sizes_match_the_files_and_every_response_is_timed(single, unique):
 
 @pytest.mark.long
 def test_promtool_accepts_the_rules_and_the_metrics(single):
-    program = shutil.which("promtool") or harness.ROOT / "target" / "tools" / "bin" / "promtool"
-
-    def promtool(*arguments, text=None):
-        done = subprocess.run([program, *arguments], input=text, cwd=RULES.parent, text=True,
-                              capture_output=True, timeout=60)
-        assert done.returncode == 0, done.stdout + done.stderr
-
     promtool("check", "rules", "--lint-fatal", RULES.name)
     promtool("test", "rules", "alerts_test.yml")
     tested = re.findall(r"alertname: (\w+)", RULES.with_name("alerts_test.yml").read_text())

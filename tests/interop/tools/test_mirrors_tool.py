@@ -128,7 +128,7 @@ def test_list_and_describe_have_their_columns(cli, source, unique):
                cli.wait_state("columns", topic, "MIRRORING", partitions=2, lag=0)]
     assert sum(offsets) == 10
 
-    assert cli.must("--list").splitlines() == table(
+    assert cli.must("--list").split("\n\n")[0].splitlines() == table(
         LIST, ["columns", 1, source.cluster_id, source.bootstrap])
     # The mirror's syncs and problems follow after an empty line.
     assert cli.must("--describe", "--mirror", "columns").split("\n\n")[0].splitlines() == table(

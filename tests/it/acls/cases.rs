@@ -436,6 +436,7 @@ fn nodes(_: &Inputs) -> Vec<Case> {
     let of_controllers = empty! {
         QuorumHelloRequest FetchMetadataRequest RaftRpcRequest ForwardRequest
         BrokerRegistrationRequest RecordMirrorAclsRequest JoinQuorumRequest
+        RecordMirrorQuotasRequest RecordMirrorStatusRequest
         RecordMirrorEventsRequest RecordMirrorStopsRequest RecordSourceClusterIdRequest
     };
     let (broker_id, topics) = (1, vec![Default::default()]);

@@ -276,7 +276,7 @@ impl Report {
         let is_alive = self.source.status.heard_ms >= 0;
         for sync in self.description.syncs.values().flatten() {
             if let Some(error) = &sync.last_error
-                && (is_alive && ["ACLs", "settings"].contains(&sync.name.as_str())
+                && (is_alive && ["ACLs", "quotas", "settings"].contains(&sync.name.as_str())
                     || sync.name == syncs::GROUP_OFFSETS)
             {
                 lines.push(format!("the last sync of {}: {error}", sync.name));

@@ -52,7 +52,8 @@ pub fn text(
     size: Option<Size>,
 ) -> String {
     let width = size.map(|size| size.columns);
-    let problems = problem.into_iter().chain(problems::all(description));
+    let states = client::mirrors::check::lines(&description.protection());
+    let problems = problem.into_iter().chain(states).chain(problems::all(description));
     let notes: String = problems
         .chain(syncs::lines(&description.syncs))
         .map(|line| paragraph(&line, width))

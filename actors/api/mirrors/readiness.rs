@@ -1,0 +1,175 @@
+//! Adds to a mirror's description its one state and, on request, whether applications could fail
+//! over. The rules are in `mirror::protection` and `mirror::readiness`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mirror::DesiredState;
+use mirror::protection::{PartitionFacts, Protection, ProtectionState, assess};
+use mirror::readiness::{Comparison, Finding, Readiness, Severity, Subject};
+use protocol::ids::PartitionIndex;
+use protocol::messages::RecordMirrorStatusRequest;
+use protocol::messages::describe_mirrors_response::DescribedMirror;
+use raft::acl::{Operation, ResourceType};
+use raft::{ExplicitSettings, MirrorDesired, ResourceKind};
+use tokio::time::{Instant, timeout_at};
+
+use super::source_check::TIMEOUT_MAX;
+use super::topic_notes::UNCOPIED_SETTINGS;
+use crate::host::Host;
+use crate::mirrors::handle::ITS_SOURCE;
+use crate::mirrors::sync::SyncContext;
+use crate::mirrors::sync::comparison::{self, security};
+use crate::mirrors::watch;
+use crate::request::access::Access;
+use crate::request::context::RequestContext;
+
+/// A comparison with the same findings is stored again only after this long.
+const STORE_INTERVAL_MS: i64 = 5_000;
+
+/// Problems of topics that a check lists; a description has all.
+const TOPIC_PROBLEMS_MAX: usize = 5;
+
+/// Completes a description of the whole cluster. Without a `timeout` nothing is checked.
+pub(super) async fn add(
+    context: &RequestContext,
+    described: &mut DescribedMirror,
+    timeout: Option<Duration>,
+) {
+    let (host, mirror) = (&context.broker.host, &described.mirror_name);
+    described.protection = json(&protection(host, described));
+    let fresh = match timeout {
+        None => return,
+        Some(Duration::ZERO) => None,
+        Some(timeout) => Some(Box::pin(compare(context, mirror, timeout.min(TIMEOUT_MAX))).await),
+    };
+    let mut readiness = readiness(host, described, fresh);
+    let access = context.access();
+    readiness.findings.iter_mut().for_each(|finding| hide_names(&access, mirror, finding));
+    described.readiness = json(&readiness);
+}
+
+fn json(value: &impl serde::Serialize) -> bytes::Bytes {
+    serde_json::to_vec(value).expect("these types have no maps").into()
+}
+
+fn protection(host: &Host, described: &DescribedMirror) -> Protection {
+    let (image, mirror) = (host.image(), &described.mirror_name);
+    let excluded = comparison::patterns(&image, mirror, "mirror.topics.exclude");
+    let mut partitions = Vec::new();
+    for rows in &described.topics {
+        let Some(topic) = image.topics.by_name(&rows.topic_name) else { continue };
+        let desired = match topic.mirror.as_ref().map(|held| held.desired) {
+            Some(MirrorDesired::Active) => DesiredState::Active,
+            Some(MirrorDesired::Paused) => DesiredState::Paused,
+            Some(MirrorDesired::Stopped) | None => DesiredState::Stopped,
+        };
+        let is_excluded = excluded.matches(&topic.name);
+        partitions.extend(rows.partitions.iter().map(|row| {
+            let partition = topic.partitions.get(&PartitionIndex(row.partition_index));
+            let stopped_ms = partition.map(|it| it.history.stopped_at.0).filter(|at| *at >= 0);
+            PartitionFacts { topic: &rows.topic_name, desired, is_excluded, stopped_ms, row }
+        }));
+    }
+    let problem =
+        described.problems.iter().map(String::as_str).find(|it| it.starts_with(ITS_SOURCE));
+    assess(&partitions, problem, image.mirrors.timeline(mirror), host.clock.wall_time().0)
+}
+
+/// The result of a check. Without a `fresh` comparison, it uses the stored one.
+pub fn readiness(
+    host: &Host,
+    described: &DescribedMirror,
+    fresh: Option<Result<Comparison, String>>,
+) -> Readiness {
+    let (image, mirror) = (host.image(), &described.mirror_name);
+    let error = fresh.as_ref().and_then(|fresh| fresh.as_ref().err().cloned());
+    let mut compared = fresh.and_then(Result::ok).or_else(|| comparison::stored(&image, mirror));
+    if let Some(compared) = &mut compared {
+        security::remove_created_users(host, &image, &mut compared.findings);
+    }
+    let protection = protection(host, described);
+    let mut findings = security::local_findings(host, &image, mirror);
+    findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
+    // Otherwise most of these only repeat the reason.
+    if protection.state == ProtectionState::Protected {
+        findings.extend(problems(described));
+        let text = "the source could not be checked now, so other findings may be out of date";
+        findings.extend(error.as_ref().map(|_| Subject::Copy.finding(Severity::Unknown, text)));
+    }
+    Readiness::new(protection, findings, compared, error, host.clock.wall_time().0)
+}
+
+/// Compares the clusters, and has the controller keep the result.
+async fn compare(
+    context: &RequestContext,
+    mirror: &str,
+    timeout: Duration,
+) -> Result<Comparison, String> {
+    if context.peer.is_none() && !context.is_from_node() && !context.administers_mirrors() {
+        return Err("mirrors are not administered over this listener".to_owned());
+    }
+    let (host, until) = (&context.broker.host, Instant::now() + timeout);
+    let not_running = || format!("the mirror is not running on broker {}", host.node_id());
+    let handle = context.broker.mirrors.get(mirror).ok_or_else(not_running)?;
+    let permit = timeout_at(until, handle.shared().comparisons.acquire()).await;
+    let _permit = permit.map_err(|_| "another check is still waiting for it")?;
+    let client = handle.source_client(timeout).await.ok_or_else(not_running)?;
+    let sync = SyncContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
+    let fresh = comparison::run(&sync, until).await?;
+    let is_stored = comparison::stored(&host.image(), mirror).is_some_and(|stored| {
+        stored.findings == fresh.findings && fresh.time_ms - stored.time_ms < STORE_INTERVAL_MS
+    });
+    if !is_stored {
+        let (mirror, comparison) = (mirror.to_owned(), json(&fresh));
+        let status = RecordMirrorStatusRequest { mirror, comparison, ..Default::default() };
+        watch::record(host, status).await;
+    }
+    Ok(fresh)
+}
+
+/// What `standby.properties` recommends. A setting that the operator has chosen is left alone.
+fn recommendations(settings: &ExplicitSettings) -> Option<Finding> {
+    Subject::Standby
+        .finding(Severity::Warning, "recommended settings are not set")
+        .advise("See 'heliograph guide standby.properties'.")
+        .about(config::standby_keys().filter(|key| !settings.contains_key(*key)))
+}
+
+/// The problems that the periodic sync has found.
+fn problems(described: &DescribedMirror) -> Vec<Finding> {
+    let mut topics: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for topic in &described.topics {
+        for problem in topic.problems.iter().filter(|it| !it.starts_with(UNCOPIED_SETTINGS)) {
+            topics.entry(problem).or_default().push(&topic.topic_name);
+        }
+    }
+    let warning = |text| Subject::Copy.finding(Severity::Warning, text);
+    let topics = topics.into_iter().take(TOPIC_PROBLEMS_MAX);
+    let topics =
+        topics.filter_map(|(text, names)| warning(format!("{text}. Topics")).about(names));
+    let syncs = described.syncs.iter().filter_map(|sync| {
+        Some(warning(format!("the last sync of {}: {}", sync.name, sync.last_error.as_ref()?)))
+    });
+    topics.chain(syncs).collect()
+}
+
+/// Leaves the names that the caller could list if they existed here. The others are only counted.
+fn hide_names(access: &Access<'_>, mirror: &str, finding: &mut Finding) {
+    // The preview of a stop shows the source's topics and groups to these callers too.
+    let may_stop = access.allows(Operation::Alter, ResourceType::ClusterMirror, mirror);
+    let describes = |of, name: &str| access.allows(Operation::Describe, of, name);
+    finding.names.retain(|name| match finding.subject {
+        Subject::Copy | Subject::Standby => true,
+        Subject::Settings => {
+            let topic = name.split(' ').next().unwrap_or_default();
+            access.allows(Operation::DescribeConfigs, ResourceType::Topic, topic)
+        }
+        Subject::Topics => may_stop || describes(ResourceType::Topic, name),
+        Subject::Groups => may_stop || describes(ResourceType::Group, name),
+        Subject::Transactions => describes(ResourceType::TransactionalId, name),
+        Subject::Logins | Subject::Acls => access.allows_on_cluster(Operation::Describe),
+        Subject::Quotas => access.allows_on_cluster(Operation::DescribeConfigs),
+    });
+}

@@ -1,0 +1,80 @@
+//! The one state of each mirror. Only one broker reports it, because it has to query the others.
+
+use std::sync::Arc;
+
+use mirror::protection::Cause;
+use mirror::readiness::{Readiness, Severity, Subject};
+use protocol::messages::DescribeMirrorsRequest;
+
+use super::families::{Definition, Families};
+use super::mirrors::seconds;
+use crate::api::mirrors::describe::describe;
+use crate::api::mirrors::readiness::readiness;
+use crate::coordinators::locate::mirror_coordinator;
+use crate::request::broker::Broker;
+
+const STATE: Definition = Definition {
+    name: "heliograph_mirror_state",
+    help: "1 for the state of the whole mirror: protected, not-protected or failed-over.",
+    labels: &["mirror", "state"],
+};
+
+const SINCE: Definition = Definition {
+    name: "heliograph_mirror_state_since_timestamp_seconds",
+    help: "When the mirror stopped being protected, or failed over.",
+    labels: &["mirror"],
+};
+
+const BEHIND: Definition = Definition {
+    name: "heliograph_mirror_behind_seconds",
+    help: "How far the copy is behind while it is protected; otherwise, the time since it was.",
+    labels: &["mirror"],
+};
+
+const SOURCE_IN_USE: Definition = Definition {
+    name: "heliograph_mirror_source_in_use",
+    help: "1 if the mirror has failed over, but its source has grown in the last ten minutes.",
+    labels: &["mirror"],
+};
+
+const BLOCKERS: Definition = Definition {
+    name: "heliograph_mirror_check_blockers",
+    help: "Blockers that the last check found, apart from the state and the lag.",
+    labels: &["mirror"],
+};
+
+/// The mirrors that this broker coordinates. The lowest live broker adds those that nobody does.
+pub async fn collect(broker: &Arc<Broker>) -> Vec<(String, Readiness)> {
+    let (host, image) = (&broker.host, broker.host.image());
+    let lowest = image.cluster.brokers.keys().copied().find(|id| image.cluster.is_active(*id));
+    let mut mirror_names = Vec::from_iter(image.mirror_names().map(|name| name.to_string()));
+    mirror_names
+        .retain(|name| mirror_coordinator(&image, name).or(lowest) == Some(host.node_id()));
+    if mirror_names.is_empty() || host.why_not_ready().is_some() {
+        return Vec::new();
+    }
+    let request = DescribeMirrorsRequest {
+        mirror_names,
+        whole_cluster: true,
+        only_protection: true,
+        ..DescribeMirrorsRequest::default()
+    };
+    let mirrors = Box::pin(describe(broker, request)).await.mirrors;
+    mirrors.iter().map(|it| (it.mirror_name.clone(), readiness(host, it, None))).collect()
+}
+
+/// Adds the metrics of one mirror.
+pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
+    let Readiness { protection, findings, .. } = readiness;
+    families.add(&STATE, &[mirror, protection.state.name()], 1.0);
+    for (definition, ms) in [(&SINCE, protection.since_ms), (&BEHIND, protection.behind_ms)] {
+        if let Some(ms) = ms {
+            families.add(definition, &[mirror], seconds(ms));
+        }
+    }
+    let is_in_use = protection.cause == Some(Cause::SourceInUse);
+    families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
+    let others = findings.iter().filter(|it| it.subject != Subject::Copy);
+    let blockers = others.filter(|it| it.severity == Severity::Blocker).count();
+    families.add(&BLOCKERS, &[mirror], blockers as f64);
+}

@@ -1,0 +1,44 @@
+//! Remembers what brokers have seen of a mirror, for the time when its source is gone and they
+//! have restarted.
+
+use mirror::protection::Timeline;
+use protocol::messages::{RecordMirrorStatusRequest, RecordMirrorStatusResponse};
+use serde::{Deserialize, Serialize};
+
+use crate::metadata::decision::Decision;
+use crate::metadata::error::Error;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::MetadataRecord;
+
+/// Replaces the parts of a mirror's status that it has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorStatus {
+    pub mirror: MirrorName,
+    pub timeline: Option<Timeline>,
+    /// A [`mirror::readiness::Comparison`] as JSON, so that checks can be added without a new
+    /// record. The controller does not read it.
+    pub comparison: Option<Vec<u8>>,
+}
+
+impl MetadataImage {
+    /// Stores a mirror's timeline, or its comparison with the source.
+    ///
+    /// # Errors
+    /// No such mirror (137).
+    pub fn decide_record_mirror_status(
+        &self,
+        request: &RecordMirrorStatusRequest,
+    ) -> Result<Decision<RecordMirrorStatusResponse>, Error> {
+        let mirror = self.existing_mirror(&request.mirror)?;
+        let known = |time_ms: i64| (time_ms >= 0).then_some(time_ms);
+        let timeline = request.comparison.is_empty().then(|| Timeline {
+            protected_ms: known(request.protected_ms),
+            lapsed_ms: known(request.lapsed_ms),
+            source_written_ms: known(request.source_written_ms),
+        });
+        let comparison = timeline.is_none().then(|| request.comparison.to_vec());
+        let record = MetadataRecord::MirrorStatus(MirrorStatus { mirror, timeline, comparison });
+        Ok(Decision::new(vec![record], RecordMirrorStatusResponse::default()))
+    }
+}

@@ -1,0 +1,163 @@
+//! The quotas that mirrors copy from their sources.
+//!
+//! A mirror changes and removes only quotas that it copied. One that a client sets here, before
+//! or after a copy, belongs to this cluster. So do all once every topic is stopped, or the mirror
+//! no longer copies quotas. Of two mirrors, the first to copy a quota keeps it.
+
+use std::collections::BTreeMap;
+
+use config::QUOTAS_INCLUDE;
+use config::schema::split_list;
+use protocol::messages::alter_client_quotas_request::EntityData;
+use protocol::messages::record_mirror_quotas_request::SourceQuota;
+use protocol::messages::{RecordMirrorQuotasRequest, RecordMirrorQuotasResponse};
+
+use super::{ClientQuota, MirrorQuota, QuotasImage, alter};
+use crate::metadata::decision::Decision;
+use crate::metadata::error::Error;
+use crate::metadata::image::MetadataImage;
+use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::records::{MetadataRecord, ResourceKind};
+
+impl TryFrom<&SourceQuota> for ClientQuota {
+    type Error = Error;
+
+    fn try_from(theirs: &SourceQuota) -> Result<ClientQuota, Error> {
+        let parts = theirs.entity.iter().cloned();
+        let parts = parts
+            .map(|it| EntityData { entity_type: it.entity_type, entity_name: it.entity_name });
+        let entity = alter::entity(&Vec::from_iter(parts))?;
+        let key = alter::key(&entity, &theirs.key)?;
+        Ok(ClientQuota { entity, key, value: Some(alter::value(key, theirs.value)?) })
+    }
+}
+
+impl QuotasImage {
+    /// Whether a source's quota is set here, to the same value.
+    pub fn contains(&self, theirs: &SourceQuota) -> bool {
+        ClientQuota::try_from(theirs).is_ok_and(|it| self.get(&it.entity, it.key) == it.value)
+    }
+
+    pub(crate) fn replay_copy(&mut self, MirrorQuota { mirror, quota }: &MirrorQuota) {
+        self.replay(quota);
+        self.copiers.insert((quota.entity.clone(), quota.key), mirror.clone());
+    }
+}
+
+impl MetadataImage {
+    /// The entries of a mirror's `mirror.quotas.include`; none if it copies no quotas.
+    pub fn quota_patterns(&self, mirror: &str) -> Vec<String> {
+        let list = self.configs.get(ResourceKind::Mirror, mirror, QUOTAS_INCLUDE);
+        list.map(split_list).unwrap_or_default()
+    }
+
+    /// Brings a mirror's copies up to date with those quotas of its source that are valid here.
+    ///
+    /// # Errors
+    /// The mirror's patterns are not those of the request (42).
+    pub fn decide_record_mirror_quotas(
+        &self,
+        request: &RecordMirrorQuotasRequest,
+    ) -> Result<Decision<RecordMirrorQuotasResponse>, Error> {
+        let (mirror, quotas) = (MirrorName::from(request.mirror.as_str()), &self.quotas);
+        if request.patterns.is_empty() || self.quota_patterns(&mirror) != request.patterns {
+            let reason = format!("'{QUOTAS_INCLUDE}' has changed in the meantime.");
+            return Err(Error::InvalidRequest { reason });
+        }
+        if self.has_failed_over(&mirror) {
+            return Ok(Decision::unchanged(RecordMirrorQuotasResponse::default()));
+        }
+        let copied = quotas.copiers.iter().filter(|(_, copier)| **copier == mirror);
+        let mut wanted = BTreeMap::from_iter(copied.map(|(id, _)| (id.clone(), None)));
+        for theirs in request.quotas.iter().filter_map(|it| ClientQuota::try_from(it).ok()) {
+            let id = (theirs.entity, theirs.key);
+            if wanted.contains_key(&id) || quotas.get(&id.0, id.1).is_none() {
+                wanted.insert(id, theirs.value);
+            }
+        }
+        wanted.retain(|(entity, key), value| quotas.get(entity, *key) != *value);
+        let records = wanted.into_iter().map(|((entity, key), value)| {
+            ClientQuota { entity, key, value }.into_record(value.and(Some(&mirror)))
+        });
+        Ok(Decision::new(records.collect(), RecordMirrorQuotasResponse::default()))
+    }
+
+    /// After a change of `mirror.quotas.include`: without patterns, the copies belong here.
+    pub(crate) fn on_quota_patterns_changed(&mut self, mirror: &str) {
+        if self.quota_patterns(mirror).is_empty() {
+            let copiers = std::mem::take(&mut self.quotas.copiers).into_iter();
+            self.quotas.copiers = copiers.filter(|(_, copier)| **copier != *mirror).collect();
+        }
+    }
+}
+
+impl ClientQuota {
+    pub(super) fn into_record(self, copier: Option<&MirrorName>) -> MetadataRecord {
+        match copier.cloned() {
+            Some(mirror) => MetadataRecord::MirrorQuota(MirrorQuota { mirror, quota: self }),
+            None => MetadataRecord::ClientQuota(self),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::RecordMirrorStatusRequest;
+    use protocol::messages::record_mirror_quotas_request::SourceEntity;
+
+    use super::*;
+    use crate::metadata::records::ConfigRecord;
+
+    fn quota(user: &str, value: f64) -> SourceQuota {
+        let user = SourceEntity { entity_type: "user".into(), entity_name: Some(user.into()) };
+        SourceQuota { entity: vec![user], key: "producer_byte_rate".into(), value }
+    }
+
+    fn include(value: Option<String>) -> MetadataRecord {
+        let (name, key) = ("m".into(), QUOTAS_INCLUDE.into());
+        MetadataRecord::Config(ConfigRecord { resource: ResourceKind::Mirror, name, key, value })
+    }
+
+    fn sync(image: &mut MetadataImage, quotas: &[SourceQuota]) -> usize {
+        let (mirror, patterns) = ("m".into(), vec![".*".into()]);
+        let request = RecordMirrorQuotasRequest { mirror, patterns, quotas: quotas.to_vec() };
+        let records = image.decide_record_mirror_quotas(&request).unwrap().records;
+        image.replay_batch(&records).unwrap();
+        records.len()
+    }
+
+    #[test]
+    fn mirror_changes_only_its_own_copies() {
+        let (mut image, all) = (MetadataImage::default(), include(Some(".*".into())));
+        let local = ClientQuota::try_from(&quota("local", 1.0)).unwrap().into_record(None);
+        image.replay_batch(&[all.clone(), local]).unwrap();
+        let theirs = [quota("local", 2.0), quota("a", 2.0), quota("b", 2.0), quota("bad", -1.0)];
+        assert_eq!([sync(&mut image, &theirs), sync(&mut image, &theirs)], [2, 0]);
+        assert_eq!(sync(&mut image, &[quota("a", 3.0)]), 2);
+        let probes = [quota("local", 1.0), quota("a", 3.0), quota("b", 2.0)];
+        assert_eq!(probes.map(|it| image.quotas.contains(&it)), [true, true, false]);
+        image.replay_batch(&[include(None), all]).unwrap();
+        assert_eq!(sync(&mut image, &[]), 0, "the copy has become local");
+    }
+
+    #[test]
+    fn snapshot_keeps_the_copies_and_the_status_of_a_mirror() {
+        let (mut image, mut restored) = (MetadataImage::default(), MetadataImage::default());
+        image.replay_batch(&[include(Some(".*".into()))]).unwrap();
+        sync(&mut image, &[quota("a", 2.0)]);
+        for comparison in ["{}".into(), "".into()] {
+            let mirror = "m".into();
+            let status = RecordMirrorStatusRequest {
+                mirror,
+                comparison,
+                lapsed_ms: 5,
+                ..Default::default()
+            };
+            let records = image.decide_record_mirror_status(&status).unwrap().records;
+            image.replay_batch(&records).unwrap();
+        }
+        restored.replay_batch(&image.to_records()).unwrap();
+        assert_eq!(restored.mirrors.timeline("m").lapsed_ms, Some(5));
+        assert_eq!((restored.quotas, restored.mirrors), (image.quotas, image.mirrors));
+    }
+}

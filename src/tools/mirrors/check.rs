@@ -1,0 +1,60 @@
+//! `--check` and `--list`: what the brokers say about whole mirrors.
+
+use anyhow::Result;
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::check::{self, Finding, Severity};
+use client::mirrors::dialect;
+
+use super::{Printout, render, success};
+use crate::layout::paragraph;
+use crate::terminal_width;
+
+/// The columns before a finding's text.
+const MARGIN: usize = 22;
+
+/// The text of a finding gets this many columns, however narrow the terminal.
+const TEXT_WIDTH_MIN: usize = 30;
+
+/// Says whether applications could fail over now.
+pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
+    let (readiness, width) = (admin.check(mirror, check::TIMEOUT).await?, terminal_width());
+    let mut above = vec![check::state_line(mirror, &readiness.protection)];
+    if let Some(error) = &readiness.source_error {
+        above.push(format!("The source could not be checked now: {error}"));
+        above.extend(check::age_line(&readiness));
+    }
+    let above: String = above.iter().map(|line| paragraph(line, width)).collect();
+    let list: String = readiness.findings.iter().map(|it| entry(it, width)).collect();
+    let output = format!("{above}\n{list}\n{}\n", check::verdict(&readiness));
+    let json = serde_json::to_value(&readiness)?;
+    Ok(Printout { json, differs: !readiness.is_ready, ..success(output) })
+}
+
+fn entry(finding: &Finding, width: Option<usize>) -> String {
+    let severity = match finding.severity {
+        Severity::Blocker => "BLOCKER",
+        Severity::Unknown => "unknown",
+        Severity::Warning => "warning",
+        Severity::Ok => "ok",
+    };
+    let mut label = format!("{severity:9}{}", finding.subject.title());
+    let width = width.map(|width| width.saturating_sub(MARGIN).max(TEXT_WIDTH_MIN));
+    let line = |text: &str| format!("{:MARGIN$}{}\n", std::mem::take(&mut label), text.trim());
+    paragraph(&finding.to_string(), width).lines().map(line).collect()
+}
+
+/// KIP-1279's table, and each mirror's state below it.
+pub(super) async fn list(admin: &MirrorAdmin) -> Result<Printout> {
+    let (mut rows, width) = (admin.list().await?, terminal_width());
+    if rows.is_empty() || dialect::is_foreign(admin.client()).await? {
+        return Ok(success(render::list(&rows, width)));
+    }
+    let states = admin.protection(None).await?;
+    for row in &mut rows {
+        // ListMirrors counts neither paused nor stopped topics.
+        let topics = states.get(&row.mirror).and_then(|it| i32::try_from(it.topics).ok());
+        row.topics = topics.unwrap_or(row.topics);
+    }
+    let below: String = check::lines(&states).iter().map(|it| paragraph(it, width)).collect();
+    Ok(success(format!("{}\n{below}", render::list(&rows, width))))
+}

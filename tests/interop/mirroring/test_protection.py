@@ -1,0 +1,143 @@
+"""The one state of a mirror, in the tool and in the metrics, and the alerts that it raises."""
+
+import json
+import signal
+
+import harness
+import pytest
+from harness import servers
+from harness.metrics import RULES, Scrape, promtool
+from harness.topics import create_topic, produce
+
+pytestmark = pytest.mark.mirroring
+
+QUICK = {"mirror.metadata.refresh.interval.ms": "1000"}
+
+
+def reach(cluster, state, cause=None):
+    """Waits until the tool and exactly one broker's metrics report the state, and returns it."""
+    def reached():
+        found = cluster.mirrors().describe("dr")[0]["protection"]
+        assert (found["state"], found["cause"]) == (state, cause), found
+        assert [it.labels["state"] for it in Scrape(cluster).of("mirror_state")] == [state]
+        return found
+    return harness.eventually(reached, 60, interval=0.2)
+
+
+def wait_blockers(cluster, count):
+    harness.eventually(lambda: Scrape(cluster).values("mirror_check_blockers") == [count], 60,
+                       "a check by the brokers", interval=0.2)
+
+
+def start(source, standby):
+    for topic in "ab":
+        produce(source, create_topic(source, topic, 3), 10)
+    standby.mirrors().start("dr", "a", "b")
+    reach(standby, "protected")
+    wait_blockers(standby, 0)
+
+
+def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
+    with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as standby:
+        cli = standby.mirrors()
+        cli.create("dr", source.bootstrap)
+        assert "Mirror dr is not protected: it has no topics." in cli.must("--describe")
+        start(source, standby)
+        cli.must("--pause", "--mirror", "dr", "--topics", "a,b")
+        listed = cli.must("--list")
+        assert listed.splitlines()[1].split()[:2] == ["dr", "2"]
+        assert "is not protected since " in listed and "topics are paused (a, b)" in listed
+
+        def since():
+            return reach(standby, "not-protected", "paused")["sinceMs"]
+        paused_at = harness.eventually(lambda: (first := since()) == since() and first)
+        source.kill()
+        standby.restart()
+        assert since() == paused_at
+        preview = cli.must("--stop", "--mirror", "dr", "--topics", ".*", "--dry-run", "--json")
+        assert json.loads(preview)["check"]["checkedMs"]
+
+        cli.stop("dr", "a", "b")
+        failed_over = reach(standby, "failed-over")
+        standby.restart()
+        assert reach(standby, "failed-over") == failed_over and failed_over["sinceMs"] > paused_at
+
+
+def assert_alerts(cluster, *names, before=None):
+    """Checks which alerts fire if the metrics stay as they are for half an hour. Counters grow each
+    minute by as much as since the scrape `before`."""
+    def by_series(scrape):
+        return {it.name + "{" + ",".join(f'{key}="{value}"' for key, value in it.labels.items())
+                + ',job="dr"}': it.value for it in scrape.samples if "_mirror_" in it.name}
+    now, earlier = by_series(Scrape(cluster)), by_series(before) if before else {}
+    series = []
+    for name, value in now.items():
+        step = value - earlier.get(name, value) if "_total{" in name else 0
+        series.append({"series": name, "values": f"{value:f}+{step:f}x30"})
+    firing = {"expr": 'group by (alertname) (ALERTS{alertstate="firing"})', "eval_time": "30m",
+              "exp_samples": [{"labels": f'{{alertname="{it}"}}', "value": 1} for it in names]}
+    file = cluster.directory / "alerts_test.json"
+    file.write_text(json.dumps({"rule_files": [str(RULES)], "tests": [
+        {"interval": "1m", "input_series": series, "promql_expr_test": [firing]}]}))
+    promtool("test", "rules", file)
+
+
+def before_a_failed_sync(cluster):
+    def errors(scrape):
+        return sum(scrape.values("mirror_sync_errors_total"))
+    before = Scrape(cluster)
+    harness.eventually(lambda: errors(Scrape(cluster)) > errors(before), 60, interval=0.3)
+    return before
+
+
+@pytest.mark.long
+def test_alerts_fire_on_the_metrics_of_a_real_run():
+    with servers.Cluster(roles=(servers.COMBINED,)) as source, \
+            servers.Cluster(overrides=QUICK) as standby:
+        cli = standby.mirrors()
+        cli.create("dr", source.bootstrap)
+        start(source, standby)
+        assert_alerts(standby)
+
+        user = ["kafka-configs", "--bootstrap-server", source.bootstrap, "--alter",
+                "--entity-type", "users", "--entity-name", "shop"]
+        servers.run(*user, "--add-config", "SCRAM-SHA-256=[password=x]")
+        wait_blockers(standby, 1)
+        assert_alerts(standby, "MirrorNotReady")
+        servers.run(*user, "--delete-config", "SCRAM-SHA-256")
+
+        cli.must("--pause", "--mirror", "dr", "--topics", "a")
+        cli.wait_state("dr", "a", "PAUSED")
+        wait_blockers(standby, 0)
+        assert_alerts(standby, "MirrorNotProtected")
+        assert Scrape(standby).values("mirror_behind_seconds")
+        cli.stop("dr", "a")
+        reach(standby, "not-protected", "partly-stopped")
+        assert_alerts(standby, "MirrorNotProtected")
+        cli.stop("dr", "b")
+        reach(standby, "failed-over")
+        assert_alerts(standby)
+
+        def is_in_use():
+            produce(source, "a", 1)
+            return Scrape(standby).values("mirror_source_in_use") == [1]
+        harness.eventually(is_in_use, interval=0.3)
+        assert_alerts(standby, "MirrorSourceStillInUse")
+        cli.start("dr", "a", "b")
+        reach(standby, "protected")
+
+        source.signal(signal.SIGSTOP, 1)
+        harness.eventually(lambda: Scrape(standby).of("mirror_state", state="not-protected"),
+                           what="a frozen source to be noticed", interval=0.3)
+        source.kill(1)
+        reach(standby, "not-protected", "source-down")
+        for topic in "ab":
+            cli.wait_state("dr", topic, "FAILED", timeout=90)
+        harness.eventually(lambda: max(Scrape(standby).values(
+            "mirror_source_offset_age_seconds")) > 60, 90, interval=2)
+        assert_alerts(standby, "MirrorNotProtected", "MirrorSourceDown", "MirrorSyncFailing",
+                      "MirrorPartitionsFailed", "MirrorLagUnknown",
+                      before=before_a_failed_sync(standby))
+        cli.stop("dr", "a", "b")
+        reach(standby, "failed-over")
+        assert_alerts(standby, before=before_a_failed_sync(standby))

@@ -1,0 +1,136 @@
+"""`kafka-mirrors --check` finds what would keep applications out after a failover, and the brokers
+remember it when the source is gone."""
+
+import contextlib
+import json
+import subprocess
+
+import harness
+import pytest
+from confluent_kafka import Producer
+from harness.confluent import commit
+from harness.users import User
+
+pytestmark = pytest.mark.mirroring
+
+SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
+USER = "configs --alter --entity-type users --entity-name"
+PASSWORD = "--add-config SCRAM-SHA-256=[password=x]"
+
+
+@contextlib.contextmanager
+def secured_kafka():
+    """Yields Kafka, whose plain listener is for the test, and the address of its SCRAM one."""
+    kafka = harness.Kafka()
+    kafka.ports[0], kafka.controllers[0], port = harness.free_ports(3)
+    listeners = f"PLAINTEXT://{kafka.address(1)},SASL_PLAINTEXT://127.0.0.1:{port}"
+    kafka.overrides = {
+        "listeners": f"{listeners},CONTROLLER://127.0.0.1:{kafka.controllers[0]}",
+        "advertised.listeners": listeners,
+        "listener.security.protocol.map":
+            "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+        "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f"{SCRAM};",
+    }
+    with kafka:
+        yield kafka, f"127.0.0.1:{port}"
+
+
+def at_source(kafka, line):
+    tool, *arguments = line.split()
+    subprocess.run([harness.heliograph_binary(), f"kafka-{tool}", "--bootstrap-server",
+                    kafka.bootstrap, *arguments], check=True, timeout=60, capture_output=True)
+
+
+def mirrors(user, line):
+    return user.cluster.mirrors().run("--command-config", user.file, "--mirror", "m",
+                                      *line.split())
+
+
+def check(user):
+    done = mirrors(user, "--check --json")
+    result = json.loads(done.stdout)
+    assert done.returncode == (0 if result["ready"] else 2), done
+    return result
+
+
+def wait_for(user, severity, **expected):
+    """Waits until these are the subjects with this severity, and their names."""
+    def is_found():
+        findings = check(user)["findings"]
+        assert {it["subject"]: it["names"] for it in findings
+                if it["severity"] == severity} == expected, findings
+        return True
+    harness.eventually(is_found, interval=0.2)
+
+
+def fill(kafka):
+    for line in [f"{USER} mirror {PASSWORD}", f"{USER} shop {PASSWORD}",
+                 f"{USER} shop --add-config producer_byte_rate=1000000",
+                 "acls --add --allow-principal User:shop --operation Write --topic orders "
+                 "--topic wages",
+                 "acls --add --allow-principal User:mirror --operation Read "
+                 "--operation DescribeConfigs --topic *"]:
+        at_source(kafka, line)
+    harness.create_topic(kafka, "orders", 1, **{"message.timestamp.type": "LogAppendTime"})
+    harness.create_topic(kafka, "wages", 1)
+    commit(kafka, "audit", "orders", [0])
+    Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "till",
+              "log_level": 0}).init_transactions(60)
+
+
+def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
+    with secured_kafka() as (kafka, address), harness.Heliograph(
+            nodes=1, overrides={"mirror.metadata.refresh.interval.ms": "1000"},
+            arguments=["--acls", "--user=admin:x", "--user=viewer:x"]) as standby:
+        fill(kafka)
+        admin, viewer = User(standby, "admin"), User(standby, "viewer")
+        admin.create("m", [f"bootstrap.servers={address}", "security.protocol=SASL_PLAINTEXT",
+                           "sasl.mechanism=SCRAM-SHA-256", "mirror.groups.exclude=audit",
+                           f'sasl.jaas.config={SCRAM} username="mirror" password="x";',
+                           "mirror.pid.reset=on-write"])
+        admin.run("mirrors --start --mirror m --topics orders --wait")
+        wait_for(admin, "unknown", logins=[], acls=[], quotas=[], transactions=[])
+        wait_for(admin, "blocker", groups=[])
+
+        allow = "acls --add --allow-principal User:mirror --operation"
+        at_source(kafka, f"{allow} Describe --cluster --group * --transactional-id *")
+        at_source(kafka, f"{allow} DescribeConfigs --cluster")
+        wait_for(admin, "blocker", logins=["shop (SCRAM-SHA-256)"],
+                 acls=["User:shop WRITE on TOPIC orders"])
+        warnings = {
+            "topics": ["wages"], "groups": ["audit"], "transactions": ["till"],
+            "settings": ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
+            "standby": ["mirror.deletion.delay.ms"]}
+        wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
+        text = mirrors(admin, "--check").stdout
+        assert text.endswith("Not ready to fail over: 2 blockers.\n"), text
+        assert "cannot log in here: shop" in mirrors(admin, "--stop --topics .* --dry-run").stderr
+
+        viewer.run("mirrors --check --mirror m", "MIRROR_AUTHORIZATION_FAILED")
+        admin.run("acls --add --allow-principal User:viewer --operation Describe "
+                  "--operation AlterConfigs --cluster-mirror m")
+        wait_for(viewer, "blocker", logins=[], acls=[])
+        seen = json.dumps(check(viewer))
+        assert not any(name in seen for name in ("shop", "wages", "audit", "till")), seen
+        viewer.set("m", "mirror.quotas.include=.*", "decides which quotas apply")
+        viewer.set("m", "mirror.check.exclude=s.*", "guess the source's users")
+
+        admin.set("m", "mirror.quotas.include=.*,mirror.acl.include=*")
+        admin.run(f"{USER} shop {PASSWORD}")
+        wait_for(admin, "warning", **warnings)
+        wait_for(admin, "blocker")
+
+        admin.set("m", "mirror.check.exclude=broker")
+        for name in "broker", "late":
+            at_source(kafka, f"{USER} {name} {PASSWORD}")
+        wait_for(admin, "blocker", logins=["late (SCRAM-SHA-256)"])
+        kafka.kill()
+        standby.restart()
+        preview = mirrors(admin, "--stop --topics .* --dry-run")
+        assert preview.returncode == 0 and "cannot log in here: late" in preview.stderr, preview
+        assert "The last check against the source was " in preview.stderr
+        admin.run(f"{USER} late {PASSWORD}")
+        wait_for(admin, "blocker", copy=[])
