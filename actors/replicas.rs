@@ -260,8 +260,7 @@ impl ReplicasState {
         for broker in &delta.brokers {
             self.on_broker_changed(&image, *broker);
         }
-        // A change of a topic's settings affects all its partitions. For one of its mirror, the
-        // delta has listed them.
+        // A change of a topic's settings affects all its partitions.
         for resource in &delta.configs {
             match resource.kind {
                 ResourceKind::Topic => {
@@ -273,7 +272,13 @@ impl ReplicasState {
                 ResourceKind::Broker => {
                     self.partitions.all().iter().for_each(PartitionHandle::image_changed);
                 }
-                ResourceKind::Group | ResourceKind::Mirror => {}
+                // It says whether their retention applies.
+                ResourceKind::Mirror => {
+                    for topic in image.mirror_topics(&resource.name) {
+                        self.notify_topic(&image, topic.id);
+                    }
+                }
+                ResourceKind::Group => {}
             }
         }
     }

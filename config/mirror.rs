@@ -3,12 +3,14 @@
 
 pub(crate) mod client_files;
 pub(crate) mod keys;
+pub(crate) mod start_position;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use self::client_files::{canonical, is_ignored_client_key};
-use self::keys::{MIRROR, find};
+use self::keys::{MIRROR, START_POSITION, find, mirror_key_name};
+use self::start_position::StartPosition;
 use crate::describe::{Described, Source, Synonym, synonym};
 use crate::error::{Error, Fault};
 use crate::schema::{Function, Key, split_list};
@@ -27,12 +29,16 @@ pub struct MirrorConfig {
     pub topics_include: Vec<String>,
     /// `mirror.topics.exclude`, patterns.
     pub topics_exclude: Vec<String>,
-    /// `mirror.topic.properties.exclude`, patterns.
+    /// `mirror.topic.properties.exclude`, patterns, and with `mirror.local.retention` those keys.
     pub topic_properties_exclude: Vec<String>,
     /// `mirror.groups.include`, patterns.
     pub groups_include: Vec<String>,
     /// `mirror.groups.exclude`, patterns.
     pub groups_exclude: Vec<String>,
+    /// `mirror.start.position`.
+    pub start_position: StartPosition,
+    /// `mirror.replication.factor`.
+    pub replication_factor: Option<i16>,
     /// `security.protocol`, `ssl.*` and `sasl.*`.
     pub security: SourceSecurity,
 }
@@ -40,6 +46,9 @@ pub struct MirrorConfig {
 impl MirrorConfig {
     /// Validates all settings of a mirror and reports every fault.
     pub fn from_settings(settings: &BTreeMap<String, String>) -> Result<MirrorConfig, Error> {
+        let renamed =
+            settings.iter().map(|(name, raw)| (mirror_key_name(name).into(), raw.clone()));
+        let settings: &BTreeMap<String, String> = &renamed.collect();
         let mut faults: Vec<Fault> = settings
             .iter()
             .filter_map(|(name, raw)| check_mirror_setting(name, raw).err())
@@ -64,11 +73,18 @@ impl MirrorConfig {
             let default = || find(name).and_then(|key| key.default).unwrap_or_default();
             split_list(settings.get(name).map_or_else(default, String::as_str))
         };
+        let mut topic_properties_exclude = list("mirror.topic.properties.exclude");
+        if has_local_retention(settings) {
+            topic_properties_exclude.push(r"retention\.(ms|bytes)".to_owned());
+        }
+        let text = |name: &str| settings.get(name).map_or("", |raw| raw.trim());
         let config = MirrorConfig {
             bootstrap_servers: source_servers(settings),
             topics_include: list("mirror.topics.include"),
             topics_exclude: list("mirror.topics.exclude"),
-            topic_properties_exclude: list("mirror.topic.properties.exclude"),
+            topic_properties_exclude,
+            start_position: text(START_POSITION).parse().unwrap_or_default(),
+            replication_factor: text("mirror.replication.factor").parse().ok(),
             groups_include: list("mirror.groups.include"),
             groups_exclude: list("mirror.groups.exclude"),
             security,
@@ -146,6 +162,12 @@ pub fn standby_keys() -> impl Iterator<Item = &'static str> {
     lines.filter(|line| !line.starts_with('#')).filter_map(|line| Some(line.split_once('=')?.0))
 }
 
+/// `mirror.local.retention` in a mirror's validated settings.
+pub fn has_local_retention(settings: &BTreeMap<String, String>) -> bool {
+    let raw = settings.get("mirror.local.retention");
+    raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
+}
+
 /// All settings of a mirror, built or not.
 pub fn mirror_keys() -> &'static [Key] {
     MIRROR
@@ -182,6 +204,9 @@ fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
             }
             Ok(())
         }),
+        START_POSITION => {
+            raw.parse::<StartPosition>().map(drop).map_err(|why| Fault::invalid(name, raw, why))
+        }
         _ => connection::check_setting(name, raw),
     }
 }

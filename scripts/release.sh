@@ -55,7 +55,7 @@ build_archive() {
   local top="$work/$name" owner='--owner=0 --group=0'
   mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
   cp "$binary" "$top/bin"
-  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }'); do
+  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
     ln -s heliograph "$top/bin/$tool"
     ln -s heliograph "$top/bin/$tool.sh"
   done

@@ -8,6 +8,7 @@ mod copies;
 pub(crate) mod describe;
 pub(crate) mod drain_lease;
 pub(crate) mod early_writes;
+pub(crate) mod key_names;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
 pub(crate) mod readiness;

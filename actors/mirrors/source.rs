@@ -2,13 +2,13 @@
 //! API for each query; keeps no state.
 
 pub(crate) mod common_epoch;
+pub(crate) mod copy_ranges;
 pub(crate) mod loops;
 pub(crate) mod survey;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use net::{Client, ClientOptions, TcpConnector, TlsConnector};
@@ -17,6 +17,7 @@ use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -301,7 +302,7 @@ pub async fn sample(
     leader: i32,
     from: Offset,
     deadline: Duration,
-) -> Result<Option<Bytes>, CallError> {
+) -> Result<Option<PartitionData>, CallError> {
     let request = FetchRequest {
         max_bytes: SAMPLE_BYTES,
         topics: vec![FetchTopic {
@@ -336,7 +337,7 @@ pub async fn sample(
         }
         _ => {
             check_partition("Fetch", partition, found.error_code)?;
-            Ok(Some(found.records.unwrap_or_default()))
+            Ok(Some(found))
         }
     }
 }

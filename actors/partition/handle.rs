@@ -118,11 +118,14 @@ impl PartitionShared {
     }
 
     /// The settings for its log. Until a mirror topic is STOPPED, only the log start of its source
-    /// decides what is deleted.
+    /// decides what is deleted, unless its mirror has `mirror.local.retention`.
     pub(crate) fn log_config(&self, host: &Host) -> LogConfig {
         let config = host.settings().log_config(&self.topic);
-        let mirrors = host.image().mirror_of(self.topic_id, self.partition);
-        match mirrors.is_some_and(|role| role.is_read_only()) {
+        let image = host.image();
+        let mirrors = image.mirror_of(self.topic_id, self.partition);
+        match mirrors.is_some_and(|role| role.is_read_only())
+            && image.suspends_retention(self.topic_id)
+        {
             true => LogConfig { retention: None, ..config },
             false => config,
         }

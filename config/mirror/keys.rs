@@ -13,6 +13,21 @@ pub const QUOTAS_INCLUDE: &str = "mirror.quotas.include";
 /// The setting with the names that a check ignores.
 pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
 
+pub(crate) const START_POSITION: &str = "mirror.start.position";
+
+/// Our name for a mirror's setting, which Apache Kafka is adopting under another.
+pub fn mirror_key_name(name: &str) -> &str {
+    match name {
+        "acls.include" => "mirror.acl.include",
+        "groups.exclude" => "mirror.groups.exclude",
+        "groups.include" => "mirror.groups.include",
+        "topic.properties.exclude" => "mirror.topic.properties.exclude",
+        "topics.exclude" => "mirror.topics.exclude",
+        "topics.include" => "mirror.topics.include",
+        _ => name,
+    }
+}
+
 /// Topic settings that are not copied from a source unless a mirror says otherwise.
 pub(crate) const TOPIC_PROPERTIES_EXCLUDE: &str = "follower.replication.throttled.replicas,\
 leader.replication.throttled.replicas,message.timestamp.difference.max.ms,\
@@ -79,6 +94,29 @@ pub(crate) const MIRROR: &[Key] = &[
          shorter.",
     )
     .valid(Valid::Between(100, i32::MAX as i64)),
+    Key::new(
+        "mirror.local.retention",
+        Boolean,
+        Some("false"),
+        "Whether this cluster's retention applies before a stop too, so that a copy can keep less \
+         than its source. The source's retention.ms and retention.bytes are then not copied.",
+    ),
+    Key::new(
+        "mirror.replication.factor",
+        Int,
+        None,
+        "Replicas of the topics that the mirror creates. Without it, the brokers' \
+         default.replication.factor if that is set, or else up to three.",
+    )
+    .valid(Valid::Between(1, i16::MAX as i64)),
+    Key::new(
+        START_POSITION,
+        String,
+        Some("earliest"),
+        "Where the copy of a new topic begins: earliest, latest, a duration such as 1h, or a time \
+         such as 2026-12-23T21:00:00Z. Compacted topics, and topics and partitions that the \
+         source adds later, are copied whole.",
+    ),
     Key::new(
         "mirror.replication.throttled.replicas",
         List,

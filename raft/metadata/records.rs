@@ -536,6 +536,8 @@ pub struct MirrorHistory {
     /// Whether the source may have removed tombstones and transaction markers before they were
     /// copied.
     pub may_lack_tombstones: bool,
+    /// Where the copy begins, if it was started late; otherwise 0.
+    pub copy_start: Offset,
 }
 
 impl Default for MirrorHistory {
@@ -546,6 +548,7 @@ impl Default for MirrorHistory {
             has_copied_offsets: false,
             fetched_at: TimestampMs::NONE,
             may_lack_tombstones: false,
+            copy_start: Offset::ZERO,
         }
     }
 }

@@ -40,6 +40,8 @@ Examples:
   heliograph dev --listen 0.0.0.0 --advertise my-laptop
   heliograph dev --container-listener host.docker.internal:29092
   heliograph dev --mirror-from kafka:9092 --topics 'orders|payments-.*'
+  heliograph dev --mirror-from kafka:9093 --mirror-config login.properties \\
+      --topics orders,payments --from 1h
 
 Warnings are logged to standard error. Set RUST_LOG=info to see more.
 
@@ -116,12 +118,20 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     ready_file: Option<PathBuf>,
     /// Mirror --topics from the cluster at these bootstrap servers. If --dir holds such a mirror
-    /// from an earlier run, it continues, and stopped topics stay stopped
+    /// from an earlier run, it continues, and stopped topics stay stopped. The topics get one
+    /// replica, and the cluster is ready once they exist
     #[arg(long, value_name = "BOOTSTRAP", requires = "topics")]
     mirror_from: Option<String>,
     /// Topics to mirror: names or regular expressions that match whole names, comma-separated
     #[arg(long, value_name = "LIST", requires = "mirror_from")]
     topics: Option<String>,
+    /// Where to begin copying: earliest, latest, a duration such as 1h, or a time such as
+    /// 2026-12-23T21:00:00Z. Compacted topics are copied whole
+    #[arg(long, value_name = "POSITION", requires = "mirror_from")]
+    from: Option<config::StartPosition>,
+    /// Properties of the mirror, such as TLS and the login at the source
+    #[arg(long, value_name = "FILE", requires = "mirror_from")]
+    mirror_config: Option<PathBuf>,
     /// Open a port for clients that leads to --mirror-from until 'kafka-mirrors --stop
     /// --redirect-clients'. The other nodes count up from it; 0 picks free ports
     #[arg(long, value_name = "PORT", requires = "mirror_from")]
@@ -150,7 +160,7 @@ fn parse_host(text: &str) -> Result<String, &'static str> {
 }
 
 /// Not left to clap, whose errors would repeat the password.
-fn parse_user(text: &str) -> Result<Credentials> {
+pub fn parse_user(text: &str) -> Result<Credentials> {
     let (name, password) = text.split_once(':').context("--user takes NAME:PASSWORD")?;
     Ok(Credentials { username: name.to_owned(), password: Secret::new(password) })
 }
@@ -169,7 +179,8 @@ pub fn run(arguments: &Arguments, started: Instant) -> Result<()> {
     ready_file::remove(arguments.ready_file.as_deref())?;
     let directory = DataDirectory::open(arguments.dir.as_deref(), "dev")?;
     let mirror = arguments.mirror_from.as_ref().zip(arguments.topics.as_ref());
-    let mirror = mirror.map(|(source, topics)| MirrorSpec::new(source, topics)).transpose()?;
+    let mirror =
+        mirror.map(|(source, topics)| MirrorSpec::new(source, topics, arguments)).transpose()?;
     let first_id = usize::from(arguments.first_node_id);
     let nodes =
         arguments.nodes.map(usize::from).or(directory.nodes(first_id)?).unwrap_or(NODES_DEFAULT);
@@ -212,7 +223,7 @@ async fn stdin_closed() -> Result<()> {
     Ok(())
 }
 
-/// Waits until the cluster is ready, announces it and starts the mirror. Stays pending until
+/// Waits until the cluster is ready, starts the mirror and announces both. Stays pending until
 /// dropped.
 async fn serve(
     cluster: &Cluster,
@@ -237,6 +248,10 @@ async fn serve(
     }
     ready.mirror_bootstrap =
         mirror::bootstrap_ports(cluster, &bootstrap, arguments.bootstrap_port).await?;
+    let mirrored = match mirror {
+        Some(mirror) => Box::pin(mirror::start_topics(cluster, &bootstrap, mirror)).await?,
+        None => String::new(),
+    };
     let dev = running::Dev {
         url: cluster.http_url().to_owned(),
         token: cluster.http_token().map(str::to_owned),
@@ -258,9 +273,7 @@ async fn serve(
     if let Some(address) = &arguments.container_listener {
         say(&format!("Containers connect to {address}.\n"));
     }
-    if let Some(mirror) = mirror {
-        mirror::start_topics(cluster, &bootstrap, mirror).await?;
-    }
+    say(&mirrored);
     std::future::pending().await
 }
 

@@ -41,6 +41,8 @@ enum Guide {
     Migrate,
     /// Fail over to a standby cluster, and back.
     Failover,
+    /// Rehearse a failover without touching the standby.
+    Drill,
     /// Configure producers and consumers to follow a failover without a restart.
     Clients,
     /// Move applications with state, such as Flink, Debezium and Kafka Streams.
@@ -84,6 +86,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Check => include_str!("../guides/check.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
+        Guide::Drill => include_str!("../guides/drill.md"),
         Guide::Clients => include_str!("../guides/clients.md"),
         Guide::Applications => include_str!("../guides/applications.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),

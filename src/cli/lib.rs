@@ -6,6 +6,7 @@ mod chaos;
 mod completions;
 mod demo;
 mod dev;
+mod drill;
 mod guide;
 mod server;
 mod storage_tool;
@@ -42,6 +43,7 @@ enum Command {
     Dev(dev::Arguments),
     Server(server::Arguments),
     Demo(demo::Arguments),
+    Drill(drill::Arguments),
     Chaos(chaos::Arguments),
     Rebalance(rebalance::Arguments),
     #[command(name = "kafka-mirrors", version)]
@@ -94,6 +96,9 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         Command::Dev(arguments) => exit_code("dev", dev::run(&arguments, started)),
         Command::Server(arguments) => server::run(&arguments, started),
         Command::Demo(arguments) => exit_code("demo", demo::run(&arguments)),
+        Command::Drill(arguments) => {
+            drill::run(&arguments).unwrap_or_else(|error| exit_code("drill", Err(error)))
+        }
         Command::Chaos(arguments) => chaos::run(arguments),
         Command::Rebalance(arguments) => rebalance::run(&arguments),
         Command::KafkaMirrors(arguments) => mirrors::run(&arguments),
@@ -134,6 +139,8 @@ fn data_threads(nodes: usize) -> usize {
 fn tool_named(name: &OsStr) -> Option<OsString> {
     let name = name.to_str()?;
     let name = name.strip_suffix(".sh").unwrap_or(name);
+    // Apache Kafka is adopting the tool under this name.
+    let name = if name == "kafka-cluster-mirrors" { "kafka-mirrors" } else { name };
     (name.starts_with("kafka-") && Command::has_subcommand(name)).then(|| name.into())
 }
 
@@ -177,6 +184,7 @@ mod tests {
     #[test]
     fn kafka_tool_names_are_recognised() {
         assert_eq!(named(&["/a/kafka-mirrors.sh", "--list"])[1..], ["kafka-mirrors", "--list"]);
+        assert_eq!(named(&["kafka-cluster-mirrors.sh"])[1..], ["kafka-mirrors"]);
         assert_eq!(named(&["kafka-mirrors"])[1..], ["kafka-mirrors"]);
         assert_eq!(named(&["kafka-dump-log.sh"])[1..], ["kafka-dump-log"]);
         assert_eq!(named(&["heliograph", "kafka-topics.sh", "-h"])[1..], ["kafka-topics", "-h"]);

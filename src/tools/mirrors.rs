@@ -5,10 +5,11 @@ mod check;
 mod dry_run;
 mod export;
 mod plan;
+mod recover;
 mod render;
 mod stop;
-mod verify;
-mod wait;
+pub mod verify;
+pub mod wait;
 mod watch;
 
 use std::io::Write;
@@ -36,6 +37,8 @@ Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --start --mirror standby --topics 'orders,payments-.*' --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --start --mirror standby --topics clicks --from 1h --dry-run
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --describe --mirror standby --watch
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --check --mirror standby
@@ -54,7 +57,7 @@ source.properties needs at least bootstrap.servers, the source's addresses.
 Patterns are Java's regular expressions without look-around and back-references.
 A started pattern discovers new topics until --stop is given it, or '.*'.
 
-On another implementation of KIP-1279, --dry-run, --export, --drain and
+On another implementation of KIP-1279, --dry-run, --export, --from, --drain and
 --redirect-clients are refused, and a topic that exists starts only with
 --discard-local-records.
 
@@ -142,6 +145,9 @@ pub struct Arguments {
     /// Resume mirroring paused topics
     #[arg(long)]
     resume: bool,
+    /// Retry FAILED partitions now; gives no consent to discard records
+    #[arg(long)]
+    recover: bool,
     /// Delete a mirror whose topics are all stopped (see below about failing back)
     #[arg(long)]
     delete: bool,
@@ -164,7 +170,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     mirror_config: Option<PathBuf>,
     /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
-    /// --resume, --describe and --verify
+    /// --resume, --recover, --describe and --verify
     #[arg(long, visible_alias = "topic", value_name = "LIST")]
     topics: Option<String>,
     /// Topic names or regular expressions that --start leaves out, comma-separated; topics that
@@ -177,6 +183,13 @@ pub struct Arguments {
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
     #[arg(long)]
     watch: bool,
+    /// Let --describe show only FAILED partitions
+    #[arg(long)]
+    failed: bool,
+    /// Where --start begins to copy topics that are new here: earliest, latest, a duration such as
+    /// 1h, or a time such as 2026-12-23T21:00:00Z [default: mirror.start.position]
+    #[arg(long, value_name = "POSITION")]
+    from: Option<config::StartPosition>,
     /// Show what --start or --stop would create, discard or miss, without doing it
     #[arg(long)]
     dry_run: bool,
@@ -300,7 +313,8 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     match &plan.action {
         Action::Create { mirror, config } => create(&admin, mirror, config).await,
         Action::Start { mirror, topics, exclude, mode, wait } => {
-            let request = TopicRequest { mirror, topics, exclude, redirect_clients };
+            let request =
+                TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
             Box::pin(start_topics(&admin, &request, mode, *wait)).await
         }
         Action::Stop { mirror, topics, mode } => {
@@ -313,11 +327,18 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
         Action::Resume { mirror, topics } => {
             Ok(Printout::new(mirror, resume(&admin, mirror, topics).await?))
         }
+        Action::Recover { mirror, topics } => {
+            Box::pin(recover::run(&admin, mirror, topics.as_ref())).await
+        }
         Action::Delete { mirror } => delete(&admin, mirror).await,
         Action::List => check::list(&admin).await,
         Action::Check { mirror } => check::run(&admin, mirror).await,
         Action::Describe { mirror, topics, json, watch } => {
-            let filter = Filter { mirror: mirror.as_deref(), topics: topics.as_ref() };
+            let filter = Filter {
+                mirror: mirror.as_deref(),
+                topics: topics.as_ref(),
+                only_failed: arguments.failed,
+            };
             match watch {
                 true => Box::pin(watch::run(&admin, filter, *json)).await,
                 false => describe(&admin, filter, *json).await,
@@ -332,6 +353,7 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
 /// Refuses options that other implementations of KIP-1279 cannot honour.
 async fn check_options(admin: &MirrorAdmin, arguments: &Arguments) -> Result<()> {
     let options = [
+        ("--from", arguments.from.is_some()),
         ("--dry-run", arguments.dry_run),
         ("--export", arguments.export.is_some()),
         ("--drain", arguments.drain),

@@ -30,7 +30,12 @@ const GROUPS_INCLUDE: &str = "mirror.groups.include";
 const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 
 /// The settings that decide which records and settings a mirror writes to its topics.
-const CONTENT_KEYS: [&str; 2] = ["bootstrap.servers", "mirror.topic.properties.exclude"];
+const CONTENT_KEYS: [&str; 4] = [
+    "bootstrap.servers",
+    "mirror.local.retention",
+    "mirror.start.position",
+    "mirror.topic.properties.exclude",
+];
 
 /// The settings that trust the source with more than records, and what it then does.
 const TRUSTING_KEYS: [(&str, &str); 3] = [

@@ -4,6 +4,7 @@
 //! If all topics have an id and a partition count, the client has resolved the request, as
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
 
+mod position;
 mod settings;
 pub(crate) mod truncations;
 
@@ -22,6 +23,7 @@ use protocol::messages::{StartMirrorTopicsRequest, StartMirrorTopicsResponse};
 use raft::{MetadataImage, MirrorDesired};
 use tokio::time::Instant;
 
+use self::position::StartRanges;
 use self::settings::StartSettings;
 use super::{admin, retry, states};
 use crate::error::Error;
@@ -102,6 +104,8 @@ async fn run(
     let mut prepared = prepare(context, request).await?;
     prepared.refuse_invalid_states(context).await;
     prepared.refuse_loops(context).await;
+    let ranges = StartRanges::find(context, &mut prepared.request, &prepared.settings.compacted);
+    let ranges = Box::pin(ranges).await?;
     let requested = prepared.request.topics.iter().map(|topic| &topic.topic_name);
     let mut to_retry = retry::already_active(context, &mirror, requested);
     let configs = std::mem::take(&mut prepared.settings.configs).into_iter();
@@ -129,6 +133,7 @@ async fn run(
         }
     }
     prepared.settings.warn(&mut response.topics);
+    ranges.report(&mut response.topics);
     if validate_only {
         truncations::add(context, &mirror, &mut response.topics).await;
         response.topics.extend(prepared.refused);

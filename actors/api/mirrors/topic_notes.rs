@@ -63,7 +63,8 @@ impl TopicNotes {
                     let ours = values
                         .entry(explicit)
                         .or_insert_with(|| effective(explicit, settings.broker()));
-                    let found = differences(ours, &theirs, topic.is_read_only()).join("; ");
+                    let is_copy = topic.is_read_only() && image.suspends_retention(topic.id);
+                    let found = differences(ours, &theirs, is_copy).join("; ");
                     if !found.is_empty() {
                         problems.push(format!("{UNCOPIED_SETTINGS}: {found}"));
                     }

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use mirror::FetchEvent;
 use protocol::ids::{Offset, TopicIdPartition};
 
 use super::history_check::HistoryCheck;
@@ -23,7 +24,12 @@ impl MirrorFetcherState {
         if self.outstanding.contains_key(&id) {
             return self.session.remove(id);
         }
+        let source_start = self.host.image().copy_start(id);
         match self.running.get(&id).and_then(|partition| partition.shared().view()) {
+            // A late copy begins as if the source had nothing older.
+            Some(view) if view.log_end() == Offset::ZERO && source_start > Offset::ZERO => {
+                self.end(id, FetchEvent::OutOfRange { source_start, log_end: Offset::ZERO });
+            }
             Some(view) if !self.may_continue(id, &view) => self.session.remove(id),
             Some(view) => {
                 let Some(assigned) = self.partitions.get(&id) else {

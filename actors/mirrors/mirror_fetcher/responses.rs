@@ -185,7 +185,8 @@ impl MirrorFetcherState {
         let (_, records) = same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
         let seen = batches::inspect(&records, fetched_from, leader_epoch);
         let high_watermark = Offset(data.high_watermark);
-        let source_start = Offset(data.log_start_offset);
+        // A source that never had the older records has not deleted them.
+        let source_start = Offset(if data.is_copy_start { 0 } else { data.log_start_offset });
         self.note_fetch(id, &records, fetched_from, high_watermark);
         if let Some((offset, last_fetched_epoch)) = seen.next {
             self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });

@@ -19,6 +19,7 @@ use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::own_log;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::same_epochs;
+use crate::runtime::runtimes::run_blocking;
 
 /// How much further back each search for a common record goes, if compaction has removed the last
 /// ones.
@@ -56,6 +57,17 @@ impl SourceLog {
         let SourceLog { client, partition, leader, deadline, .. } = self;
         let source_start =
             source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;
+        // Older records can stay only if the truncated log still reaches the source's.
+        if (log.log_start().next()..=end).contains(&source_start)
+            && (is_proven || is_between_batches(log, source_start).await)
+        {
+            let _permit = self.samples.acquire().await;
+            let found =
+                source::sample(client, partition, *leader, source_start, *deadline).await?;
+            if found.is_some_and(|found| found.is_copy_start) {
+                return Ok(CommonPrefix { source_start: Offset::ZERO, end, is_proven });
+            }
+        }
         Ok(CommonPrefix { source_start, end, is_proven })
     }
 
@@ -163,7 +175,9 @@ impl SourceLog {
     }
 
     async fn sample(&self, from: Offset) -> Result<Option<bytes::Bytes>, CallError> {
-        source::sample(&self.client, &self.partition, self.leader, from, self.deadline).await
+        let found =
+            source::sample(&self.client, &self.partition, self.leader, from, self.deadline);
+        Ok(found.await?.map(|found| found.records.unwrap_or_default()))
     }
 
     /// Whether the source has other records than `log` where their leader epochs say that they
@@ -188,4 +202,14 @@ impl SourceLog {
             None => Ok(false),
         }
     }
+}
+
+/// Whether a truncation at `offset` is known to leave everything below it.
+async fn is_between_batches(log: &Arc<ReadView>, offset: Offset) -> bool {
+    if offset == log.log_end() {
+        return true;
+    }
+    let log = Arc::clone(log);
+    let first = run_blocking(move || Some(log.headers(offset).ok()?.first()?.base_offset)).await;
+    first.is_ok_and(|first| first >= Some(offset))
 }

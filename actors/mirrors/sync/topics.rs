@@ -3,7 +3,7 @@
 //!
 //! A topic that exists here is never taken over: it may have records of its own, and clients.
 
-use config::MirrorConfig;
+use config::{MirrorConfig, StartPosition};
 use mirror::patterns::TopicPatterns;
 use protocol::ids::TopicName;
 use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
@@ -21,9 +21,11 @@ use super::{
     send_to_controller,
 };
 use crate::host::controller_client::{self, Forwarding};
+use crate::mirrors::source::copy_ranges::{RangeQuery, copy_starts, is_compacted};
 use crate::mirrors::source::survey::{Survey, TopicListing};
 use crate::mirrors::source::{self, TopicSettings};
 use crate::mirrors::start_parts::parts;
+use crate::mirrors::sync_status::Step;
 use crate::mirrors::unmirrored;
 
 pub(super) async fn sync(
@@ -33,14 +35,23 @@ pub(super) async fn sync(
 ) -> Result<(), String> {
     let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)
         .map_err(|error| error.to_string())?;
-    let started = start(context, &patterns, &survey.listing()).await;
+    let started = start(context, position(context, config), &patterns, &survey.listing()).await;
     let stopped = stop(context, &patterns).await;
     let errors = [started, stopped].map(|result| result.unwrap_or_else(|error| vec![error]));
     join_errors(errors.concat())
 }
 
+/// The start position is for the topics that a new mirror finds. Those that appear later have no
+/// history to leave out, and must not lose what is written until they are discovered.
+fn position(context: &SyncContext, config: &MirrorConfig) -> StartPosition {
+    let last_sync = context.shared.syncs.steps().get(&Step::Topics).and_then(|it| it.last_success);
+    let has_topics = context.host.image().mirror_topics(context.mirror()).next().is_some();
+    if has_topics || last_sync.is_some() { StartPosition::Earliest } else { config.start_position }
+}
+
 async fn start(
     context: &SyncContext,
+    position: StartPosition,
     patterns: &TopicPatterns,
     listing: &TopicListing,
 ) -> Result<Vec<String>, String> {
@@ -66,7 +77,15 @@ async fn start(
         }
     }
     let mirror_name = context.mirror().to_owned();
-    let request = StartMirrorTopicsRequest { mirror_name, topics, ..Default::default() };
+    let late = Vec::from_iter(topics.iter().filter(|topic| {
+        let settings = found.get(&TopicName::from(&*topic.topic_name));
+        matches!(settings, Some(Ok(settings)) if !is_compacted(settings))
+    }));
+    let (client, now) = (&context.client, context.host.clock.wall_time());
+    let ranges = RangeQuery { client, position, now, with_sizes: false }.run(&late).await;
+    let copy_starts = copy_starts(&ranges.map_err(explain)?);
+    let request =
+        StartMirrorTopicsRequest { mirror_name, topics, copy_starts, ..Default::default() };
     for part in parts(request, &image) {
         errors.extend(create(context, part, &found).await?);
     }

@@ -103,8 +103,11 @@ impl MirrorHistory {
     fn add(&mut self, kind: MirrorEventKind, event: &PartitionEvent) {
         let time = TimestampMs(event.time_ms);
         match kind {
-            MirrorEventKind::Truncation => self.add_truncation(event),
-            MirrorEventKind::CopyAgain => {}
+            MirrorEventKind::Truncation => {
+                self.copy_start = self.copy_start.min(Offset(event.offset));
+                self.add_truncation(event);
+            }
+            MirrorEventKind::CopyAgain => self.copy_start = Offset::ZERO,
             MirrorEventKind::OffsetCopy => self.has_copied_offsets |= time == self.stopped_at,
             MirrorEventKind::Fetch => self.fetched_at = time,
             MirrorEventKind::LateFetch | MirrorEventKind::FirstFetch => {
@@ -135,6 +138,18 @@ impl MirrorHistory {
 }
 
 impl MetadataImage {
+    /// Where the copy of a partition begins, if it was started late; otherwise 0.
+    pub fn copy_start(&self, id: TopicIdPartition) -> Offset {
+        self.topics.partition(id).map_or(Offset::ZERO, |partition| partition.history.copy_start)
+    }
+
+    /// Whether the retention settings of a topic have no effect until it is stopped.
+    pub fn suspends_retention(&self, topic_id: TopicId) -> bool {
+        let member = self.topics.by_id(topic_id).and_then(|topic| topic.mirror.as_ref());
+        let settings = member.and_then(|member| self.configs.mirror(&member.mirror));
+        !settings.is_some_and(|settings| config::has_local_retention(settings))
+    }
+
     /// Adds events to the histories of their partitions, with one error code per event. If a log
     /// is about to be shortened, its followers may truncate committed records.
     pub fn decide_record_mirror_events(

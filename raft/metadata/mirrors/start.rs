@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use mirror::epochs;
-use protocol::ids::{PartitionIndex, TopicId, TopicName};
+use protocol::ids::{Offset, PartitionIndex, TopicId, TopicName};
 use protocol::messages::{
     StartMirrorTopicsRequest, StartMirrorTopicsResponse,
     start_mirror_topics_request::StartMirrorTopic,
@@ -26,8 +26,8 @@ use crate::metadata::image::{
 use crate::metadata::internal_topics::is_internal;
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    Listing, MetadataRecord, MirrorDesired, MirrorPartitionStarted, MirrorTopicListing,
-    MirrorTopicState, PartitionChange, ResourceKind,
+    Listing, MetadataRecord, MirrorDesired, MirrorHistory, MirrorPartitionStarted,
+    MirrorTopicListing, MirrorTopicState, PartitionChange, ResourceKind,
 };
 use crate::metadata::topics::{Authority, NewTopic, check_room};
 
@@ -112,12 +112,13 @@ impl MetadataImage {
             patterns::check_setting(name, value)?;
         }
         let mut records = config_changes(ResourceKind::Mirror, &mirror, before, &after);
+        let config = self.mirror_config(&mirror)?;
         let start = StartContext {
             mirror: &mirror,
-            excluded_settings: Patterns::new(
-                &self.mirror_config(&mirror)?.topic_properties_exclude,
-            )?,
+            excluded_settings: Patterns::new(&config.topic_properties_exclude)?,
             keeps_local_records: request.keep_local_records,
+            replication_factor: config.replication_factor.or(args.replication_factor),
+            copy_starts: request.copy_starts.iter().map(|it| (&*it.name, &*it.offsets)).collect(),
             args,
         };
         let mut scratch = self.clone();
@@ -193,7 +194,7 @@ impl MetadataImage {
         self.check_new_name(&name)?;
         let source_id = TopicId(requested.topic_id);
         let topic_id = if source_id.is_zero() { fresh_id } else { self.free_id(source_id)? };
-        let factor = self.mirror_replication_factor(start.args.replication_factor);
+        let factor = self.mirror_replication_factor(start.replication_factor);
         // Unlike in KIP-1279, a replica may be down, so that mirroring continues through an
         // outage. If it returns with an earlier log of this topic id, that has another
         // incarnation.
@@ -216,6 +217,12 @@ impl MetadataImage {
             log_incarnation: incarnation,
             keeps_local_records: start.keeps_local_records,
             is_drained: false,
+        }));
+        let offsets = start.copy_starts.get(&*requested.topic_name).copied().unwrap_or_default();
+        let late = (0..requested.num_partitions).zip(offsets).filter(|(_, offset)| **offset > 0);
+        records.extend(late.map(|(index, offset)| {
+            let history = MirrorHistory { copy_start: Offset(*offset), ..Default::default() };
+            history.into_record(topic_id, PartitionIndex(index))
         }));
         if !self.acl_rules(start.mirror).is_empty() {
             let (topic, mirror) =
@@ -328,6 +335,9 @@ struct StartContext<'a> {
     excluded_settings: Patterns,
     /// Whether partitions fail rather than lose local records.
     keeps_local_records: bool,
+    replication_factor: Option<i16>,
+    /// For the topics that start late, the first offset to copy of each partition.
+    copy_starts: BTreeMap<&'a str, &'a [i64]>,
     args: StartArgs<'a>,
 }
 

@@ -183,6 +183,7 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
                 has_copied_offsets: true,
                 fetched_at: TimestampMs(9),
                 may_lack_tombstones: true,
+                copy_start: Offset(10),
             },
         }),
     ]

@@ -15,8 +15,9 @@ use embedded::cluster::Cluster;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
-use tools::say;
+use tools::properties::read_properties;
 
+use super::Arguments;
 use super::banner::{command_config, program};
 
 /// The name of the mirror that `--mirror-from` creates.
@@ -28,10 +29,11 @@ const CLIENT_ID: &str = "heliograph-dev";
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The source and the topics to mirror, validated.
-#[derive(Debug)]
 pub struct MirrorSpec {
     source: String,
     topics: TopicSelector,
+    from: Option<config::StartPosition>,
+    settings: BTreeMap<String, String>,
 }
 
 impl MirrorSpec {
@@ -39,31 +41,42 @@ impl MirrorSpec {
     ///
     /// # Errors
     /// Names the first pattern that is not a valid regular expression.
-    pub fn new(source: &str, topics: &str) -> Result<MirrorSpec> {
+    pub fn new(source: &str, topics: &str, arguments: &Arguments) -> Result<MirrorSpec> {
         let topics = TopicSelector::parse(topics);
         PatternSet::new(&topics.patterns).context("--topics")?;
-        Ok(MirrorSpec { source: source.to_owned(), topics })
+        let file = arguments.mirror_config.as_deref().map(read_properties);
+        let mut settings = file.transpose()?.unwrap_or_default();
+        settings.insert("bootstrap.servers".to_owned(), source.to_owned());
+        if !arguments.overrides.iter().any(|it| it.starts_with("default.replication.factor")) {
+            // All replicas would be on this machine's disk.
+            settings.entry("mirror.replication.factor".to_owned()).or_insert("1".to_owned());
+        }
+        Ok(MirrorSpec { source: source.to_owned(), topics, from: arguments.from, settings })
     }
 }
 
-/// Starts mirroring the topics and prints how to watch them. If the source does not respond or
-/// lacks a topic, reports it once and keeps retrying.
+/// Starts mirroring the topics and waits until they exist. Returns the text that announces them.
+/// If the source does not respond or lacks a topic, reports it once and keeps retrying.
 ///
 /// # Errors
 /// One sentence, when a topic is refused.
-pub async fn start_topics(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Result<()> {
+pub async fn start_topics(
+    cluster: &Cluster,
+    bootstrap: &str,
+    spec: &MirrorSpec,
+) -> Result<String> {
     let admin = cluster.mirror_admin(bootstrap, CLIENT_ID);
     let watch = watch(cluster, bootstrap);
     let source = &spec.source;
     let known = admin.describe(Some(MIRROR)).await.context("cannot describe the mirror")?;
     let mut topics = not_started(&spec.topics, &known);
     if topics == TopicSelector::default() {
-        say(&continued_text(&watch, source, &known));
-        return Ok(());
+        return Ok(continued_text(&watch, source, &known));
     }
-    let mut last_problem = String::new();
+    let (mut names, mut last_problem) = (Vec::new(), String::new());
     loop {
-        let (request, policy) = (TopicRequest::new(MIRROR, &topics), LocalRecordsPolicy::Keep);
+        let request = TopicRequest { from: spec.from, ..TopicRequest::new(MIRROR, &topics) };
+        let policy = LocalRecordsPolicy::Keep;
         let verdict = start::if_allowed(&admin, &request, policy).await;
         let problem = match verdict {
             Ok(Verdict::Blocked(previews)) => {
@@ -73,17 +86,16 @@ pub async fn start_topics(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec)
                     // The cluster keeps running: the suggested remedies need it.
                     let why = start::obstacles(&previews, policy).join("\n");
                     eprintln!("heliograph dev: --mirror-from {source}:\n{why}");
-                    return Ok(());
+                    return Ok(String::new());
                 };
                 problem
             }
             Ok(Verdict::Allowed(outcomes)) => {
                 let (started, absent) = started_and_absent(source, outcomes)?;
-                if !started.is_empty() || absent.is_empty() {
-                    say(&started_text(&watch, source, &started));
-                }
+                names.extend(started);
                 if absent.is_empty() {
-                    return Ok(());
+                    wait_for_topics(cluster, &names).await;
+                    return Ok(started_text(&watch, source, &names));
                 }
                 let names = absent.join(", ");
                 topics = TopicSelector::names(absent);
@@ -106,6 +118,14 @@ pub async fn start_topics(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec)
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
+}
+
+async fn wait_for_topics(cluster: &Cluster, names: &[String]) {
+    let brokers = Vec::from_iter(cluster.nodes.brokers().values().cloned());
+    for (broker, name) in brokers.iter().flat_map(|it| names.iter().map(move |name| (it, name))) {
+        broker.host.wait_for_image(RETRY_PAUSE, |it| it.topics.by_name(name).is_some()).await;
+    }
+    actors::node::readiness::wait_for_partitions(&brokers).await;
 }
 
 /// Splits the topics into those that were started and those that the source does not have yet.
@@ -174,7 +194,7 @@ fn watch(cluster: &Cluster, bootstrap: &str) -> String {
     )
 }
 
-/// Creates the mirror unless an earlier run did.
+/// Creates the mirror, or updates the settings of an earlier run's.
 ///
 /// # Errors
 /// One sentence, when its settings are refused or an earlier run gave it another source.
@@ -182,20 +202,22 @@ pub async fn create(cluster: &Cluster, bootstrap: &str, spec: &MirrorSpec) -> Re
     let (admin, source) = (cluster.mirror_admin(bootstrap, CLIENT_ID), &spec.source);
     let existing = admin.list().await.context("cannot list the mirrors")?;
     match existing.iter().find(|row| row.mirror == MIRROR) {
-        Some(row) if row.source_bootstrap == *source => Ok(()),
+        Some(row) if row.source_bootstrap == *source => {
+            let resource = Resource { kind: configs::MIRROR, name: MIRROR.to_owned() };
+            let changes = spec.settings.clone().into_iter().map(|(key, value)| (key, Some(value)));
+            let changes = [(resource, changes.collect())];
+            admin.admin.ensure_configs(&changes).await.context("--mirror-config")
+        }
         Some(row) => bail!(
             "mirror '{MIRROR}' in this directory has source {}, not {source}: choose another \
              --dir",
             row.source_bootstrap
         ),
-        None => {
-            let settings = BTreeMap::from([("bootstrap.servers".to_owned(), source.to_owned())]);
-            admin
-                .create(MIRROR, &settings)
-                .await
-                .map(|_problem| ())
-                .with_context(|| format!("--mirror-from {source}: cannot create the mirror"))
-        }
+        None => admin
+            .create(MIRROR, &spec.settings)
+            .await
+            .map(|_problem| ())
+            .with_context(|| format!("--mirror-from {source}: cannot create the mirror")),
     }
 }
 

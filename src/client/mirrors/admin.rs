@@ -69,6 +69,10 @@ pub struct TopicPreview {
     pub deletions: BTreeMap<i32, Range<i64>>,
     /// The other records of the logs that would be emptied, to be copied again.
     pub copied_again: Count,
+    /// What the source has to copy of a new topic; see [`MirrorAdmin::estimate_start`].
+    pub offsets_to_copy: Option<u64>,
+    /// Their estimated size in one replica.
+    pub bytes_to_copy: Option<u64>,
 }
 
 /// The response to DescribeMirrors.
@@ -139,6 +143,8 @@ impl From<start_mirror_topics_response::MirrorTopicResult> for TopicPreview {
             deleted_at_source: count(topic.records_deleted_at_source),
             deletions: deletions.collect(),
             copied_again: count(topic.records_copied_again),
+            offsets_to_copy: topic.offsets_to_copy.try_into().ok(),
+            bytes_to_copy: topic.bytes_to_copy.try_into().ok(),
             outcome: outcome!(topic),
         }
     }
@@ -187,7 +193,20 @@ impl MirrorAdmin {
 
     /// What [`MirrorAdmin::start`] would do. Starts nothing.
     pub async fn preview_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
-        let request = StartMirrorTopicsRequest { validate_only: true, ..start_request(request) };
+        self.validate_start(start_request(request)).await
+    }
+
+    /// Like [`MirrorAdmin::preview_start`], with the sizes of new topics.
+    pub async fn estimate_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
+        let request = StartMirrorTopicsRequest { estimate_sizes: true, ..start_request(request) };
+        self.validate_start(request).await
+    }
+
+    async fn validate_start(
+        &self,
+        request: StartMirrorTopicsRequest,
+    ) -> Result<Vec<TopicPreview>> {
+        let request = StartMirrorTopicsRequest { validate_only: true, ..request };
         let until = Instant::now() + PREVIEW_PATIENCE;
         loop {
             let response: StartMirrorTopicsResponse = self.send(request.clone().into()).await?;
@@ -439,6 +458,7 @@ fn start_request(request: &TopicRequest<'_>) -> StartMirrorTopicsRequest {
         topics: request.topics.literals.iter().map(topic).collect(),
         include_patterns: request.topics.patterns.clone(),
         exclude_patterns: request.exclude.to_vec(),
+        start_position: request.from.map(|position| position.to_string()),
         redirect_clients: request.redirect_clients,
         ..StartMirrorTopicsRequest::default()
     }

@@ -1,5 +1,6 @@
 //! Which topics of which mirror an operation applies to.
 
+use config::StartPosition;
 use config::schema::split_list;
 use mirror::patterns::is_literal;
 
@@ -32,12 +33,14 @@ pub struct TopicRequest<'a> {
     pub exclude: &'a [String],
     /// Also turns the mirror's bootstrap port: a stop to this cluster, a start to the source.
     pub redirect_clients: bool,
+    /// Where a start begins to copy new topics, instead of `mirror.start.position`.
+    pub from: Option<StartPosition>,
 }
 
 impl<'a> TopicRequest<'a> {
     /// Excludes nothing, and leaves the clients where they are.
     pub fn new(mirror: &'a str, topics: &'a TopicSelector) -> TopicRequest<'a> {
-        TopicRequest { mirror, topics, exclude: &[], redirect_clients: false }
+        TopicRequest { mirror, topics, exclude: &[], redirect_clients: false, from: None }
     }
 }
 

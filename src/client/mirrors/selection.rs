@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 
 use super::admin::{Description, MirrorAdmin};
@@ -62,11 +63,18 @@ pub fn select(topics: &TopicSelector, scope: Scope, rows: &[PartitionRow]) -> Re
 pub struct Filter<'a> {
     pub mirror: Option<&'a str>,
     pub topics: Option<&'a TopicSelector>,
+    pub only_failed: bool,
 }
 
 impl Filter<'_> {
     /// The matching partitions, and a line for each name or pattern that matches none.
     pub async fn describe(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
+        let (mut description, unmatched) = self.describe_topics(admin).await?;
+        description.rows.retain(|row| !self.only_failed || row.is(MirroringState::Failed));
+        Ok((description, unmatched))
+    }
+
+    async fn describe_topics(self, admin: &MirrorAdmin) -> Result<(Description, Vec<String>)> {
         let mut description = admin.describe_with_ports(self.mirror).await?;
         min_isr::mark(admin, &mut description.rows).await;
         growth::mark(admin, &mut description.rows).await;

@@ -7,6 +7,8 @@ use client::mirrors::bootstrap::start_notes;
 use client::mirrors::count::Count;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::start::{in_the_way, notes, obstacles, to_be_stopped};
+use client::text::plural;
+use indicatif::DecimalBytes;
 use serde_json::{Value, json};
 
 use super::Printout;
@@ -20,13 +22,14 @@ pub(super) async fn start(
     request: &TopicRequest<'_>,
     discard: bool,
 ) -> Result<Printout> {
-    let previews = admin.preview_start(request).await?;
+    let previews = admin.estimate_start(request).await?;
     let names: Vec<&str> = previews.iter().map(|one| one.outcome.topic.as_str()).collect();
     let existing = admin.existing(&names).await?;
     let mut outcome = outcome(&previews, |preview| {
         let exists = existing.contains(&preview.outcome.topic);
         start_line(preview, exists, discard)
     });
+    add_total(&previews, &mut outcome);
     let topics = previews.iter().map(|it| topic_json(it, existing.contains(&it.outcome.topic)));
     outcome.json = json!({ "topics": topics.collect::<Vec<_>>() });
     if previews.is_empty() {
@@ -55,6 +58,26 @@ pub(super) async fn start(
     Ok(outcome)
 }
 
+/// What there is to copy of new topics, as far as that is known for all of them.
+fn size(previews: &[&TopicPreview]) -> Option<String> {
+    let offsets: Option<u64> = previews.iter().map(|it| it.offsets_to_copy).sum();
+    let bytes: Option<u64> = previews.iter().map(|it| it.bytes_to_copy).sum();
+    let bytes = bytes.map(|bytes| format!(", about {}", DecimalBytes(bytes)));
+    Some(plural(offsets?, "offset") + &bytes.unwrap_or_default())
+}
+
+fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
+    let new = Vec::from_iter(previews.iter().filter(|it| it.offsets_to_copy.is_some()));
+    if let Some(size) = size(&new).filter(|_| new.len() > 1) {
+        outcome.output +=
+            &format!("Together, for each replica of {} topics: {size}.\n", new.len());
+    }
+    if new.iter().any(|it| it.bytes_to_copy.is_none()) {
+        let note = "The source shows no sizes. They need DESCRIBE on its cluster.";
+        outcome.notes.push(note.to_owned());
+    }
+}
+
 fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
     let records = if exists { preview.records_to_truncate } else { 0 };
     json!({
@@ -66,6 +89,8 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
         "firstTimestampMs": preview.timestamps.0,
         "lastTimestampMs": if preview.is_minimum { -1 } else { preview.timestamps.1 },
         "truncationOffsets": preview.truncations,
+        "offsetsToCopy": preview.offsets_to_copy,
+        "bytesToCopy": preview.bytes_to_copy,
         "error": preview.outcome.failure,
     })
 }
@@ -93,7 +118,10 @@ fn start_line(preview: &TopicPreview, exists: bool, discard: bool) -> Result<Str
     match in_the_way(preview) {
         Some(line) if discard => Ok(format!("{line} They would be discarded.")),
         Some(line) => Err(line),
-        None if !exists => Ok(format!("Topic {topic} would be created and mirrored.")),
+        None if !exists => {
+            let size = size(&[preview]).map(|size| format!(": {size}")).unwrap_or_default();
+            Ok(format!("Topic {topic} would be created and mirrored{size}."))
+        }
         None if preview.records_to_truncate < 0 => Ok(format!(
             "Topic {topic} would be mirrored. Whether it has records that the source lacks is not \
              known yet."
@@ -123,6 +151,8 @@ mod tests {
             deleted_at_source: Count::Exact(0),
             deletions: [].into(),
             copied_again: Count::Exact(0),
+            offsets_to_copy: None,
+            bytes_to_copy: None,
         }
     }
 

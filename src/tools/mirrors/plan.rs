@@ -56,6 +56,10 @@ pub enum Action {
         mirror: String,
         topics: TopicSelector,
     },
+    Recover {
+        mirror: String,
+        topics: Option<TopicSelector>,
+    },
     Delete {
         mirror: String,
     },
@@ -148,10 +152,14 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 11] = {
-    use ActionName::{Create, Describe, Pause, Resume, Start, Stop, Verify};
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 13] = {
+    use ActionName::{Create, Describe, Pause, Recover, Resume, Start, Stop, Verify};
     [
-        ("topics", |it| it.topics.is_some(), &[Start, Stop, Pause, Resume, Describe, Verify]),
+        (
+            "topics",
+            |it| it.topics.is_some(),
+            &[Start, Stop, Pause, Resume, Recover, Describe, Verify],
+        ),
         ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify]),
         ("dry-run", |it| it.dry_run, &[Start, Stop]),
         ("discard-local-records", |it| it.discard_local_records, &[Start]),
@@ -160,6 +168,8 @@ const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 11] = {
         ("drain", |it| it.drain, &[Stop]),
         ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
         ("complete", |it| it.complete, &[Verify]),
+        ("from", |it| it.from.is_some(), &[Start]),
+        ("failed", |it| it.failed, &[Describe]),
         ("watch", |it| it.watch, &[Describe]),
         ("rate", |it| it.rate.is_some(), &[Verify]),
     ]
@@ -219,6 +229,7 @@ enum ActionName {
     Stop,
     Pause,
     Resume,
+    Recover,
     Delete,
     List,
     Describe,
@@ -233,12 +244,13 @@ impl ActionName {
     }
 }
 
-const ACTIONS: [(ActionName, IsGiven); 10] = [
+const ACTIONS: [(ActionName, IsGiven); 11] = [
     (ActionName::Create, |arguments| arguments.create),
     (ActionName::Start, |arguments| arguments.start),
     (ActionName::Stop, |arguments| arguments.stop),
     (ActionName::Pause, |arguments| arguments.pause),
     (ActionName::Resume, |arguments| arguments.resume),
+    (ActionName::Recover, |arguments| arguments.recover),
     (ActionName::Delete, |arguments| arguments.delete),
     (ActionName::List, |arguments| arguments.list),
     (ActionName::Describe, |arguments| arguments.describe),
@@ -279,6 +291,14 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
         ActionName::Resume => {
             Action::Resume { mirror: mirror()?, topics: topics(arguments, "resuming")? }
         }
+        ActionName::Recover => Action::Recover {
+            mirror: mirror()?,
+            topics: arguments
+                .topics
+                .as_ref()
+                .map(|_| topics(arguments, "selecting"))
+                .transpose()?,
+        },
         ActionName::Delete => Action::Delete { mirror: mirror()? },
         ActionName::List => Action::List,
         ActionName::Check => Action::Check { mirror: mirror()? },
@@ -381,8 +401,8 @@ mod tests {
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
         let json = "--json is only supported for describing mirrors, --check, --verify, --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
-        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe \
-                      and --verify";
+        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --recover, \
+                      --describe and --verify";
         assert_eq!(with("--list --topics t"), topics);
         let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
         assert!(stop("--timeout 5s").ends_with("only valid with --stop --drain"));

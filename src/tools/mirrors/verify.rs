@@ -95,6 +95,29 @@ pub(super) async fn run(
     Ok(report(&verified, failures, terminal_width()))
 }
 
+/// Compares partitions of a topic with the source's, each up to its limit, and returns the number
+/// of equal offsets. A difference is an error.
+pub async fn equal_offsets(
+    admin: &MirrorAdmin,
+    source: &Client,
+    topic: &str,
+    limits: BTreeMap<i32, i64>,
+    rate_mb: u32,
+    progress: &mut Progress,
+) -> Result<i64> {
+    let pair = Pair { limits, ..pair(admin, source, topic, Rate(rate_mb)).await? };
+    let (mut equal, all) = (0, i64::try_from(pair.limits.len())?);
+    for (partition, done) in pair.limits.keys().zip(0..) {
+        let mut reporter = Reporter::new(progress, (done, all), format!("{topic}-{partition}"));
+        let findings = Box::pin(pair.verify(*partition, &mut reporter)).await?;
+        if let Some(Difference { offset, what }) = findings.difference {
+            bail!("{topic}-{partition} differs from offset {offset} on: {what}");
+        }
+        equal += findings.equal.iter().map(|range| range.end - range.start).sum::<i64>();
+    }
+    Ok(equal)
+}
+
 fn order(row: &PartitionRow) -> (&str, i32) {
     (&row.topic, row.partition)
 }
@@ -160,6 +183,7 @@ async fn pair(admin: &MirrorAdmin, source: &Client, topic: &str, rate: Rate) -> 
         compacted: is_compacted(source, topic).await.context("at the source")?
             || is_compacted(here, topic).await.context("here")?,
         rate,
+        limits: BTreeMap::new(),
     };
     let (theirs, ours) = (pair.source.id(), pair.here.id());
     // Sources before Kafka 2.8 have no topic ids.

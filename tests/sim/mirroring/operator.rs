@@ -46,6 +46,8 @@ pub enum Start {
     Discard,
     /// Does not say, like the tools of KIP-1279.
     Untagged,
+    /// Like `Keep`, with a start position.
+    From(&'static str),
 }
 
 impl Site {
@@ -91,7 +93,8 @@ impl Site {
             mirror_name: MIRROR.to_owned(),
             topics: vec![StartMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
             validate_only: how == Start::DryRun,
-            keep_local_records: matches!(how, Start::DryRun | Start::Keep),
+            keep_local_records: matches!(how, Start::DryRun | Start::Keep | Start::From(_)),
+            start_position: if let Start::From(at) = how { Some(at.to_owned()) } else { None },
             discard_local_records: how == Start::Discard,
             ..Default::default()
         };

@@ -25,6 +25,17 @@ pub struct Pair {
 
 /// Runs a story. The source has three nodes in a fifth of the seeds, the standby in a third.
 pub fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
+    run_unstarted(seed, async |pair| {
+        // What a start allows must not cover later losses.
+        pair.standby
+            .start(if seed.is_multiple_of(2) { Start::Keep } else { Start::Discard })
+            .await;
+        Box::pin(story(pair)).await;
+    });
+}
+
+/// The same for a story that starts the topic itself.
+pub fn run_unstarted(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
     simulation::in_virtual_time(seed, Level::INFO, async |trace: &Trace| {
         let mut pair = Box::pin(Pair::start(seed, trace)).await;
         Box::pin(story(&mut pair)).await;
@@ -50,8 +61,6 @@ impl Pair {
         retry("the offsets topic", async || standby.coordinator().await).await;
         source.create_mirror(&standby).await;
         standby.create_mirror(&source).await;
-        // What a start allows must not cover later losses.
-        standby.start(if seed.is_multiple_of(2) { Start::Keep } else { Start::Discard }).await;
         Pair { source, standby, random: Entropy::seeded(seed), next_value: 0 }
     }
 

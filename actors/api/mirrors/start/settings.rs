@@ -1,7 +1,7 @@
 //! Reads the source's settings for the topics of a start: new topics are created with them, and
 //! the operator is warned where the effective values will still differ. Changes no setting.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::patterns::PatternSet;
@@ -10,9 +10,10 @@ use protocol::ids::TopicName;
 use protocol::messages::StartMirrorTopicsRequest;
 use protocol::messages::forward_request::{TopicConfig, TopicConfigs};
 use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
-use raft::ExplicitSettings;
+use raft::{ExplicitSettings, ResourceKind};
 
 use super::{SOURCE_DEADLINE, StartError, handle, refusal_of};
+use crate::mirrors::source::copy_ranges::is_compacted;
 use crate::mirrors::sync::settings::{differences, effective, not_copied, to_copy};
 use crate::request::context::RequestContext;
 
@@ -26,6 +27,8 @@ pub(super) struct StartSettings {
     pub(super) configs: Vec<TopicConfigs>,
     /// New topics whose settings cannot be read.
     pub(super) refused: Vec<MirrorTopicResult>,
+    /// The topics that the source compacts.
+    pub(super) compacted: BTreeSet<String>,
     /// What will differ, by topic.
     warnings: BTreeMap<String, String>,
 }
@@ -66,6 +69,8 @@ impl StartSettings {
             .map_err(|error| invalid(error.to_string()))?;
         let settings = context.broker.host.settings();
         let defaults = effective(&ExplicitSettings::new(), settings.broker());
+        let is_copy =
+            !config::has_local_retention(image.configs.settings(ResourceKind::Mirror, mirror));
         let mut read = StartSettings::default();
         for (name, theirs) in found {
             let ours = image.configs.topic_settings(&name);
@@ -73,7 +78,8 @@ impl StartSettings {
             match theirs {
                 Ok(theirs) => {
                     let ours = effective(ours, settings.broker());
-                    let differences = differences(&ours, &not_copied(&theirs, &excluded), true);
+                    let differences = differences(&ours, &not_copied(&theirs, &excluded), is_copy);
+                    read.compacted.extend(is_compacted(&theirs).then(|| name.to_string()));
                     read.add(&name, is_new, to_copy(&theirs, &defaults), &differences);
                 }
                 Err(error) if is_new => {

@@ -129,6 +129,9 @@ pub(super) async fn read_partition(
     }
     if options.replica.is_some() {
         describe_history(&mut data, &view, spec.offset);
+    } else if data.log_start_offset > 0 {
+        let copy_start = context.broker.host.image().copy_start(handle.shared().id());
+        data.is_copy_start = copy_start.0 == data.log_start_offset;
     }
     if view.serving() != serving {
         return Err(ErrorCode::NotLeaderOrFollower);

@@ -264,8 +264,8 @@ impl Report {
         let short = self.starting_later();
         if !short.is_empty() {
             lines.push(format!(
-                "the source still has older records that were deleted here, and are not counted \
-                 as lost: {}. Only a new copy, after deleting the topic here, brings them back.",
+                "the source still has older records that were deleted here or never copied, and \
+                 are not counted as lost: {}. Only a new copy, after deleting the topic here, brings them back.",
                 problems::places_of(&short)
             ));
         }

@@ -5,6 +5,7 @@
 //! Mirrored batches are equal byte for byte. On a compacted topic they are until one side removes
 //! records, so there the records are compared.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,8 @@ pub struct Pair {
     /// Whether one side removes shadowed records.
     pub compacted: bool,
     pub rate: Rate,
+    /// Where the comparison ends, for partitions whose copy goes on with its own records.
+    pub limits: BTreeMap<i32, i64>,
 }
 
 /// What was found out about a partition.
@@ -148,6 +151,7 @@ impl Pair {
     async fn bounds(&self, partition: i32) -> Result<Bounds> {
         let isolation = self.isolation();
         let end_here = self.here.end(partition, isolation).await?;
+        let end_here = self.limits.get(&partition).map_or(end_here, |end| end_here.min(*end));
         let source_end = self.source.end(partition, isolation).await?;
         let start_here = self.here.start(partition).await?;
         let starts = (self.source.start(partition).await?, start_here);

@@ -1,0 +1,20 @@
+//! Replaces Apache Kafka's newer names for a mirror's settings with ours. That happens before
+//! rights are checked, so all other code knows each setting by one name.
+
+use protocol::api::Request;
+use raft::ResourceKind;
+
+/// Renames the settings of mirrors in a request.
+pub fn normalize(request: &mut Request) {
+    let rename = |name: &mut String| *name = config::mirror_key_name(name).to_owned();
+    let mirror = ResourceKind::Mirror.code();
+    if let Request::CreateMirror(request) = request {
+        request.config.iter_mut().for_each(|entry| rename(&mut entry.name));
+    } else if let Request::IncrementalAlterConfigs(request) = request {
+        let mirrors = request.resources.iter_mut().filter(|it| it.resource_type == mirror);
+        mirrors.flat_map(|it| &mut it.configs).for_each(|entry| rename(&mut entry.name));
+    } else if let Request::DescribeConfigs(request) = request {
+        let mirrors = request.resources.iter_mut().filter(|it| it.resource_type == mirror);
+        mirrors.flat_map(|it| &mut it.configuration_keys).flatten().for_each(rename);
+    }
+}

@@ -1,0 +1,91 @@
+//! Where the copy of a new topic begins: `mirror.start.position`, and the tools' `--from`.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use chrono::{DateTime, SecondsFormat, Utc};
+
+/// Where the copy of a new topic begins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StartPosition {
+    /// At the source's log start.
+    #[default]
+    Earliest,
+    /// At the source's last stable offset.
+    Latest,
+    /// At the first record that is at most this old.
+    Age(Duration),
+    /// At the first record of this time or later.
+    Time(DateTime<Utc>),
+}
+
+impl StartPosition {
+    /// The timestamp to look up, if it is a time. Never negative: those have other meanings.
+    pub fn timestamp_ms(self, now_ms: i64) -> Option<i64> {
+        match self {
+            Self::Earliest | Self::Latest => None,
+            Self::Age(age) => {
+                Some(i64::try_from(age.as_millis()).map_or(0, |age| (now_ms - age).max(0)))
+            }
+            Self::Time(time) => Some(time.timestamp_millis().max(0)),
+        }
+    }
+}
+
+impl FromStr for StartPosition {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let time = |text: &str| DateTime::parse_from_rfc3339(text).map(|it| Self::Time(it.into()));
+        match text.trim() {
+            "earliest" => Ok(Self::Earliest),
+            "latest" => Ok(Self::Latest),
+            // As a duration it would skip everything.
+            "0" => Err("offsets are not supported: write earliest to copy everything"),
+            text => time(text)
+                .or_else(|_| time(&format!("{text}Z")))
+                .or_else(|_| time(&format!("{text}T00:00:00Z")))
+                .or_else(|_| humantime::parse_duration(text).map(Self::Age))
+                .or(Err("write earliest, latest, a duration such as 1h, or a time such as \
+                         2026-12-23T21:00:00Z")),
+        }
+    }
+}
+
+impl fmt::Display for StartPosition {
+    fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Earliest => to.write_str("earliest"),
+            Self::Latest => to.write_str("latest"),
+            Self::Age(age) => humantime::format_duration(*age).fmt(to),
+            Self::Time(time) => to.write_str(&time.to_rfc3339_opts(SecondsFormat::AutoSi, true)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn positions_parse_to_timestamps_and_survive_printing() {
+        for (text, expected) in [
+            ("earliest", None),
+            ("latest", None),
+            ("1m 30s", Some(10_000)),
+            ("90years", Some(0)),
+            ("1970-01-02", Some(86_400_000)),
+            ("1970-01-01T00:00:01.5", Some(1_500)),
+            ("1970-01-01T02:00:07+02:00", Some(7_000)),
+            ("1969-12-31T23:59:59.999Z", Some(0)),
+        ] {
+            let position: StartPosition = text.parse().unwrap();
+            assert_eq!(position.timestamp_ms(100_000), expected, "{text}");
+            assert_eq!(position.to_string().parse(), Ok(position));
+        }
+        for text in ["", "0", "500", "-1h", "yesterday"] {
+            assert!(text.parse::<StartPosition>().is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,190 @@
+//! `heliograph drill`: rehearses a failover on a temporary cluster that mirrors the standby. This
+//! file has the options and that cluster's life; [`rehearsal`] has the steps.
+
+mod groups;
+mod page;
+mod rehearsal;
+mod report;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use config::StartPosition;
+use embedded::cluster::{Cluster, main_runtime};
+use embedded::directory::remove_at_once;
+use embedded::temporary::{TemporaryDir, remove_abandoned};
+use tools::interrupt::Interrupt;
+use tools::layout::paragraph;
+use tools::{say, terminal_width};
+
+use self::rehearsal::Rehearsal;
+use self::report::Report;
+use crate::{dev, logging};
+
+const EXAMPLES: &str = "\
+Examples:
+  heliograph drill --bootstrap-server standby:9092 --mirror main
+  heliograph drill --bootstrap-server standby:9093 --mirror main \\
+      --command-config admin.properties --from 1h --report drill.html
+  heliograph drill --bootstrap-server standby:9092 --mirror main \\
+      --topics 'orders.*' --keep --port 19092
+
+The drill copies the standby's topics to a temporary cluster on this machine,
+fails that over, compares records and group offsets, and writes and reads. The
+standby is only read, and keeps mirroring. See heliograph guide drill.
+
+Exit codes:
+  0    the drill passed; also --dry-run and --help
+  1    it could not begin: invalid usage, no response, too little disk space
+  2    it failed, or the standby is not ready; the report says why
+  130  interrupted; the temporary cluster is deleted, and there is no report";
+
+const FAILED: u8 = 2;
+const INTERRUPTED: u8 = 130;
+
+/// Rehearse a failover without touching the standby, and write a report.
+#[derive(clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct Arguments {
+    /// Bootstrap servers of the standby, HOST:PORT[,HOST:PORT…]
+    #[arg(long, value_name = "SERVERS")]
+    bootstrap_server: String,
+    /// Client properties for the connection to the standby
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// The standby's mirror whose failover is rehearsed
+    #[arg(long, value_name = "NAME")]
+    mirror: String,
+    /// Topic names or regular expressions, comma-separated
+    #[arg(long, value_name = "LIST", default_value = ".*")]
+    topics: String,
+    /// Where to begin copying: earliest, latest, a duration such as 1h, or a time such as
+    /// 2026-12-23T21:00:00Z. Compacted topics are copied whole
+    #[arg(long, value_name = "POSITION", default_value_t)]
+    from: StartPosition,
+    /// Only say how much disk space the drill needs
+    #[arg(long, conflicts_with_all = ["keep", "report", "json"])]
+    dry_run: bool,
+    /// The HTML report; the JSON is saved beside it [default: drill-MIRROR-TIME.html]
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+    /// Print the report as one line of JSON, and everything else on standard error
+    #[arg(long)]
+    json: bool,
+    /// MB per second to read from the standby [default: no limit]
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Fail the drill if a step takes longer than this
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    #[arg(value_parser = humantime::parse_duration)]
+    timeout: Duration,
+    /// Where to put the temporary cluster's data [default: TMPDIR]
+    #[arg(long, value_name = "DIRECTORY")]
+    temp_dir: Option<PathBuf>,
+    /// Leave the temporary cluster up for applications until Ctrl-C, on 127.0.0.1
+    #[arg(long)]
+    keep: bool,
+    /// Its port [default: a free one]
+    #[arg(long, value_name = "PORT", requires = "keep")]
+    port: Option<u16>,
+    /// Add a user for PLAIN and SCRAM; can be repeated. Without one, anybody on this machine can
+    /// read the cluster of --keep
+    #[arg(long = "user", value_name = "NAME:PASSWORD", requires = "keep")]
+    users: Vec<String>,
+}
+
+impl Arguments {
+    /// Prints a paragraph for people.
+    fn tell(&self, text: &str) {
+        let text = paragraph(text, terminal_width());
+        if self.json { eprint!("{text}") } else { say(&text) }
+    }
+}
+
+/// Runs the drill. The temporary cluster is deleted however it ends.
+pub fn run(arguments: &Arguments) -> Result<ExitCode> {
+    logging::start("error");
+    if !arguments.dry_run {
+        check_report_path(arguments.report.as_deref().unwrap_or(Path::new("drill.html")))?;
+    }
+    let parent = arguments.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
+    remove_abandoned(&parent);
+    let directory = TemporaryDir::create(&parent, "drill").with_context(|| {
+        format!("cannot write to {}: choose another --temp-dir", parent.display())
+    })?;
+    let (runtime, path) = (main_runtime()?, directory.path().to_owned());
+    let remove_data = move || {
+        logging::silence();
+        remove_at_once(&path);
+    };
+    let interrupt = runtime.block_on(async { Interrupt::listen(remove_data) })?;
+    let cluster = start_cluster(arguments, directory.path())?;
+    runtime.block_on(async {
+        let report = tokio::select! {
+            biased;
+            () = interrupt.received() => {
+                arguments.tell("Interrupted. Deleting the temporary cluster.");
+                return Ok(ExitCode::from(INTERRUPTED));
+            }
+            report = Box::pin(rehearse(arguments, &cluster, &parent)) => report?,
+        };
+        let Some(report) = report else { return Ok(ExitCode::SUCCESS) };
+        publish(arguments, &report)?;
+        if let Some(bootstrap) = &report.bootstrap {
+            arguments.tell(&format!("Applications can connect to {bootstrap}."));
+            arguments.tell("Ctrl-C deletes this cluster.");
+            interrupt.received().await;
+        }
+        Ok(if report.passed { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+    })
+}
+
+/// A drill can take an hour, so this is checked first.
+fn check_report_path(page: &Path) -> Result<()> {
+    let is_page = !page.is_dir() && page.with_extension("json") != page;
+    ensure!(is_page, "--report names the HTML file, such as drill.html");
+    let probe = tempfile::tempfile_in(Path::new(".").join(page).with_file_name(""));
+    probe.map(drop).with_context(|| format!("cannot write {}: see --report", page.display()))
+}
+
+fn start_cluster(arguments: &Arguments, directory: &Path) -> Result<Cluster> {
+    let mut builder =
+        Cluster::builder().name("drill").nodes(1).dir(directory).port(arguments.port.unwrap_or(0));
+    for user in &arguments.users {
+        let user = dev::parse_user(user)?;
+        builder = builder.user(&user.username, user.password.reveal());
+    }
+    if !arguments.keep {
+        // It holds the standby's records and login, which are not for this machine's other users.
+        builder = builder.user("drill", uuid::Uuid::new_v4().to_string());
+    }
+    builder.start().context("cannot start the temporary cluster")
+}
+
+/// Returns no report for a dry run.
+async fn rehearse(
+    arguments: &Arguments,
+    cluster: &Cluster,
+    disk: &Path,
+) -> Result<Option<Report>> {
+    let rehearsal = Box::pin(Rehearsal::prepare(arguments, cluster)).await?;
+    Box::pin(rehearsal.check_space(disk)).await?;
+    Ok(if arguments.dry_run { None } else { Some(Box::pin(rehearsal.run()).await) })
+}
+
+fn publish(arguments: &Arguments, report: &Report) -> Result<()> {
+    let dated = || format!("drill-{}-{}.html", report.mirror, report.started_at.replace(':', ""));
+    let page = arguments.report.clone().unwrap_or_else(|| dated().into());
+    let json = (page.with_extension("json"), serde_json::to_string_pretty(report)? + "\n");
+    for (path, text) in [(page, page::render(report)), json] {
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        arguments.tell(&format!("Saved {}", path.display()));
+    }
+    if arguments.json {
+        say(&(serde_json::to_string(report)? + "\n"));
+    }
+    arguments.tell(&format!("{}.", report.verdict()));
+    Ok(())
+}

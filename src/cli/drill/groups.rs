@@ -1,0 +1,76 @@
+//! Checks that the standby's groups resume at the right offsets in the drill's copy, although
+//! those keep moving on the standby.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use anyhow::{Context, Result, ensure};
+use client::admin::Admin;
+use client::admin::offsets::{OffsetSpec, Offsets};
+
+use super::report::GroupResult;
+
+/// Committed offsets by group.
+pub type GroupOffsets = BTreeMap<String, Offsets>;
+
+/// What consumer groups have committed in the partitions of `ends`.
+pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
+    let mut groups = GroupOffsets::new();
+    for group in admin.groups().await?.into_iter().filter(|group| group.is_consumer_group()) {
+        for (partition, commit) in admin.group(&group.id).committed(false).await? {
+            if ends.contains_key(&partition) {
+                groups.entry(group.id.clone()).or_default().insert(partition, commit.offset);
+            }
+        }
+    }
+    Ok(groups)
+}
+
+/// `before` are the standby's offsets, and `ends` the copy's, from before the last sync.
+pub async fn compare(
+    standby: &Admin,
+    copy: &Admin,
+    before: &GroupOffsets,
+    ends: &Offsets,
+) -> Result<Vec<GroupResult>> {
+    let (after, copied) = (read(standby, ends).await?, read(copy, ends).await?);
+    let starts = copy.offsets(&Vec::from_iter(ends.keys().cloned()), OffsetSpec::Earliest).await?;
+    let mut results = Vec::new();
+    for (group, offsets) in before {
+        let mut result = GroupResult { group: group.clone(), ..GroupResult::default() };
+        for (partition, &first) in offsets {
+            let find = |groups: &GroupOffsets| groups.get(group)?.get(partition).copied();
+            let found = find(&copied)
+                .with_context(|| format!("Group {group} has lost its offset in {partition}."))?;
+            let (start, end) = (starts.get(partition).copied().unwrap_or(0), ends[partition]);
+            let last = find(&after).unwrap_or(first);
+            ensure!(
+                expected([first, last], start, end).contains(&found.max(start)),
+                "Group {group} resumes {partition} at {found}, but on the standby at {last}."
+            );
+            result.partitions += 1;
+            result.lag += (end - found).max(0);
+            result.skipped += (start - last).max(0);
+        }
+        results.push(result);
+    }
+    Ok(results)
+}
+
+/// Where a group may resume that moved between two offsets, in a log that reached `end` at least.
+fn expected([first, last]: [i64; 2], start: i64, end: i64) -> RangeInclusive<i64> {
+    first.min(last).min(end).max(start)..=first.max(last).max(start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_may_differ_only_by_movement_or_by_the_bounds_of_the_copy() {
+        assert_eq!(expected([5, 5], 0, 9), 5..=5);
+        assert_eq!(expected([5, 7], 0, 9), 5..=7);
+        assert_eq!(expected([2, 2], 4, 9), 4..=4);
+        assert_eq!(expected([12, 12], 0, 9), 9..=12);
+    }
+}

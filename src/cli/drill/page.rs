@@ -1,0 +1,130 @@
+//! A drill's report as one HTML page, without scripts or other files.
+
+use std::fmt::Display;
+
+use client::mirrors::check::{self, ProtectionState, Severity};
+use client::text::plural;
+
+use super::report::{Report, span};
+
+pub fn render(report: &Report) -> String {
+    let [mirror, source, standby] = [&report.mirror, &report.source, &report.standby].map(escape);
+    let time = report.started_at.replace('T', " ").replace('Z', " UTC");
+    let limits = report.not_proven.iter().map(|line| format!("<li>{}</li>", escape(line)));
+    format!(
+        include_str!("page.html"),
+        style = include_str!("page.css"),
+        tone = if report.passed { "good" } else { "bad" },
+        verdict = report.verdict(),
+        mirror = mirror,
+        time = time,
+        source = source.replace(',', ", "),
+        standby = standby.replace(',', ", "),
+        from = escape(&report.from),
+        figures = figures(report),
+        steps = steps(report),
+        findings = findings(report),
+        limits = String::from_iter(limits),
+        tables = topics(report) + &groups(report),
+        version = report.version,
+    )
+}
+
+fn figures(report: &Report) -> String {
+    let point = &report.recovery_point;
+    let behind = point.behind_ms.map(|ms| span(ms.unsigned_abs()) + " behind");
+    let is_level = point.state == ProtectionState::Protected && point.lag == Some(0);
+    let equal: i64 = report.topics.iter().map(|topic| topic.equal_offsets).sum();
+    let figures = [
+        (
+            "Recovery point",
+            if is_level { Some("Caught up".to_owned()) } else { behind },
+            format!("When the drill began, the mirror was {}", check::headline(point)),
+        ),
+        (
+            "Failover time",
+            report.failover_ms.map(span),
+            "From the command until every partition of the temporary copy was writable".to_owned(),
+        ),
+        (
+            "Equal to the standby",
+            (!report.topics.is_empty()).then(|| plural(number(equal), "offset")),
+            format!(
+                "In {}, with the positions of {}",
+                plural(report.topics.len(), "topic"),
+                plural(report.groups.len(), "consumer group")
+            ),
+        ),
+    ];
+    String::from_iter(figures.map(|(name, value, text)| {
+        let value = value.as_deref().unwrap_or("Unknown");
+        format!("<div><h2>{name}</h2><strong>{value}</strong><p>{}</p></div>", escape(text))
+    }))
+}
+
+fn steps(report: &Report) -> String {
+    String::from_iter(report.steps.iter().map(|step| {
+        let status = if step.passed { ("good", "Passed") } else { ("bad", "Failed") };
+        status_row(status, step.name, &step.detail)
+    }))
+}
+
+fn findings(report: &Report) -> String {
+    let check = &report.check;
+    let silent =
+        check.source_error.iter().map(|why| format!("The source was not compared: {why}"));
+    let age = Vec::from_iter(check::age_line(check).into_iter().chain(silent)).join(" ");
+    let rows = String::from_iter(check.findings.iter().map(|finding| {
+        let status = match finding.severity {
+            Severity::Blocker => ("bad", "Blocker"),
+            Severity::Unknown => ("warn", "Unknown"),
+            Severity::Warning => ("warn", "Warning"),
+            Severity::Ok => ("good", "OK"),
+        };
+        status_row(status, finding.subject.title(), finding)
+    }));
+    format!("<p>{}</p><table class=statuses>{rows}</table>", escape(age))
+}
+
+fn status_row((tone, status): (&str, &str), name: &str, text: impl Display) -> String {
+    let badge = format!("<span class='badge {tone}'>{status}</span>");
+    format!("<tr><td>{badge}<th scope=row>{name}<td>{}</tr>\n", escape(text))
+}
+
+fn topics(report: &Report) -> String {
+    let rows = report.topics.iter();
+    let rows = rows.map(|it| [escape(&it.topic), number(it.partitions), number(it.equal_offsets)]);
+    table("Topics", ["Name", "Partitions", "Equal offsets"], rows)
+}
+
+fn groups(report: &Report) -> String {
+    let rows = report.groups.iter();
+    let rows = rows
+        .map(|it| [escape(&it.group), number(it.partitions), number(it.skipped), number(it.lag)]);
+    table("Consumer groups", ["Name", "Partitions", "Skipped by the drill", "Left to read"], rows)
+}
+
+/// A section, unless there are no rows. Cells are HTML.
+fn table<const N: usize>(
+    title: &str,
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> String {
+    let rows = String::from_iter(rows.map(|cells| format!("<tr><td>{}\n", cells.join("<td>"))));
+    if rows.is_empty() {
+        return rows;
+    }
+    let header = format!("<thead><tr><th>{}</thead>", header.join("<th>"));
+    format!("<section><h2>{title}</h2><table class=numbers>{header}{rows}</table></section>")
+}
+
+/// A count with commas between thousands.
+fn number(count: impl Display) -> String {
+    let digits = count.to_string();
+    Vec::from_iter(digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy)).join(",")
+}
+
+/// For the text of an element. Any client of the source can choose the name of a group.
+fn escape(text: impl Display) -> String {
+    text.to_string().replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}

@@ -1,0 +1,310 @@
+//! The steps of a drill. Every request that changes anything goes to the temporary cluster.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use client::admin::configs::{self, Resource};
+use client::admin::offsets::{OffsetSpec, Offsets, by_topic};
+use client::mirrors::admin::MirrorAdmin;
+use client::mirrors::check::{self, Severity};
+use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
+use client::mirrors::selection::{Scope, select};
+use client::mirrors::timestamp::utc;
+use client::mirrors::wait::{WaitOptions, WaitStatus};
+use client::mirrors::{catch_up, stop};
+use client::text::plural;
+use client::topic::{self, Isolation, PartitionReader, Topic};
+use embedded::cluster::Cluster;
+use indicatif::DecimalBytes;
+use protocol::batch::BatchBuilder;
+use protocol::ids::{TimestampMs, TopicPartition};
+use protocol::messages::create_topics_request::CreatableTopic;
+use storage::disk::Disk;
+use tools::cluster::{bootstrap_servers, read_settings};
+use tools::mirrors::verify::equal_offsets;
+use tools::mirrors::wait::with_progress;
+use tools::progress::Progress;
+use tools::properties::Properties;
+
+use super::Arguments;
+use super::groups::{self, GroupOffsets};
+use super::report::{self, Report, Step, TopicResult, span};
+
+/// The name of the temporary cluster's mirror, of our clients, and of the topic for test records.
+const NAME: &str = "heliograph-drill";
+
+/// Interval between lines of progress.
+const LINE_PERIOD: Duration = Duration::from_secs(10);
+
+pub struct Rehearsal<'a> {
+    arguments: &'a Arguments,
+    cluster: &'a Cluster,
+    standby: MirrorAdmin,
+    copy: MirrorAdmin,
+    topics: TopicSelector,
+    /// The copy's last stable offsets before its failover, which changes nothing below them.
+    ends: Offsets,
+    /// The standby's committed offsets at that time.
+    groups: GroupOffsets,
+    report: Report,
+}
+
+impl<'a> Rehearsal<'a> {
+    /// Selects the topics, reads the standby's state, and creates the mirror. Copies nothing yet.
+    pub async fn prepare(arguments: &'a Arguments, cluster: &'a Cluster) -> Result<Self> {
+        let mirror = &arguments.mirror;
+        let servers =
+            bootstrap_servers(&arguments.bootstrap_server).map_err(anyhow::Error::msg)?;
+        let settings = read_settings(arguments.command_config.as_deref(), NAME)?;
+        let standby = MirrorAdmin::new(settings.client(&servers.join(",")));
+        let rows = standby.describe(Some(mirror)).await?;
+        let all = BTreeSet::from_iter(rows.iter().map(|row| &row.topic));
+        let selection =
+            select(&TopicSelector::parse(&arguments.topics), Scope::NotStopped, &rows)?;
+        none_of(selection.failures.iter().flat_map(|failure| failure.lines(mirror)))?;
+        let names = selection.names;
+        let unknown = names.iter().filter(|name| !all.contains(name));
+        none_of(unknown.map(|name| format!("Topic {name} is not in mirror {mirror}.")))?;
+        ensure!(!names.is_empty(), "--topics names no topic");
+        let listed = standby.list().await?.into_iter().find(|row| row.mirror == *mirror);
+        let check = match standby.check(mirror, check::TIMEOUT).await {
+            Ok(check) => check,
+            // A login that may not request a new check can still read the last one.
+            Err(_) => standby.check(mirror, Duration::ZERO).await?,
+        };
+        let report = Report {
+            passed: false,
+            mirror: mirror.clone(),
+            started_at: utc(now().0),
+            version: env!("CARGO_PKG_VERSION"),
+            standby: servers.join(","),
+            source: listed.map(|row| row.source_bootstrap).unwrap_or_default(),
+            from: arguments.from.to_string(),
+            recovery_point: check.protection.clone(),
+            check,
+            failover_ms: None,
+            steps: Vec::new(),
+            topics: Vec::new(),
+            groups: Vec::new(),
+            not_proven: report::not_proven(arguments, all.len() - names.len()),
+            bootstrap: None,
+        };
+        let copy = cluster.mirror_admin(cluster.bootstrap(), NAME);
+        let (topics, (ends, groups)) = (TopicSelector::names(names), Default::default());
+        let new = Rehearsal { arguments, cluster, standby, copy, topics, ends, groups, report };
+        new.create_mirror().await.context("cannot mirror the standby")?;
+        Ok(new)
+    }
+
+    async fn create_mirror(&self) -> Result<()> {
+        let Arguments { command_config, mirror, rate, .. } = self.arguments;
+        let mut settings = Properties::read(command_config.as_deref(), &[])?.into_map();
+        let mut set = |key: &str, value: &str| settings.insert(key.to_owned(), value.to_owned());
+        set("bootstrap.servers", &self.report.standby);
+        // Applications should find the topics as they are on the standby, but on one node.
+        set("mirror.topic.properties.exclude", "min.insync.replicas,.*throttled.replicas");
+        if let Some(rate) = rate {
+            set("mirror.replication.throttled.replicas", "*");
+            let bytes = (u64::from(*rate) * 1_000_000).to_string();
+            let change = ("mirror.replication.throttled.rate".to_owned(), Some(bytes));
+            self.copy.admin.ensure_configs(&[(Resource::broker(1), vec![change])]).await?;
+        }
+        let mirror = Resource { kind: configs::MIRROR, name: mirror.clone() };
+        let of_stop = self.standby.admin.settings(&mirror, &["mirror.pid.reset"]).await;
+        settings.extend(of_stop.unwrap_or_default());
+        Ok(self.copy.create(NAME, &settings).await.map(drop)?)
+    }
+
+    fn request(&self) -> TopicRequest<'_> {
+        TopicRequest { from: Some(self.arguments.from), ..TopicRequest::new(NAME, &self.topics) }
+    }
+
+    /// Says how much will be copied to `disk`, and fails if that does not fit.
+    pub async fn check_space(&self, disk: &Path) -> Result<()> {
+        let previews = self.copy.estimate_start(&self.request()).await?;
+        none_of(previews.iter().filter_map(|preview| preview.outcome.failure_line()))
+            .context("cannot mirror the standby")?;
+        let bytes: Option<u64> = previews.iter().map(|preview| preview.bytes_to_copy).sum();
+        let free = Disk::os().free_bytes(disk)?;
+        let size = match bytes {
+            Some(bytes) => format!("about {}", DecimalBytes(bytes)),
+            None => "of unknown size (that needs DESCRIBE on the cluster)".to_owned(),
+        };
+        self.arguments.tell(&format!(
+            "The drill copies {}, {size}, to {}, where {} are free.",
+            plural(previews.len(), "topic"),
+            disk.display(),
+            DecimalBytes(free)
+        ));
+        ensure!(
+            bytes.unwrap_or(0) < free / 10 * 9,
+            "that would fill the disk: copy less with --topics or --from, or use --temp-dir"
+        );
+        Ok(())
+    }
+
+    /// Runs each step, unless one has failed that it depends on.
+    pub async fn run(mut self) -> Report {
+        self.step("Check the standby", async |it| it.judge_standby()).await;
+        if self.step("Copy the topics", Self::copy_topics).await
+            && self.step("Fail over", Self::fail_over).await
+        {
+            self.step("Compare group offsets", Self::compare_groups).await;
+            self.step("Compare records", Self::compare_records).await;
+            self.step("Write and read", Self::write_and_read).await;
+            self.report.bootstrap = self.arguments.keep.then(|| self.cluster.bootstrap().into());
+        }
+        Report { passed: self.report.steps.iter().all(|step| step.passed), ..self.report }
+    }
+
+    async fn step(
+        &mut self,
+        name: &'static str,
+        work: impl AsyncFnOnce(&mut Self) -> Result<String>,
+    ) -> bool {
+        let (began, limit) = (Instant::now(), self.arguments.timeout);
+        let late = |_| anyhow!("Not done after {}; see --timeout.", span(millis(limit)));
+        let result = tokio::time::timeout(limit, Box::pin(work(self))).await;
+        let result = result.map_err(late).flatten();
+        let (passed, detail) = (result.is_ok(), result.unwrap_or_else(|it| format!("{it:#}")));
+        self.arguments
+            .tell(&format!("{name}: {}. {detail}", if passed { "ok" } else { "FAILED" }));
+        self.report.steps.push(Step { name, passed, ms: millis(began.elapsed()), detail });
+        passed
+    }
+
+    fn judge_standby(&self) -> Result<String> {
+        let Report { check, mirror, .. } = &self.report;
+        let verdict = check::verdict(check);
+        if !check.is_ready {
+            let blockers = check.findings.iter().filter(|it| it.severity == Severity::Blocker);
+            bail!("{verdict} {}", Vec::from_iter(blockers.map(ToString::to_string)).join(" "));
+        }
+        Ok(format!("{} {verdict}", check::state_line(mirror, &check.protection)))
+    }
+
+    async fn copy_topics(&mut self) -> Result<String> {
+        let outcomes = self.copy.start(&self.request(), LocalRecordsPolicy::Keep).await?;
+        none_of(outcomes.iter().filter_map(|outcome| outcome.failure_line()))?;
+        // Ctrl-C ends the whole drill.
+        let cancelled = Box::pin(std::future::pending());
+        let options = WaitOptions { cancelled, ..with_progress("copied", Duration::MAX) };
+        let names = &self.topics.literals;
+        let caught_up = catch_up::wait(&self.copy, NAME, names, options).await?;
+        let caught_up = caught_up.context("The copy did not catch up.")?;
+        none_of(caught_up.failures)?;
+        let rows = caught_up.rows.iter();
+        let all = Vec::from_iter(rows.map(|row| TopicPartition::new(&row.topic, row.partition)));
+        self.ends =
+            self.copy.admin.offsets(&all, OffsetSpec::Latest(Isolation::Committed)).await?;
+        ensure!(self.ends.len() == all.len(), "Some partitions of the copy are offline.");
+        self.groups = groups::read(&self.standby.admin, &self.ends).await?;
+        none_of(catch_up::copy_group_offsets(&self.copy, NAME, names).await)?;
+        let (partitions, topics) = (plural(all.len(), "partition"), plural(names.len(), "topic"));
+        Ok(format!("{partitions} of {topics} caught up with the standby."))
+    }
+
+    async fn fail_over(&mut self) -> Result<String> {
+        let (began, writable) = (Instant::now(), Arc::new(OnceLock::new()));
+        // The stop returns later than that, because it goes on to watch its source.
+        let noted = Arc::clone(&writable);
+        let on_progress = Box::new(move |status: WaitStatus| {
+            if status.is_over {
+                noted.get_or_init(|| millis(began.elapsed()));
+            }
+        });
+        let options = WaitOptions { on_progress, ..WaitOptions::silent(Duration::MAX) };
+        let stopped = stop::run(&self.copy, &self.request(), options).await?;
+        none_of(stopped.outcome.failure_lines(NAME))?;
+        let took = *writable.get().context("No topic was stopped.")?;
+        self.report.failover_ms = Some(took);
+        // The users of a kept cluster must not reach the standby with our login.
+        self.copy.delete(NAME).await?;
+        Ok(format!("Every partition of the copy was writable after {}.", span(took)))
+    }
+
+    async fn compare_groups(&mut self) -> Result<String> {
+        let (standby, copy) = (&self.standby.admin, &self.copy.admin);
+        let groups = groups::compare(standby, copy, &self.groups, &self.ends).await?;
+        let all = plural(groups.len(), "group");
+        let detail = match groups.iter().filter(|group| group.skipped > 0).count() {
+            _ if groups.is_empty() => {
+                "This login sees no group with offsets in these topics.".into()
+            }
+            0 => format!("{all} would resume as on the standby."),
+            later => format!("{all} would resume; {later} only where the drill's copy begins."),
+        };
+        self.report.groups = groups;
+        Ok(detail)
+    }
+
+    async fn compare_records(&mut self) -> Result<String> {
+        let (standby, rate) = (self.standby.client(), self.arguments.rate.unwrap_or(u32::MAX));
+        let progress = &mut Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
+        for (topic, ends) in
+            by_topic(self.ends.iter().map(|(at, end)| (at, (at.partition.0, *end))))
+        {
+            let (partitions, ends) = (ends.len(), ends.into_iter().collect());
+            let equal_offsets =
+                equal_offsets(&self.copy, standby, &topic, ends, rate, progress).await?;
+            self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
+        }
+        Ok(match self.report.topics.iter().map(|topic| topic.equal_offsets).sum::<i64>() {
+            0 => "There were no records to compare.".to_owned(),
+            equal => format!("The copy equals the standby at {}.", plural(equal, "offset")),
+        })
+    }
+
+    async fn write_and_read(&mut self) -> Result<String> {
+        let client = self.copy.client();
+        if self.arguments.keep {
+            let (name, num_partitions, replication_factor) = (NAME.to_owned(), 1, 1);
+            let new =
+                CreatableTopic { name, num_partitions, replication_factor, ..Default::default() };
+            self.probe(&Topic::create(client, new).await?).await?;
+            topic::delete(client, NAME).await?;
+            return Ok("A new topic took a record and returned it. The copied topics got none, \
+                       because applications would read it."
+                .to_owned());
+        }
+        for name in &self.topics.literals {
+            self.probe(&Topic::open(client, name).await?).await?;
+        }
+        Ok("Every partition took a record and returned it.".to_owned())
+    }
+
+    /// Reads only committed records, so a transaction that the failover left open would show.
+    async fn probe(&self, topic: &Topic) -> Result<()> {
+        let text = Some(NAME.as_bytes());
+        for &index in topic.listed_partitions() {
+            let name = format!("{}-{index}", topic.name());
+            let batch = BatchBuilder::new().record(now(), text, text).build();
+            let written = self.copy.admin.retry(|| topic.write(index, batch.clone())).await;
+            let at = written.with_context(|| format!("Cannot write to {name}"))?;
+            let mut reader = PartitionReader::new(topic, index, at..at + 1, Isolation::Committed);
+            let lost = || format!("{name} did not return the record at offset {at}.");
+            let batch = reader.next().await?.with_context(lost)?;
+            let record = batch.records()?.next().with_context(lost)??;
+            ensure!(record.value.as_deref() == text, lost());
+        }
+        Ok(())
+    }
+}
+
+/// Fails with the lines, if there are any.
+fn none_of(failures: impl IntoIterator<Item = String>) -> Result<()> {
+    let lines = Vec::from_iter(failures);
+    ensure!(lines.is_empty(), lines.join("\n"));
+    Ok(())
+}
+
+fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+fn now() -> TimestampMs {
+    TimestampMs(UNIX_EPOCH.elapsed().map_or(0, millis).cast_signed())
+}

@@ -1,0 +1,103 @@
+//! The result of a drill, as its JSON has it.
+
+use client::mirrors::check::{Protection, Readiness};
+use config::StartPosition;
+use serde::Serialize;
+
+use super::Arguments;
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    pub passed: bool,
+    pub mirror: String,
+    pub started_at: String,
+    pub version: &'static str,
+    /// Bootstrap servers.
+    pub standby: String,
+    pub source: String,
+    pub from: String,
+    /// How far the standby was behind the real source when the drill began.
+    pub recovery_point: Protection,
+    pub check: Readiness,
+    /// From the stop until every partition of the temporary cluster was writable.
+    pub failover_ms: Option<u64>,
+    pub steps: Vec<Step>,
+    pub topics: Vec<TopicResult>,
+    pub groups: Vec<GroupResult>,
+    pub not_proven: Vec<String>,
+    /// The temporary cluster, if it stays up.
+    pub bootstrap: Option<String>,
+}
+
+#[derive(Serialize)]
+pub struct Step {
+    pub name: &'static str,
+    pub passed: bool,
+    pub ms: u64,
+    pub detail: String,
+}
+
+/// A topic whose copy equals the standby's.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TopicResult {
+    pub topic: String,
+    pub partitions: usize,
+    pub equal_offsets: i64,
+}
+
+/// A group that resumes where it would on the standby.
+#[derive(Default, Serialize)]
+pub struct GroupResult {
+    pub group: String,
+    pub partitions: usize,
+    /// The offsets that it has yet to read.
+    pub lag: i64,
+    /// Those that it skips, because the drill's copy begins later.
+    pub skipped: i64,
+}
+
+impl Report {
+    pub fn verdict(&self) -> &'static str {
+        match (self.passed, self.check.is_ready) {
+            (true, _) => "The drill passed",
+            (false, true) => "The drill failed",
+            (false, false) => "The drill failed: the standby is not ready",
+        }
+    }
+}
+
+/// What a reader must not conclude from a drill that leaves out some of the mirror's topics.
+pub fn not_proven(arguments: &Arguments, left_out: usize) -> Vec<String> {
+    let always = [
+        "That applications reach the standby, log in and resume. The drill ran none, and tested \
+         neither their addresses nor their passwords, certificates and rights.",
+        "How long a real outage lasts. The time is that of one node on the drill's machine. It \
+         leaves out noticing the outage, deciding, and moving the clients.",
+        "That the standby has the capacity for the production load, or that all its replicas are \
+         intact. The drill read from the leaders, and wrote nothing there.",
+        "That the standby's records and group offsets equal the source's. The drill compared its \
+         own copy with the standby; kafka-mirrors --verify compares records with the source.",
+        "The recovery point at other times, and the way back to the source.",
+    ];
+    let mut lines = Vec::from(always.map(str::to_owned));
+    if left_out > 0 {
+        lines.push(format!("Anything about {left_out} of the mirror's topics, left out here."));
+    }
+    if arguments.from != StartPosition::Earliest {
+        let from = arguments.from;
+        lines.push(format!("That older records can be read: the drill ran with --from {from}."));
+    }
+    lines
+}
+
+/// A duration for people.
+pub fn span(ms: u64) -> String {
+    match ms {
+        ..1_000 => format!("{ms} ms"),
+        1_000..120_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
+        120_000..7_200_000 => format!("{} min", ms.div_ceil(60_000)),
+        _ => format!("{} h", ms.div_ceil(3_600_000)),
+    }
+}

@@ -1,0 +1,44 @@
+//! `--recover`: makes FAILED partitions retry now. That is what a resume does to a topic that is
+//! not paused, and unlike a start it cannot carry consent to discard records.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use client::mirrors::admin::{MirrorAdmin, TopicOutcome};
+use client::mirrors::outcome::succeeded;
+use client::mirrors::request::TopicSelector;
+use client::mirrors::selection::Filter;
+use client::text::plural;
+use mirror::MirroringState::{Failed, Paused, Pausing};
+
+use super::Printout;
+
+/// Retries the FAILED partitions of some topics, or of all.
+pub(super) async fn run(
+    admin: &MirrorAdmin,
+    mirror: &str,
+    topics: Option<&TopicSelector>,
+) -> Result<Printout> {
+    let filter = Filter { mirror: Some(mirror), topics, only_failed: false };
+    let (description, failures) = filter.describe(admin).await?;
+    let mut printout = Printout { failures, ..Printout::default() };
+    let rows_in = |state| description.rows.iter().filter(move |row| row.is(state));
+    let mut names = BTreeSet::from_iter(rows_in(Failed).map(|row| row.topic.clone()));
+    for row in rows_in(Paused).chain(rows_in(Pausing)).filter(|row| names.remove(&row.topic)) {
+        printout.failures.push(format!("Topic {} is paused: --resume retries it.", row.topic));
+    }
+    if names.is_empty() {
+        printout.output = format!("No partition to recover in mirror {mirror}\n");
+        return Ok(printout);
+    }
+    let outcomes = admin.resume(mirror, &Vec::from_iter(names)).await?;
+    printout.failures.extend(outcomes.iter().filter_map(TopicOutcome::failure_line));
+    let names = succeeded(&outcomes);
+    if !names.is_empty() {
+        let count = rows_in(Failed).filter(|row| names.contains(&&*row.topic)).count();
+        let (count, names) = (plural(count, "FAILED partition"), names.join(", "));
+        printout.output = format!("Retrying {count} in mirror {mirror}: [{names}]\n");
+        printout.notes.push("--describe --failed shows those that fail again, and why.".into());
+    }
+    Ok(printout)
+}
