@@ -21,7 +21,7 @@ use crate::host::Host;
 use crate::mirrors::handle::ITS_SOURCE;
 use crate::mirrors::sync::SyncContext;
 use crate::mirrors::sync::comparison::{self, security};
-use crate::mirrors::watch;
+use crate::mirrors::{source, watch};
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
 
@@ -115,9 +115,13 @@ async fn compare(
     let handle = context.broker.mirrors.get(mirror).ok_or_else(not_running)?;
     let permit = timeout_at(until, handle.shared().comparisons.acquire()).await;
     let _permit = permit.map_err(|_| "another check is still waiting for it")?;
-    let client = handle.source_client(timeout).await.ok_or_else(not_running)?;
+    // With connections of its own, a request that gets stuck does not hold up the mirror's.
+    let config = host.image().mirror_config(mirror).map_err(|error| error.to_string())?;
+    let client = source::client(host, &config, mirror);
     let sync = SyncContext { host: Arc::clone(host), shared: Arc::clone(handle.shared()), client };
-    let fresh = comparison::run(&sync, until).await?;
+    let fresh = comparison::run(&sync, until).await;
+    sync.client.disconnect();
+    let fresh = fresh?;
     let is_stored = comparison::stored(&host.image(), mirror).is_some_and(|stored| {
         stored.findings == fresh.findings && fresh.time_ms - stored.time_ms < STORE_INTERVAL_MS
     });

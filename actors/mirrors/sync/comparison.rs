@@ -48,9 +48,10 @@ pub fn patterns(image: &MetadataImage, mirror: &str, key: &str) -> PatternSet {
 /// The source does not respond, or is another cluster.
 pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, String> {
     let time_ms = context.host.clock.wall_time().0;
+    let left = || until.saturating_duration_since(Instant::now());
+    context.client.refresh(left()).await.map_err(|error| error.to_string())?;
     let (config, survey) = timeout_at(until, list_source(context)).await.map_err(|_| LATE)??;
-    let dialect = context.client.dialect(until.saturating_duration_since(Instant::now())).await;
-    let dialect = dialect.map_err(|error| error.to_string())?;
+    let dialect = context.client.dialect(left()).await.map_err(|error| error.to_string())?;
     let source_can_mirror = [Dialect::Heliograph, Dialect::Kip1279].contains(&dialect);
     let image = &context.host.image();
     let ignored = patterns(image, context.mirror(), CHECK_EXCLUDE);

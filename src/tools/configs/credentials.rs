@@ -22,7 +22,8 @@ use crate::cluster::call;
 
 /// A line for the user, or for each user, that has credentials.
 pub async fn describe(admin: &Admin, user: Option<&str>) -> Result<String> {
-    let users = user.map(|name| vec![UserName { name: name.to_owned() }]);
+    // Not null for all users: Kafka sends no response if it denies that request.
+    let users = Some(Vec::from_iter(user.map(|name| UserName { name: name.to_owned() })));
     let response: DescribeUserScramCredentialsResponse =
         call(admin, DescribeUserScramCredentialsRequest { users }).await?;
     check_code(response.error_code, response.error_message.as_deref())?;

@@ -52,6 +52,7 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
             return reach(standby, "not-protected", "paused")["sinceMs"]
         paused_at = harness.eventually(lambda: (first := since()) == since() and first)
         source.kill()
+        standby.kill()
         standby.restart()
         assert since() == paused_at
         preview = cli.must("--stop", "--mirror", "dr", "--topics", ".*", "--dry-run", "--json")
@@ -59,6 +60,7 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
 
         cli.stop("dr", "a", "b")
         failed_over = reach(standby, "failed-over")
+        standby.kill()
         standby.restart()
         assert reach(standby, "failed-over") == failed_over and failed_over["sinceMs"] > paused_at
 

@@ -61,7 +61,7 @@ def wait_for(user, severity, **expected):
     def is_found():
         findings = check(user)["findings"]
         assert {it["subject"]: it["names"] for it in findings
-                if it["severity"] == severity} == expected, findings
+                if it["severity"] == severity} == expected, json.dumps(findings)
         return True
     harness.eventually(is_found, interval=0.2)
 
@@ -128,6 +128,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
             at_source(kafka, f"{USER} {name} {PASSWORD}")
         wait_for(admin, "blocker", logins=["late (SCRAM-SHA-256)"])
         kafka.kill()
+        standby.kill()
         standby.restart()
         preview = mirrors(admin, "--stop --topics .* --dry-run")
         assert preview.returncode == 0 and "cannot log in here: late" in preview.stderr, preview

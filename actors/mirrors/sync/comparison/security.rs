@@ -90,7 +90,8 @@ impl Comparer<'_> {
     }
 
     pub(super) async fn users(&self) -> Findings {
-        let all = DescribeUserScramCredentialsRequest { users: None };
+        // Null also means all users, but Kafka sends no response at all if it denies that request.
+        let all = DescribeUserScramCredentialsRequest { users: Some(Vec::new()) };
         let response: DescribeUserScramCredentialsResponse =
             expect(self.context.client.call_any(all, SOURCE_DEADLINE).await)?;
         match ErrorCode::from_code(response.error_code) {
