@@ -83,7 +83,7 @@ add_script() {
 add_tools() {
   local tool
   mkdir -p "$system/opt/kafka/bin"
-  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }'); do
+  for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
     ln -s heliograph "$system/usr/bin/$tool"
     add_script "$tool" "$tool"
   done

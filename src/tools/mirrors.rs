@@ -429,6 +429,9 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
         let notes = problems::lines(&[], &problems);
         return Ok(Printout { notes, failures, ..success(render::json(&rows)?) });
     }
+    if filter.only_failed && description.rows.is_empty() {
+        return Ok(Printout { failures, ..success("No partition is FAILED\n".to_owned()) });
+    }
     if let Some(warning) = admin.state_topic_warning().await? {
         eprint!("{}", paragraph(&warning, terminal_width()));
     }

@@ -33,7 +33,8 @@ def main():
 @contextlib.contextmanager
 def standby_of(main, port=0, nodes=2, overrides=None):
     arguments = ["--mirror-from", main.bootstrap, "--topics", "orders", "--bootstrap-port", port]
-    with harness.Heliograph(nodes=nodes, overrides=SMALL | (overrides or {}), links="tcp",
+    overrides = SMALL | {"default.replication.factor": min(nodes, 3)} | (overrides or {})
+    with harness.Heliograph(nodes=nodes, overrides=overrides, links="tcp",
                             arguments=map(str, arguments)) as standby:
         standby.mirrors().wait_state("source", "orders", "MIRRORING", lag=0)
         yield standby, standby.ready["mirror_bootstrap"]["source"].split(",")

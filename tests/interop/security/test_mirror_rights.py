@@ -28,7 +28,8 @@ def test_files_endpoints_and_patterns_need_alter_on_the_cluster(users):
     operator.create("m", [nowhere, "security.protocol=SSL"])
     for setting in ("ssl.truststore.location=/none", "ssl.keystore.location=/none",
                     "sasl.oauthbearer.token.endpoint.url=http://127.0.0.1:1/",
-                    "mirror.topics.include=own-.*", "mirror.groups.include=g"):
+                    "mirror.topics.include=own-.*", "mirror.groups.include=g",
+                    "topics.include=own-.*", "acls.include=*"):
         operator.create("other", [nowhere, "security.protocol=SSL", setting], CLUSTER)
         operator.set("m", setting, CLUSTER)
     operator.set("m", "mirror.groups.exclude=g")
@@ -99,7 +100,7 @@ def test_changing_the_source_requires_rights_on_all_topics_of_the_mirror(users, 
     elsewhere = "bootstrap.servers=127.0.0.1:1"
     admin.create("m", [f"bootstrap.servers={single.bootstrap}"])
     admin.run(f"mirrors --start --mirror m --topics {own},{foreign}")
-    for change in (elsewhere, "mirror.topic.properties.exclude=x"):
+    for change in (elsewhere, "mirror.topic.properties.exclude=x", "mirror.local.retention=true"):
         operator.set("m", change, CLUSTER, "the mirror's topics")
     admin.run(f"acls --add --allow-principal User:op --topic {foreign} --operation AlterConfigs")
     operator.set("m", elsewhere)

@@ -114,7 +114,8 @@ def test_mirror_from_starts_mirroring_at_startup(source, unique):
     produce(source, topic, 50)
     arguments = ["--mirror-from", source.bootstrap, "--topics", topic]
     with harness.Heliograph(nodes=3, arguments=arguments) as cluster:
-        wait_equal(source, cluster, topic, 2)
+        assert replicas(cluster.bootstrap, topic) == [1, 1]
+        harness.eventually(lambda: len(load.read_all(cluster.bootstrap, topic, 2)) == 50)
 
 
 def test_restart_keeps_a_failover_and_needs_no_source(unique):
@@ -123,7 +124,8 @@ def test_restart_keeps_a_failover_and_needs_no_source(unique):
         produce(source, over, 50), produce(source, going, 50)
         pattern = f"{over[:4]}-.*|{going[:5]}-.*"
         arguments = ["--mirror-from", source.bootstrap, "--topics", pattern]
-        with harness.Heliograph(nodes=3, arguments=arguments) as cluster:
+        overrides = {"default.replication.factor": 3}
+        with harness.Heliograph(3, overrides, arguments=arguments) as cluster:
             wait_equal(source, cluster, over, 1)
             wait_equal(source, cluster, going, 1)
             cluster.mirrors().stop("source", over)
@@ -162,11 +164,21 @@ def test_deleted_mirror_is_not_restarted_on_top_of_local_records(unique):
             assert len(load.read_all(cluster.bootstrap, topic, 1)) == 71
 
 
+@contextlib.contextmanager
+def waiting(arguments, reason):
+    """A cluster that says why it is not ready."""
+    with contextlib.closing(harness.Heliograph(nodes=1, arguments=arguments)) as cluster:
+        with pytest.raises(AssertionError, match="not ready"):
+            cluster.start(timeout=0)
+        harness.eventually(lambda: reason in cluster.tail())
+        assert not (cluster.directory / "ready.json").exists()
+        yield cluster
+
+
 def test_mirror_from_waits_for_an_unresponsive_source():
     port = harness.free_ports(1)[0]
     arguments = ["--mirror-from", f"127.0.0.1:{port}", "--topics", "late-.*"]
-    with harness.Heliograph(nodes=1, arguments=arguments) as cluster:
-        harness.eventually(lambda: "retrying every 5 s" in cluster.process.tail())
+    with waiting(arguments, "retrying every 5 s") as cluster:
         assert cluster.alive()
         refused = harness.Heliograph(nodes=1, arguments=arguments[:3] + ["late-("])
         with pytest.raises(RuntimeError, match="not a valid regular expression"):
@@ -184,10 +196,10 @@ def test_mirror_from_waits_for_a_topic_missing_at_the_source(unique):
     with harness.Heliograph(nodes=1) as source:
         create_topic(source, here, 1)
         arguments = ["--mirror-from", source.bootstrap, "--topics", f"{here},{later}"]
-        with harness.Heliograph(nodes=1, arguments=arguments) as cluster:
-            harness.eventually(
-                lambda: f"the source has no topic {later}; retrying" in cluster.process.tail())
+        with waiting(arguments, f"the source has no topic {later}; retrying") as cluster:
             create_topic(source, later, 1)
+            harness.eventually((cluster.directory / "ready.json").exists)
+            cluster.ready = json.loads((cluster.directory / "ready.json").read_text())
             for topic in (here, later):
                 cluster.mirrors().wait_state("source", topic, "MIRRORING", partitions=1)
             assert cluster.alive()

@@ -265,7 +265,8 @@ impl Report {
         if !short.is_empty() {
             lines.push(format!(
                 "the source still has older records that were deleted here or never copied, and \
-                 are not counted as lost: {}. Only a new copy, after deleting the topic here, brings them back.",
+                 are not counted as lost: {}. Only a new copy, after deleting the topic here, \
+                 brings them back.",
                 problems::places_of(&short)
             ));
         }
