@@ -113,8 +113,8 @@ pub(crate) const MIRROR: &[Key] = &[
         START_POSITION,
         String,
         Some("earliest"),
-        "Where the copy of a new topic begins: earliest, latest, a duration such as 1h, or a time \
-         such as 2026-12-23T21:00:00Z. Compacted topics, and topics and partitions that the \
+        "Where the copy of a new topic begins: earliest, latest, a duration such as 1h, or a \
+         time such as 2026-12-23T21:00:00Z. Compacted topics, and topics and partitions that the \
          source adds later, are copied whole.",
     ),
     Key::new(

@@ -92,6 +92,7 @@ pub fn readiness(
     let protection = protection(host, described);
     let mut findings = security::local_findings(host, &image, mirror);
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
+    findings.extend(partial_copies(&image, described));
     // Otherwise most of these only repeat the reason.
     if protection.state == ProtectionState::Protected {
         findings.extend(problems(described));
@@ -99,6 +100,19 @@ pub fn readiness(
         findings.extend(error.as_ref().map(|_| Subject::Copy.finding(Severity::Unknown, text)));
     }
     Readiness::new(protection, findings, compared, error, host.clock.wall_time().0)
+}
+
+/// The topics that leave out older records on purpose, which their lag does not show.
+fn partial_copies(image: &raft::MetadataImage, described: &DescribedMirror) -> Option<Finding> {
+    let partial = described.topics.iter().filter(|rows| {
+        let Some(topic) = image.topics.by_name(&rows.topic_name) else { return false };
+        let mut partitions = topic.partitions.values().zip(&rows.partitions);
+        let is_late = partitions
+            .any(|(it, row)| (1..=it.history.copy_start.0).contains(&row.log_start_offset));
+        is_late || !image.suspends_retention(topic.id)
+    });
+    let text = "topics may lack older records, by their start position or local retention";
+    Subject::Topics.finding(Severity::Warning, text).about(partial.map(|it| &it.topic_name))
 }
 
 /// Compares the clusters, and has the controller keep the result.

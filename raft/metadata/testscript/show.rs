@@ -233,11 +233,12 @@ fn history(topic: &str, record: &crate::MirrorPartitionHistory) -> String {
     let history = &record.history;
     let offsets: Vec<i64> = history.truncations.iter().map(|one| one.offset.0).collect();
     format!(
-        "MirrorPartitionHistory {topic}-{} truncations={offsets:?} stopped={} fetched={}{}{}",
+        "MirrorPartitionHistory {topic}-{} truncations={offsets:?} stopped={} fetched={}{}{}{}",
         record.partition,
         history.stopped_at,
         history.fetched_at,
         if history.has_copied_offsets { " offsets-copied" } else { "" },
         if history.may_lack_tombstones { " late" } else { "" },
+        if history.copy_start.0 > 0 { format!(" from={}", history.copy_start) } else { "".into() },
     )
 }

@@ -3,13 +3,14 @@
 use std::fmt::Display;
 
 use client::mirrors::check::{self, ProtectionState, Severity};
+use client::mirrors::timestamp::utc;
 use client::text::plural;
 
 use super::report::{Report, span};
 
 pub fn render(report: &Report) -> String {
     let [mirror, source, standby] = [&report.mirror, &report.source, &report.standby].map(escape);
-    let time = report.started_at.replace('T', " ").replace('Z', " UTC");
+    let time = readable(&report.started_at);
     let limits = report.not_proven.iter().map(|line| format!("<li>{}</li>", escape(line)));
     format!(
         include_str!("page.html"),
@@ -32,13 +33,19 @@ pub fn render(report: &Report) -> String {
 
 fn figures(report: &Report) -> String {
     let point = &report.recovery_point;
-    let behind = point.behind_ms.map(|ms| span(ms.unsigned_abs()) + " behind");
-    let is_level = point.state == ProtectionState::Protected && point.lag == Some(0);
+    let behind = match point.state {
+        ProtectionState::Protected if point.lag == Some(0) => Some("Caught up".to_owned()),
+        ProtectionState::Protected => {
+            point.behind_ms.map(|ms| span(ms.unsigned_abs()) + " behind")
+        }
+        ProtectionState::NotProtected => Some("Not protected".to_owned()),
+        ProtectionState::FailedOver => Some("Failed over".to_owned()),
+    };
     let equal: i64 = report.topics.iter().map(|topic| topic.equal_offsets).sum();
     let figures = [
         (
             "Recovery point",
-            if is_level { Some("Caught up".to_owned()) } else { behind },
+            behind,
             format!("When the drill began, the mirror was {}", check::headline(point)),
         ),
         (
@@ -71,9 +78,12 @@ fn steps(report: &Report) -> String {
 
 fn findings(report: &Report) -> String {
     let check = &report.check;
-    let silent =
-        check.source_error.iter().map(|why| format!("The source was not compared: {why}"));
-    let age = Vec::from_iter(check::age_line(check).into_iter().chain(silent)).join(" ");
+    let silent = check
+        .source_error
+        .iter()
+        .map(|why| format!("The source could not be checked during the drill: {why}"));
+    let time = check.checked_ms.map(|at| format!("As of {}.", readable(&utc(at))));
+    let age = Vec::from_iter(time.into_iter().chain(silent)).join(" ");
     let rows = String::from_iter(check.findings.iter().map(|finding| {
         let status = match finding.severity {
             Severity::Blocker => ("bad", "Blocker"),
@@ -83,7 +93,7 @@ fn findings(report: &Report) -> String {
         };
         status_row(status, finding.subject.title(), finding)
     }));
-    format!("<p>{}</p><table class=statuses>{rows}</table>", escape(age))
+    format!("<p>{}</p><table class='statuses findings'>{rows}</table>", escape(age))
 }
 
 fn status_row((tone, status): (&str, &str), name: &str, text: impl Display) -> String {
@@ -116,6 +126,10 @@ fn table<const N: usize>(
     }
     let header = format!("<thead><tr><th>{}</thead>", header.join("<th>"));
     format!("<section><h2>{title}</h2><table class=numbers>{header}{rows}</table></section>")
+}
+
+fn readable(time: &str) -> String {
+    time.replace('T', " ").replace('Z', " UTC")
 }
 
 /// A count with commas between thousands.

@@ -181,7 +181,8 @@ impl<'a> Rehearsal<'a> {
         let verdict = check::verdict(check);
         if !check.is_ready {
             let blockers = check.findings.iter().filter(|it| it.severity == Severity::Blocker);
-            bail!("{verdict} {}", Vec::from_iter(blockers.map(ToString::to_string)).join(" "));
+            let lines = blockers.map(|it| format!(" {}: {it}", it.subject.title()));
+            bail!("{verdict}{}", String::from_iter(lines));
         }
         Ok(format!("{} {verdict}", check::state_line(mirror, &check.protection)))
     }

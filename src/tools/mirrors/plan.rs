@@ -250,10 +250,10 @@ const ACTIONS: [(ActionName, IsGiven); 11] = [
     (ActionName::Stop, |arguments| arguments.stop),
     (ActionName::Pause, |arguments| arguments.pause),
     (ActionName::Resume, |arguments| arguments.resume),
-    (ActionName::Recover, |arguments| arguments.recover),
     (ActionName::Delete, |arguments| arguments.delete),
     (ActionName::List, |arguments| arguments.list),
     (ActionName::Describe, |arguments| arguments.describe),
+    (ActionName::Recover, |arguments| arguments.recover),
     (ActionName::Check, |arguments| arguments.check),
     (ActionName::Verify, |arguments| arguments.verify),
 ];

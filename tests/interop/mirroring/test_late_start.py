@@ -68,6 +68,8 @@ def test_last_hour_is_sized_and_copied_but_compacted_topics_are_whole(source, sy
     wait_offsets(synced, topic, range(70, 100))
     wait_offsets(synced, table, range(100))
     assert "only to topics that are new" in start(cli, topic, "earliest").stderr
+    findings = json.loads(cli.run("--check", "--mirror", "late", "--json").stdout)["findings"]
+    assert [it["names"] for it in findings if "older records" in it["text"]] == [[topic]]
     cli.stop("late", topic)
     assert committed(synced, topic, group) == 70
 

@@ -82,15 +82,22 @@ fn local_retention_deletes_while_mirroring_and_is_not_overwritten() {
     for seed in seeds(2) {
         pair::run(seed, async |pair| {
             pair.write(5).await;
-            pair.converge().await;
-            pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.local.retention", "true").await;
+            let held = pair.converge().await;
+            let exclude = "mirror.topic.properties.exclude";
+            pair.standby.set(MIRROR_RESOURCE, MIRROR, exclude, "retention.ms").await;
             sleep(Duration::from_secs(2)).await;
             pair.standby.set(TOPIC_RESOURCE, TOPIC, "retention.ms", "15000").await;
+            sleep(Duration::from_secs(20)).await;
+            pair.standby_holds(&held).unwrap();
+            pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.local.retention", "true").await;
+            pair.standby.set(MIRROR_RESOURCE, MIRROR, exclude, "").await;
             converge_from(pair, 5).await;
             restart(&mut pair.standby, Crash::Kill).await;
             pair.write(2).await;
             converge_from(pair, 5).await;
             assert_eq!(pair.source.records(0).await.len(), 7);
+            sleep(Duration::from_secs(3)).await;
+            assert_eq!(pair.copied_setting("retention.ms").as_deref(), Some("15000"));
         });
     }
 }
