@@ -70,7 +70,7 @@ pub(super) async fn read_partition(
     due: &DuePartition,
     room: Room,
 ) -> Result<Read, ErrorCode> {
-    let spec = &due.partition.spec;
+    let (id, spec) = (handle.shared().id(), &due.partition.spec);
     if options.replica.is_none() && handle.shared().is_truncating() {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
@@ -100,8 +100,7 @@ pub(super) async fn read_partition(
         return Ok(Read::without_records(data));
     }
     let code_of = |error| read_error_code(&context.broker.host, handle.shared().id(), &error);
-    let from =
-        read_start(context, options, handle.shared().id(), &view, spec).await.map_err(code_of)?;
+    let from = read_start(context, options, id, &view, spec).await.map_err(code_of)?;
     let mut has_more = from < view.bound(options.up_to);
     // Until its last records have been compared, a follower may have less than its position says.
     if let Some(replica) = options.replica.filter(|_| from == spec.offset) {
@@ -129,10 +128,8 @@ pub(super) async fn read_partition(
     }
     if options.replica.is_some() {
         describe_history(&mut data, &view, spec.offset);
-    } else if data.log_start_offset > 0 {
-        let copy_start = context.broker.host.image().copy_start(handle.shared().id());
-        data.is_copy_start = copy_start.0 == data.log_start_offset;
     }
+    data.is_copy_start = is_copy_start(context, id, Offset(data.log_start_offset));
     if view.serving() != serving {
         return Err(ErrorCode::NotLeaderOrFollower);
     }
@@ -147,6 +144,11 @@ pub(super) async fn read_partition(
     let awaits_commit = options.replica.is_some() && knows_less(spec.offset);
     let commits = options.serves_consumers && knows_less(Offset(data.high_watermark));
     Ok(Read { data, records_len, urgent, has_more, is_throttled, awaits_commit, commits })
+}
+
+/// Whether a log still starts where a mirror began to copy it.
+fn is_copy_start(context: &RequestContext, id: TopicIdPartition, log_start: Offset) -> bool {
+    log_start > Offset::ZERO && context.broker.host.image().copy_start(id) == log_start
 }
 
 /// Reads batches into `data`, with the offsets that belong to them.
