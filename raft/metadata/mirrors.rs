@@ -7,6 +7,7 @@ mod history;
 pub(crate) mod patterns;
 pub(crate) mod push_back;
 mod start;
+mod status;
 mod stop;
 mod stopped;
 
@@ -19,6 +20,7 @@ use protocol::messages::{
 
 pub use history::MirrorEventKind;
 pub use start::StartArgs;
+pub use status::MirrorStatus;
 
 use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;

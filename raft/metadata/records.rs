@@ -26,8 +26,9 @@ use uuid::Uuid;
 
 use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
+use crate::metadata::mirrors::MirrorStatus;
 use crate::metadata::mirrors::push_back::PushBack;
-use crate::metadata::quotas::ClientQuota;
+use crate::metadata::quotas::{ClientQuota, MirrorQuota};
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +73,10 @@ pub enum MetadataRecord {
     MirrorSourceClusterId(MirrorSourceClusterId),
     /// Where a mirror's bootstrap port leads.
     MirrorClientsRedirected(MirrorClientsRedirected),
+    /// What brokers have seen of a mirror.
+    MirrorStatus(MirrorStatus),
+    /// A quota that a mirror has copied.
+    MirrorQuota(MirrorQuota),
     /// The desired state of a topic in a mirror.
     MirrorTopicState(MirrorTopicState),
     /// A topic no longer belongs to any mirror.
@@ -534,6 +539,8 @@ pub struct MirrorHistory {
     /// Whether the source may have removed tombstones and transaction markers before they were
     /// copied.
     pub may_lack_tombstones: bool,
+    /// Where the copy begins, if it was started late; otherwise 0.
+    pub copy_start: Offset,
 }
 
 impl Default for MirrorHistory {
@@ -544,6 +551,7 @@ impl Default for MirrorHistory {
             has_copied_offsets: false,
             fetched_at: TimestampMs::NONE,
             may_lack_tombstones: false,
+            copy_start: Offset::ZERO,
         }
     }
 }

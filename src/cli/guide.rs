@@ -35,10 +35,14 @@ enum Guide {
     Security,
     /// Mirror topics from Kafka.
     Mirror,
+    /// Know that a standby is ready: its state, and what applications would miss.
+    Check,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
     /// Fail over to a standby cluster, and back.
     Failover,
+    /// Rehearse a failover without touching the standby.
+    Drill,
     /// Configure producers and consumers to follow a failover without a restart.
     Clients,
     /// Push topics and groups back to Apache Kafka after a failover.
@@ -81,8 +85,10 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Container => include_str!("../guides/container.md"),
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Mirror => include_str!("../guides/mirror.md"),
+        Guide::Check => include_str!("../guides/check.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
+        Guide::Drill => include_str!("../guides/drill.md"),
         Guide::Clients => include_str!("../guides/clients.md"),
         Guide::PushBack => include_str!("../guides/push-back.md"),
         Guide::Applications => include_str!("../guides/applications.md"),

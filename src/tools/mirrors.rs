@@ -1,15 +1,17 @@
 //! `heliograph kafka-mirrors`: creates mirrors and manages their topics, with the options, texts
 //! and columns of KIP-1279. The operations themselves are in `client::mirrors`.
 
+mod check;
 mod dry_run;
 mod export;
 mod plan;
 mod push_back;
+mod recover;
 mod render;
 mod source;
 mod stop;
-mod verify;
-mod wait;
+pub mod verify;
+pub mod wait;
 mod watch;
 
 use std::io::Write;
@@ -37,7 +39,11 @@ Examples:
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --start --mirror standby --topics 'orders,payments-.*' --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --start --mirror standby --topics clicks --from 1h --dry-run
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --describe --mirror standby --watch
+  heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
+      --check --mirror standby
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
       --stop --mirror standby --topics orders --wait
   heliograph kafka-mirrors --bootstrap-server localhost:9092 \\
@@ -55,7 +61,7 @@ source.properties needs at least bootstrap.servers, the source's addresses.
 Patterns are Java's regular expressions without look-around and back-references.
 A started pattern discovers new topics until --stop is given it, or '.*'.
 
-On another implementation of KIP-1279, --dry-run, --export, --drain and
+On another implementation of KIP-1279, --dry-run, --export, --from, --drain and
 --redirect-clients are refused, and a topic that exists starts only with
 --discard-local-records.
 
@@ -66,6 +72,11 @@ copied again. --export writes a line of JSON for each record of the first two
 kinds, with headers, key and value in base64; the topic takes no writes from
 then on, and no record is discarded before the file is complete. Both options
 also apply to a partition that is FAILED because its source has lost records.
+
+--check has the brokers compare topics, groups, settings, users, ACLs and quotas
+with the source's, using the mirror's own login. They also do so every five
+minutes, and keep the last result for --check and --stop --dry-run to show when
+the source is gone. See heliograph guide check.
 
 --stop works without the source. Afterwards it queries the source for a second
 at most. RECORDS-LOST is exact only if that succeeds, no write is seen, and the
@@ -117,7 +128,7 @@ Exit codes:
      running after 30 s without --wait, or Ctrl-C during --wait (both continue);
      Ctrl-C or --timeout during --drain (nothing is stopped), a source below its
      minimum ISR (likewise), or a write to it between the drain and the stop
-  2  --verify has found a difference";
+  2  --verify has found a difference, or --check a blocker";
 
 /// Create cluster mirrors and manage mirrored topics.
 #[derive(clap::Args, Default)]
@@ -144,6 +155,9 @@ pub struct Arguments {
     /// Resume mirroring paused topics
     #[arg(long)]
     resume: bool,
+    /// Retry FAILED partitions now; gives no consent to discard records
+    #[arg(long)]
+    recover: bool,
     /// Delete a mirror whose topics are all stopped (see below about failing back)
     #[arg(long)]
     delete: bool,
@@ -153,6 +167,9 @@ pub struct Arguments {
     /// Show state, offsets and lag of each mirrored partition
     #[arg(long)]
     describe: bool,
+    /// Check whether applications could fail over now
+    #[arg(long)]
+    check: bool,
     /// Compare mirrored topics with their source
     #[arg(long)]
     verify: bool,
@@ -170,19 +187,26 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     mirror_config: Option<PathBuf>,
     /// Topic names or regular expressions, comma-separated; for --start, --stop, --pause,
-    /// --resume, --describe and --verify
+    /// --resume, --recover, --describe and --verify
     #[arg(long, visible_alias = "topic", value_name = "LIST")]
     topics: Option<String>,
     /// Topic names or regular expressions that --start leaves out, comma-separated; topics that
     /// the mirror already has by a pattern are stopped
     #[arg(long, value_name = "LIST")]
     exclude: Option<String>,
-    /// Print the result of --describe, --verify, --stop or --dry-run as one line of JSON
+    /// Print the result of --describe, --check, --verify, --stop or --dry-run as one line of JSON
     #[arg(long)]
     json: bool,
     /// Repeat --describe every 2 s until Ctrl-C, with rates and the time to catch up
     #[arg(long)]
     watch: bool,
+    /// Let --describe show only FAILED partitions
+    #[arg(long)]
+    failed: bool,
+    /// Where --start begins to copy topics that are new here: earliest, latest, a duration such as
+    /// 1h, or a time such as 2026-12-23T21:00:00Z [default: mirror.start.position]
+    #[arg(long, value_name = "POSITION")]
+    from: Option<config::StartPosition>,
     /// Show what --start or --stop would create, discard or miss, without doing it
     #[arg(long)]
     dry_run: bool,
@@ -221,7 +245,7 @@ pub struct Arguments {
     rate: Option<u32>,
 }
 
-/// The exit code if `--verify` finds a difference.
+/// The exit code if `--verify` finds a difference, or `--check` a blocker.
 const DIFFERENT: u8 = 2;
 
 /// The result of an action: text for standard output, additional notes, and a line per failure.
@@ -232,7 +256,7 @@ struct Printout {
     output: String,
     notes: Vec<String>,
     failures: Vec<String>,
-    /// `--verify` has found a difference.
+    /// `--verify` has found a difference, or `--check` a blocker.
     differs: bool,
     /// The object that `--json` prints instead of `output`; null if the action failed early.
     json: serde_json::Value,
@@ -308,7 +332,8 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
     match &plan.action {
         Action::Create { mirror, config } => create(&admin, mirror, config).await,
         Action::Start { mirror, topics, exclude, mode, wait } => {
-            let request = TopicRequest { mirror, topics, exclude, redirect_clients };
+            let request =
+                TopicRequest { mirror, topics, exclude, redirect_clients, from: arguments.from };
             Box::pin(start_topics(&admin, &request, mode, *wait)).await
         }
         Action::Stop { mirror, topics, mode } => {
@@ -321,12 +346,20 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
         Action::Resume { mirror, topics } => {
             Ok(Printout::new(mirror, resume(&admin, mirror, topics).await?))
         }
+        Action::Recover { mirror, topics } => {
+            Box::pin(recover::run(&admin, mirror, topics.as_ref())).await
+        }
         Action::Delete { mirror } => delete(&admin, mirror).await,
         Action::PushBack(options) => Box::pin(push_back::run(&admin, options)).await,
         Action::Export(options, file) => Box::pin(push_back::export(&admin, options, file)).await,
-        Action::List => Ok(success(render::list(&admin.list().await?, terminal_width()))),
+        Action::List => check::list(&admin).await,
+        Action::Check { mirror } => check::run(&admin, mirror).await,
         Action::Describe { mirror, topics, json, watch } => {
-            let filter = Filter { mirror: mirror.as_deref(), topics: topics.as_ref() };
+            let filter = Filter {
+                mirror: mirror.as_deref(),
+                topics: topics.as_ref(),
+                only_failed: arguments.failed,
+            };
             match watch {
                 true => Box::pin(watch::run(&admin, filter, *json)).await,
                 false => describe(&admin, filter, *json).await,
@@ -341,6 +374,7 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
 /// Refuses options that other implementations of KIP-1279 cannot honour.
 async fn check_options(admin: &MirrorAdmin, arguments: &Arguments) -> Result<()> {
     let options = [
+        ("--from", arguments.from.is_some()),
         ("--dry-run", arguments.dry_run),
         ("--export", arguments.export.is_some()),
         ("--push-back", arguments.push_back),
@@ -417,12 +451,21 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
         let notes = problems::lines(&[], &problems);
         return Ok(Printout { notes, failures, ..success(render::json(&rows)?) });
     }
+    if filter.only_failed && description.rows.is_empty() {
+        return Ok(Printout { failures, ..success("No partition is FAILED\n".to_owned()) });
+    }
     if let Some(warning) = admin.state_topic_warning().await? {
         eprint!("{}", paragraph(&warning, terminal_width()));
     }
     let terminal = terminal_width();
     let mut text = render::table(&description.rows, terminal);
+    let mut states = description.protection();
+    if states.len() < description.problems.len() && filter.topics.is_none() {
+        // A mirror without topics has no rows.
+        states = admin.protection(filter.mirror).await?;
+    }
     let below = [
+        client::mirrors::check::lines(&states),
         bootstrap::lines(&description),
         syncs::lines(&description.syncs),
         syncs::offset_copies(&description.rows),

@@ -20,6 +20,7 @@ use protocol::messages::{
     stop_mirror_topics_response,
 };
 
+use super::check::Protection;
 use super::count::Count;
 use super::problems::MirrorProblems;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
@@ -68,6 +69,10 @@ pub struct TopicPreview {
     pub deletions: BTreeMap<i32, Range<i64>>,
     /// The other records of the logs that would be emptied, to be copied again.
     pub copied_again: Count,
+    /// What the source has to copy of a new topic; see [`MirrorAdmin::estimate_start`].
+    pub offsets_to_copy: Option<u64>,
+    /// Their estimated size in one replica.
+    pub bytes_to_copy: Option<u64>,
 }
 
 /// The response to DescribeMirrors.
@@ -138,6 +143,8 @@ impl From<start_mirror_topics_response::MirrorTopicResult> for TopicPreview {
             deleted_at_source: count(topic.records_deleted_at_source),
             deletions: deletions.collect(),
             copied_again: count(topic.records_copied_again),
+            offsets_to_copy: topic.offsets_to_copy.try_into().ok(),
+            bytes_to_copy: topic.bytes_to_copy.try_into().ok(),
             outcome: outcome!(topic),
         }
     }
@@ -186,7 +193,20 @@ impl MirrorAdmin {
 
     /// What [`MirrorAdmin::start`] would do. Starts nothing.
     pub async fn preview_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
-        let request = StartMirrorTopicsRequest { validate_only: true, ..start_request(request) };
+        self.validate_start(start_request(request)).await
+    }
+
+    /// Like [`MirrorAdmin::preview_start`], with the sizes of new topics.
+    pub async fn estimate_start(&self, request: &TopicRequest<'_>) -> Result<Vec<TopicPreview>> {
+        let request = StartMirrorTopicsRequest { estimate_sizes: true, ..start_request(request) };
+        self.validate_start(request).await
+    }
+
+    async fn validate_start(
+        &self,
+        request: StartMirrorTopicsRequest,
+    ) -> Result<Vec<TopicPreview>> {
+        let request = StartMirrorTopicsRequest { validate_only: true, ..request };
         let until = Instant::now() + PREVIEW_PATIENCE;
         loop {
             let response: StartMirrorTopicsResponse = self.send(request.clone().into()).await?;
@@ -359,6 +379,7 @@ impl MirrorAdmin {
             let name = &described.mirror_name;
             check_mirror(&format!("mirror '{name}'"), described.error_code, None)?;
             let port = BootstrapPort::of(&described);
+            let protection = serde_json::from_slice::<Protection>(&described.protection).ok();
             let syncs: Vec<SyncRow> = described.syncs.into_iter().map(SyncRow::from).collect();
             for topic in &described.topics {
                 let partitions = topic.partitions.iter().cloned();
@@ -366,6 +387,7 @@ impl MirrorAdmin {
                     problems: described.problems.clone(),
                     syncs: syncs.clone(),
                     bootstrap: port.clone(),
+                    protection: protection.clone(),
                     offsets_copied_ms: topic.offsets_copied_ms,
                     topic_problems: topic.problems.clone(),
                     ..partition_row(name, &topic.topic_name, part)
@@ -436,6 +458,7 @@ fn start_request(request: &TopicRequest<'_>) -> StartMirrorTopicsRequest {
         topics: request.topics.literals.iter().map(topic).collect(),
         include_patterns: request.topics.patterns.clone(),
         exclude_patterns: request.exclude.to_vec(),
+        start_position: request.from.map(|position| position.to_string()),
         redirect_clients: request.redirect_clients,
         ..StartMirrorTopicsRequest::default()
     }

@@ -56,12 +56,19 @@ pub enum Action {
         mirror: String,
         topics: TopicSelector,
     },
+    Recover {
+        mirror: String,
+        topics: Option<TopicSelector>,
+    },
     Delete {
         mirror: String,
     },
     PushBack(push_back::Options),
     /// Saves the records that only the source has.
     Export(push_back::Options, PathBuf),
+    Check {
+        mirror: String,
+    },
     List,
     Describe {
         mirror: Option<String>,
@@ -133,11 +140,12 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
         return refuse("--exclude is only valid with --start");
     }
     if arguments.json
+        && !arguments.check
         && !(arguments.describe || arguments.verify || arguments.stop || arguments.dry_run)
         && !matches!(name, ActionName::PushBack | ActionName::Export)
     {
         return refuse(
-            "--json is only supported for describing mirrors, --verify, --stop and --dry-run",
+            "--json is only supported for describing mirrors, --check, --verify, --stop and --dry-run",
         );
     }
     check_unused(name, arguments)?;
@@ -148,13 +156,15 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
 }
 
 /// Options that only some actions use, with these.
-const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 12] = {
-    use ActionName::{Create, Describe, Export, Pause, PushBack, Resume, Start, Stop, Verify};
+const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 14] = {
+    use ActionName::{
+        Create, Describe, Export, Pause, PushBack, Recover, Resume, Start, Stop, Verify,
+    };
     [
         (
             "topics",
             |it| it.topics.is_some(),
-            &[Start, Stop, Pause, Resume, Describe, Verify, PushBack, Export],
+            &[Start, Stop, Pause, Resume, Recover, Describe, Verify, PushBack, Export],
         ),
         ("mirror-config", |it| it.mirror_config.is_some(), &[Create, Verify, PushBack, Export]),
         ("dry-run", |it| it.dry_run, &[Start, Stop, PushBack]),
@@ -165,6 +175,8 @@ const ACTIONS_BY_OPTION: [(&str, IsGiven, &[ActionName]); 12] = {
         ("drain", |it| it.drain, &[Stop, PushBack]),
         ("redirect-clients", |it| it.redirect_clients, &[Start, Stop]),
         ("complete", |it| it.complete, &[Verify]),
+        ("from", |it| it.from.is_some(), &[Start]),
+        ("failed", |it| it.failed, &[Describe]),
         ("watch", |it| it.watch, &[Describe]),
         ("rate", |it| it.rate.is_some(), &[Verify, PushBack]),
     ]
@@ -224,9 +236,11 @@ enum ActionName {
     Stop,
     Pause,
     Resume,
+    Recover,
     Delete,
     List,
     Describe,
+    Check,
     Verify,
     PushBack,
     Export,
@@ -239,7 +253,7 @@ impl ActionName {
     }
 }
 
-const ACTIONS: [(ActionName, IsGiven); 10] = [
+const ACTIONS: [(ActionName, IsGiven); 12] = [
     (ActionName::Create, |arguments| arguments.create),
     (ActionName::Start, |arguments| arguments.start),
     (ActionName::Stop, |arguments| arguments.stop),
@@ -248,6 +262,8 @@ const ACTIONS: [(ActionName, IsGiven); 10] = [
     (ActionName::Delete, |arguments| arguments.delete),
     (ActionName::List, |arguments| arguments.list),
     (ActionName::Describe, |arguments| arguments.describe),
+    (ActionName::Recover, |arguments| arguments.recover),
+    (ActionName::Check, |arguments| arguments.check),
     (ActionName::Verify, |arguments| arguments.verify),
     (ActionName::PushBack, |arguments| arguments.push_back),
 ];
@@ -293,6 +309,14 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
         ActionName::Resume => {
             Action::Resume { mirror: mirror()?, topics: topics(arguments, "resuming")? }
         }
+        ActionName::Recover => Action::Recover {
+            mirror: mirror()?,
+            topics: arguments
+                .topics
+                .as_ref()
+                .map(|_| topics(arguments, "selecting"))
+                .transpose()?,
+        },
         ActionName::Delete => Action::Delete { mirror: mirror()? },
         ActionName::PushBack => Action::PushBack(push_options(mirror()?, arguments)?),
         ActionName::Export => {
@@ -300,6 +324,7 @@ fn action(name: ActionName, arguments: &Arguments) -> Result<Action, UsageError>
             Action::Export(push_options(mirror()?, arguments)?, file)
         }
         ActionName::List => Action::List,
+        ActionName::Check => Action::Check { mirror: mirror()? },
         ActionName::Describe => Action::Describe {
             mirror: arguments.mirror.clone(),
             topics: arguments
@@ -418,11 +443,10 @@ mod tests {
         assert_eq!(refusal("--bootstrap-server , --list"), "--bootstrap-server must be specified");
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
-        let json =
-            "--json is only supported for describing mirrors, --verify, --stop and --dry-run";
+        let json = "--json is only supported for describing mirrors, --check, --verify, --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
-        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe, \
-                      --verify, --push-back and --export";
+        let topics = "--topics is only valid with --start, --stop, --pause, --resume, --recover, \
+                      --describe, --verify, --push-back and --export";
         assert_eq!(with("--list --topics t"), topics);
         let stop = |rest: &str| with(&format!("--stop --mirror m --topics t {rest}"));
         assert!(stop("--timeout 5s").ends_with("only valid with --drain"));

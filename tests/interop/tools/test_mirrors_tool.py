@@ -128,7 +128,7 @@ def test_list_and_describe_have_their_columns(cli, source, unique):
                cli.wait_state("columns", topic, "MIRRORING", partitions=2, lag=0)]
     assert sum(offsets) == 10
 
-    assert cli.must("--list").splitlines() == table(
+    assert cli.must("--list").split("\n\n")[0].splitlines() == table(
         LIST, ["columns", 1, source.cluster_id, source.bootstrap])
     # The mirror's syncs and problems follow after an empty line.
     assert cli.must("--describe", "--mirror", "columns").split("\n\n")[0].splitlines() == table(
@@ -420,7 +420,7 @@ def test_a_cluster_without_mirroring_is_recognised(source):
     done = run_as(harness.heliograph_binary(), "kafka-mirrors", "--bootstrap-server",
                   source.bootstrap, "--list")
     assert done.returncode == 1
-    assert "UNSUPPORTED_VERSION (35): " in done.stderr and "MirrorMaker 2" in done.stderr
+    assert "UNSUPPORTED_VERSION (35): " in done.stderr and "--push-back" in done.stderr
 
 
 def test_unreachable_server_is_an_error(tmp_path):

@@ -264,8 +264,9 @@ impl Report {
         let short = self.starting_later();
         if !short.is_empty() {
             lines.push(format!(
-                "the source still has older records that were deleted here, and are not counted \
-                 as lost: {}. Only a new copy, after deleting the topic here, brings them back.",
+                "the source still has older records that were deleted here or never copied, and \
+                 are not counted as lost: {}. Only a new copy, after deleting the topic here, \
+                 brings them back.",
                 problems::places_of(&short)
             ));
         }
@@ -276,7 +277,7 @@ impl Report {
         let is_alive = self.source.status.heard_ms >= 0;
         for sync in self.description.syncs.values().flatten() {
             if let Some(error) = &sync.last_error
-                && (is_alive && ["ACLs", "settings"].contains(&sync.name.as_str())
+                && (is_alive && ["ACLs", "quotas", "settings"].contains(&sync.name.as_str())
                     || sync.name == syncs::GROUP_OFFSETS)
             {
                 lines.push(format!("the last sync of {}: {error}", sync.name));
