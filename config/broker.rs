@@ -91,7 +91,7 @@ pub struct BrokerConfig {
     pub security: SecurityConfig,
     /// `chaos.*`.
     pub chaos: ChaosConfig,
-    /// `console.token`.
+    /// `console.token` and `console.readonly.token`.
     pub console: ConsoleConfig,
     /// `controller.quorum.voters`: the voters of a new cluster, and where to reach them. Empty if
     /// there are bootstrap servers instead.

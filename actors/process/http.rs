@@ -57,7 +57,9 @@ pub struct ConsoleRoutes {
     pub assets: Router,
     /// Relative to `/api`.
     pub api: Router,
-    /// Describes `api`.
+    /// Like `api`, but also open to `console.readonly.token`: no records, and no changes.
+    pub viewer_api: Router,
+    /// Describes both.
     pub document: fn() -> OpenApi,
 }
 

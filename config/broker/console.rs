@@ -8,21 +8,33 @@ use crate::schema::Key;
 use crate::schema::Kind::Password;
 use crate::security::secret::Secret;
 
-pub(super) const KEYS: &[Key] = &[Key::new(
-    "console.token",
-    Password,
-    None,
-    "Turns a server's console on. With this token, one can read all topics and stop mirrors.",
-)];
+const READONLY_TOKEN: &str = "console.readonly.token";
+
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "console.token",
+        Password,
+        None,
+        "Turns a server's console on. With this token, one can read all topics and stop mirrors.",
+    ),
+    Key::new(
+        READONLY_TOKEN,
+        Password,
+        None,
+        "Turns a server's console on. This token shows no records, and allows no changes.",
+    ),
+];
 
 /// Access to the console of a whole process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleConfig {
-    /// Always on in a development cluster; in a server, only with `console.token`.
+    /// Always on in a development cluster; in a server, only with a token of its own.
     pub enable: bool,
-    /// A request needs one of these, if there are any: `console.token`, and in a development
-    /// cluster also `chaos.token`.
+    /// The tokens with every right: `console.token`, and in a development cluster also
+    /// `chaos.token`.
     pub tokens: Vec<Secret>,
+    /// `console.readonly.token`. A request needs a token if there is one of either kind.
+    pub readonly_token: Option<Secret>,
 }
 
 pub(super) fn read(
@@ -33,8 +45,21 @@ pub(super) fn read(
 ) -> ConsoleConfig {
     let (own, is_dev) = (read_token(values, "console.token", faults), profile != Profile::Server);
     let of_chaos = chaos.token.clone().filter(|_| is_dev);
+    let readonly_token = read_token(values, READONLY_TOKEN, faults);
+    if readonly_token.is_some() {
+        if readonly_token == own || readonly_token == chaos.token {
+            faults.push(Fault::conflict(format!(
+                "'{READONLY_TOKEN}' must differ from 'console.token' and 'chaos.token'"
+            )));
+        }
+        if is_dev && chaos.enable && chaos.token.is_none() {
+            let why = "without it, the users of 'console.readonly.token' could crash nodes";
+            faults.push(Fault::missing("chaos.token", why));
+        }
+    }
     ConsoleConfig {
-        enable: is_dev || own.is_some(),
+        enable: is_dev || own.is_some() || readonly_token.is_some(),
         tokens: own.into_iter().chain(of_chaos).collect(),
+        readonly_token,
     }
 }

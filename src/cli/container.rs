@@ -228,7 +228,8 @@ fn add_defaults(settings: &mut Properties, mounts: &str) {
         defaults.push(("log.dirs", log_directory(mounts).to_owned()));
     }
     // The health check always needs an HTTP port, but others reach it only if it has a use.
-    let has_users = is_set("console.token") || is_set("chaos.token");
+    let has_users =
+        ["console.token", "console.readonly.token", "chaos.token"].into_iter().any(is_set);
     defaults.push(("http.listener", if has_users { ":9404" } else { "127.0.0.1:0" }.to_owned()));
     defaults.retain(|(name, _)| !is_set(name));
     settings.extend(defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));

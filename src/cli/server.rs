@@ -173,8 +173,11 @@ fn warn_of_open_listeners(config: &BrokerConfig) {
             );
         }
     }
-    let tokens =
-        [("chaos.token", config.chaos.token.is_some()), ("console.token", config.console.enable)];
+    let tokens = [
+        ("chaos.token", config.chaos.token.is_some()),
+        ("console.token", !config.console.tokens.is_empty()),
+        ("console.readonly.token", config.console.readonly_token.is_some()),
+    ];
     for (token, is_set) in tokens {
         if is_set
             && config.security.http_tls.is_none()
@@ -253,7 +256,7 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
     );
     ensure!(
         configs.iter().any(|(_, config)| !config.console.enable || config.http_listener.is_some()),
-        "'console.token' needs a port for the console: set 'http.listener' to host:port"
+        "the console's tokens need a port: set 'http.listener' to host:port"
     );
     Ok(configs.into_iter().map(|(_, config)| Arc::new(config)).collect())
 }
@@ -277,7 +280,7 @@ fn check_pair(one: &BrokerConfig, other: &BrokerConfig) -> Result<()> {
     );
     ensure!(
         one.console == other.console,
-        "differ in 'console.token', which applies to the whole process"
+        "differ in 'console.token' or 'console.readonly.token', which apply to the whole process"
     );
     let path = directory::path_of(one);
     ensure!(

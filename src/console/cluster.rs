@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use actors::process::chaos::Chaos;
-use actors::process::http::access::check_chaos;
+use actors::process::http::access::{check_chaos, is_read_only};
 use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
@@ -35,6 +35,8 @@ pub struct ClusterOverview {
     /// Milliseconds since 1970.
     now_ms: i64,
     chaos: ChaosAccess,
+    /// Whether the token of this request is `console.readonly.token`.
+    read_only: bool,
     controller: Option<i32>,
     nodes: Vec<NodeOverview>,
     /// Without internal ones.
@@ -121,6 +123,7 @@ pub async fn describe(console: State<Console>, headers: HeaderMap) -> Json<Clust
         version: env!("CARGO_PKG_VERSION").to_owned(),
         now_ms: now_ms(),
         chaos: chaos_access(chaos, &headers),
+        read_only: chaos.cluster().members().values().any(|it| is_read_only(&it.config, &headers)),
         controller,
         nodes,
         topics: image.topics.names().filter(|name| !raft::is_internal(name)).count(),

@@ -3,8 +3,10 @@
 
 mod assets;
 mod cluster;
+mod failover;
 mod groups;
 mod mirrors;
+mod protection;
 mod query;
 mod records;
 mod survey;
@@ -18,7 +20,7 @@ use std::time::Duration;
 use actors::process::chaos::Chaos;
 use actors::process::http::{BuildConsole, ConsoleRoutes, Refusal};
 use actors::runtime::clock::Clock;
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use chaos::{Error, ErrorKind};
 use parking_lot::Mutex;
@@ -44,12 +46,14 @@ const TURN_DEADLINE: Duration = Duration::from_secs(10);
     tree::list,
     topics::list,
     topics::describe,
-    records::latest,
+    records::list,
     groups::list,
     groups::describe,
     mirrors::list,
     mirrors::describe,
     mirrors::change,
+    protection::latest_check,
+    failover::describe,
 ))]
 struct Document;
 
@@ -94,18 +98,24 @@ pub fn new(siblings: Option<Siblings>) -> BuildConsole {
         throughput: Mutex::default(),
     });
     Arc::new(move |chaos: &Chaos| {
+        let console = Console { chaos: chaos.clone(), shared: Arc::clone(&shared) };
         let api = Router::new()
+            .route("/records", get(records::list))
+            .route("/mirror", post(mirrors::change))
+            .with_state(console.clone());
+        let viewer_api = Router::new()
             .route("/cluster", get(cluster::describe))
             .route("/actors", get(tree::list))
             .route("/topics", get(topics::list))
             .route("/topic", get(topics::describe))
-            .route("/records", get(records::latest))
             .route("/groups", get(groups::list))
             .route("/group", get(groups::describe))
             .route("/mirrors", get(mirrors::list))
-            .route("/mirror", get(mirrors::describe).post(mirrors::change))
-            .with_state(Console { chaos: chaos.clone(), shared: Arc::clone(&shared) });
-        ConsoleRoutes { assets: assets::routes(), api, document: Document::openapi }
+            .route("/mirror", get(mirrors::describe))
+            .route("/mirror/check", get(protection::latest_check))
+            .route("/mirror/failover", get(failover::describe))
+            .with_state(console);
+        ConsoleRoutes { assets: assets::routes(), api, viewer_api, document: Document::openapi }
     })
 }
 

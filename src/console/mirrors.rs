@@ -11,20 +11,22 @@ use chaos::{Error, ErrorKind};
 use client::mirrors::admin::{Description, MirrorAdmin};
 use client::mirrors::request::{TopicRequest, TopicSelector};
 use client::mirrors::rows::{ListRow, PartitionRow};
+use client::mirrors::stop::Stopped;
 use client::mirrors::wait::WaitOptions;
-use client::mirrors::{pause, problems, resume, stop};
+use client::mirrors::{check, pause, problems, resume, stop};
 use client::text::aligned;
+use mirror::MirroringState;
 use mirror::patterns::PatternSet;
 use raft::MetadataImage;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::failover::LossReport;
+use crate::protection::{MirrorCheck, MirrorProtection};
 use crate::query::{Filter, Named, Paging, Parameters};
-use crate::survey::{Survey, abridged, best_broker};
+use crate::survey::{Survey, abridged, best_broker, check_mirror_exists};
 use crate::{CLIENT_ID, Console, Reply, now_ms, take_turn};
 
-/// A broker itself waits up to 3 s for silent leaders, and as long for a silent coordinator.
-const DESCRIBE_DEADLINE: Duration = Duration::from_secs(7);
 /// How long a failover waits for its partitions.
 const STOP_DEADLINE: Duration = Duration::from_secs(30);
 /// Longer than that.
@@ -44,6 +46,10 @@ struct ListedMirror {
     /// Its `bootstrap.servers`.
     source: String,
     source_cluster_id: Option<String>,
+    /// Null while no broker describes the mirror in time.
+    protection: Option<MirrorProtection>,
+    /// Where its bootstrap port leads, if it has one: `source`, `here` or `nowhere`.
+    port_leads_to: Option<&'static str>,
     /// With the stopped ones.
     topics: usize,
     partitions: usize,
@@ -55,6 +61,8 @@ struct ListedMirror {
     lag_ms: Option<i64>,
     /// How many of them have no known lag.
     lag_unknown: usize,
+    /// The sum of their end offsets here, if all are known. It grows with what is copied.
+    offset_sum: Option<i64>,
     syncs: Vec<ListedSync>,
     problems: Vec<String>,
 }
@@ -92,14 +100,19 @@ struct MirroredPartition {
 pub struct MirrorChange {
     name: String,
     action: MirrorAction,
-    /// Names or regular expressions, comma-separated; `.*` is all.
+    /// Names or regular expressions, comma-separated; `.*` is all. A check takes none.
+    #[serde(default)]
     topics: String,
+    /// For a failover and its dry run: also leads the mirror's bootstrap port to this cluster.
+    #[serde(default)]
+    redirect_clients: bool,
 }
 
-/// `--pause`, `--resume`, `--stop --dry-run` and `--stop --wait` of `kafka-mirrors`.
+/// `--check`, `--pause`, `--resume`, `--stop --dry-run` and `--stop --wait` of `kafka-mirrors`.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 enum MirrorAction {
+    Check,
     Pause,
     Resume,
     FailoverDryRun,
@@ -107,13 +120,17 @@ enum MirrorAction {
 }
 
 /// What `kafka-mirrors` would print.
-#[derive(Serialize, ToSchema)]
+#[derive(Default, Serialize, ToSchema)]
 pub struct MirrorOutcome {
     /// False if there are errors. The action may still have succeeded for other topics.
     ok: bool,
     output: String,
     notes: Vec<String>,
     errors: Vec<String>,
+    /// Of a failover or its dry run.
+    report: Option<LossReport>,
+    /// Of a check or a dry run.
+    check: Option<MirrorCheck>,
 }
 
 /// Lists the mirrors with their states, lag, syncs and problems.
@@ -122,14 +139,22 @@ pub struct MirrorOutcome {
     (status = "default", description = "Why it failed", body = Error),
 ))]
 pub async fn list(console: State<Console>) -> Reply<MirrorList> {
-    let (survey, admin) = begin(&console).await?;
-    let listed = survey.query("the list of mirrors", Box::pin(admin.list())).await;
-    let listed = listed.ok_or_else(|| ErrorKind::Failed.because(survey.problems().join(" ")))?;
+    let (survey, admin) = Survey::of_mirrors(&console).await?;
+    let listed = survey.require("the list of mirrors", Box::pin(admin.list())).await?;
     let all = survey.query("the state of the mirrors", Box::pin(admin.describe_all(None))).await;
     let mut all = all.unwrap_or_default();
+    let mut states = all.protection();
+    // The state comes with the partitions, and a mirror may have none.
+    if listed.iter().any(|row| survey.image.mirror_topics(&row.mirror).next().is_none()) {
+        let query = survey.query("the state of the mirrors", Box::pin(admin.protection(None)));
+        states.extend(query.await.unwrap_or_default());
+    }
     let mut mirrors: Vec<ListedMirror> = listed
         .into_iter()
-        .map(|row| summary(&take_mirror(&mut all, &row.mirror), row, &survey.image))
+        .map(|row| {
+            let state = states.remove(&row.mirror).map(MirrorProtection::from);
+            summary(take_mirror(&mut all, &row.mirror), state, row, &survey.image)
+        })
         .collect();
     mirrors.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(Json(MirrorList { now_ms: now_ms(), mirrors, problems: survey.problems() }))
@@ -148,10 +173,9 @@ pub async fn describe(
     Parameters(filter): Parameters<Filter>,
     Parameters(paging): Parameters<Paging>,
 ) -> Reply<MirrorDetails> {
-    let ((survey, admin), matches) = (begin(&console).await?, filter.matcher());
-    check_exists(&survey.image, &name)?;
-    let rows = survey.query("the mirror", Box::pin(admin.describe(Some(&name)))).await;
-    let mut rows = rows.ok_or_else(|| ErrorKind::Failed.because(survey.problems().join(" ")))?;
+    let ((survey, admin), matches) = (Survey::of_mirrors(&console).await?, filter.matcher());
+    check_mirror_exists(&survey.image, &name)?;
+    let mut rows = survey.require("the mirror", Box::pin(admin.describe(Some(&name)))).await?;
     rows.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
     let (total, page) = paging.page(rows.into_iter().filter(|row| matches(&row.topic)))?;
     let partitions = page.into_iter().map(|row| MirroredPartition {
@@ -167,7 +191,7 @@ pub async fn describe(
     Ok(Json(MirrorDetails { name, total, partitions: partitions.collect() }))
 }
 
-/// Pauses, resumes or fails over topics of a mirror, or shows what a failover would lose.
+/// Checks a mirror, pauses, resumes or fails over its topics, or shows what a failover would lose.
 #[utoipa::path(post, path = "/api/mirror", operation_id = "change_mirror",
     request_body = MirrorChange,
     responses(
@@ -181,14 +205,17 @@ pub async fn change(
 ) -> Reply<MirrorOutcome> {
     // The extractor demands a JSON content type, which no HTML form can send.
     let Json(change) = change.map_err(|error| ErrorKind::Invalid.because(error.body_text()))?;
-    let topics = parse_topics(&change.topics)?;
+    let topics = selected_topics(&change)?;
     let _turn = take_turn(&console.shared.changes).await?;
-    check_exists(&best_broker(&console)?.host.image(), &change.name)?;
+    check_mirror_exists(&best_broker(&console)?.host.image(), &change.name)?;
     tracing::info!(?change, "console");
     let client =
         internal_client::client(console.chaos.cluster(), CLIENT_ID, Routing::ToBestBroker);
     let admin = MirrorAdmin::new(client);
-    let request = TopicRequest::new(&change.name, &topics);
+    let request = TopicRequest {
+        redirect_clients: change.redirect_clients,
+        ..TopicRequest::new(&change.name, &topics)
+    };
     let performed = Box::pin(perform(&admin, &request, change.action));
     let late = "the cluster did not respond in time, and may still carry this out: watch the \
                 mirror's states";
@@ -199,9 +226,9 @@ pub async fn change(
     Ok(Json(outcome))
 }
 
-fn parse_topics(list: &str) -> Result<TopicSelector, Error> {
-    let topics = TopicSelector::parse(list);
-    if topics == TopicSelector::default() {
+fn selected_topics(change: &MirrorChange) -> Result<TopicSelector, Error> {
+    let topics = TopicSelector::parse(&change.topics);
+    if topics == TopicSelector::default() && !matches!(change.action, MirrorAction::Check) {
         return Err(ErrorKind::Invalid.because("'topics' is empty: name some, or give '.*'"));
     }
     let patterns = PatternSet::new(&topics.patterns);
@@ -215,36 +242,36 @@ async fn perform(
     action: MirrorAction,
 ) -> client::Result<MirrorOutcome> {
     let TopicRequest { mirror, topics, .. } = *request;
-    let (below, outcome) = match action {
-        MirrorAction::Pause => (String::new(), pause(admin, mirror, topics).await?),
-        MirrorAction::Resume => (String::new(), resume(admin, mirror, topics).await?),
+    let plain = |outcome| (String::new(), Stopped { outcome, ..Stopped::default() });
+    let (below, Stopped { mut outcome, report, readiness, .. }) = match action {
+        MirrorAction::Check => {
+            let readiness = Box::pin(admin.check(mirror, check::TIMEOUT)).await?;
+            let (output, check) = (check::verdict(&readiness), Some(readiness.into()));
+            return Ok(MirrorOutcome { ok: true, output, check, ..MirrorOutcome::default() });
+        }
+        MirrorAction::Pause => plain(pause(admin, mirror, topics).await?),
+        MirrorAction::Resume => plain(resume(admin, mirror, topics).await?),
         MirrorAction::FailoverDryRun => {
             let stopped = Box::pin(stop::preview(admin, request)).await?;
-            (stopped.forecast(), stopped.outcome)
+            (stopped.forecast(), stopped)
         }
         MirrorAction::Failover => {
             let stopped = stop::run(admin, request, WaitOptions::silent(STOP_DEADLINE)).await?;
             let (table, details) = stopped.summary();
-            (aligned(&table) + &details, stopped.outcome)
+            (aligned(&table) + &details, stopped)
         }
     };
+    // The findings have a field of their own.
+    let of_check = Vec::from_iter(readiness.iter().flat_map(check::preview_notes));
+    outcome.notes.retain(|note| !of_check.contains(note));
     Ok(MirrorOutcome {
         ok: outcome.failures.is_empty(),
         output: outcome.text(mirror) + &below,
         errors: outcome.failure_lines(mirror),
         notes: outcome.notes,
+        report: report.as_ref().map(LossReport::from),
+        check: readiness.map(MirrorCheck::from),
     })
-}
-
-async fn begin(console: &Console) -> Result<(Survey<'_>, MirrorAdmin), Error> {
-    let survey = Survey::begin_with(console, Routing::ToBestBroker, DESCRIBE_DEADLINE).await?;
-    let admin = MirrorAdmin::new(survey.admin.client().clone());
-    Ok((survey, admin))
-}
-
-fn check_exists(image: &MetadataImage, mirror: &str) -> Result<(), Error> {
-    let unknown = || ErrorKind::NoMatch.because(format!("there is no mirror '{mirror}'"));
-    image.mirror_exists(mirror).then_some(()).ok_or_else(unknown)
 }
 
 /// Removes one mirror's part from the description of all.
@@ -257,7 +284,12 @@ fn take_mirror(all: &mut Description, mirror: &str) -> Description {
     }
 }
 
-fn summary(description: &Description, listed: ListRow, image: &MetadataImage) -> ListedMirror {
+fn summary(
+    description: Description,
+    protection: Option<MirrorProtection>,
+    listed: ListRow,
+    image: &MetadataImage,
+) -> ListedMirror {
     let mut states: BTreeMap<String, usize> = BTreeMap::new();
     for row in &description.rows {
         *states.entry(row.state.clone()).or_default() += 1;
@@ -276,16 +308,31 @@ fn summary(description: &Description, listed: ListRow, image: &MetadataImage) ->
     ListedMirror {
         source: listed.source_bootstrap,
         source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),
+        protection,
+        port_leads_to: description.ports.get(&listed.mirror).map(|port| port.leads_to.name()),
         topics: topics.len(),
         partitions: topics.values().sum(),
         states,
         lag_ms: active.iter().filter_map(|row| known(row.lag_ms)).max(),
         lag_unknown: active.len() - lags.len(),
         lag: lags.into_iter().reduce(i64::saturating_add),
+        offset_sum: active
+            .iter()
+            .try_fold(0, |sum, row| known(row.destination_offset)?.checked_add(sum)),
         syncs: syncs.collect(),
-        problems: abridged(problems::all(description)),
+        problems: abridged(current_problems(description)),
         name: listed.mirror,
     }
+}
+
+/// Leaves out what is normal after a failover: that the source is no longer heard.
+fn current_problems(mut description: Description) -> Vec<String> {
+    let is_stopped = |row: &mut PartitionRow| row.is(MirroringState::Stopped);
+    let stopped = Vec::from_iter(description.rows.extract_if(.., is_stopped));
+    if description.rows.is_empty() && !stopped.is_empty() {
+        description = Description { ports: description.ports, ..Description::default() };
+    }
+    [problems::all(&description), problems::of_stopped(&stopped)].concat()
 }
 
 /// Brokers send a negative number for an unknown one.

@@ -1,7 +1,6 @@
-//! `/api/records`: the latest records of a topic. What is fetched, decompressed and returned is
-//! bounded, whatever the records hold.
+//! `/api/records`: the latest records of a topic, or those from an offset or a time. What is
+//! fetched, decompressed and returned is bounded, whatever the records hold.
 
-use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
@@ -33,7 +32,9 @@ const PARTITIONS_AT_ONCE: usize = 4;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 /// After a full fetch, this many offsets are still read without skipping any.
 const TAIL_OFFSETS: i64 = 4;
-/// Limits a decompressed batch; a partition's older batches are not opened beyond it.
+/// Fetches with records for one partition, when it is read forward.
+const FETCHES_MAX: usize = 4;
+/// Limits a decompressed batch; a partition's further batches are not opened beyond it.
 const PLAIN_BYTES_MAX: usize = 16 << 20;
 /// What is returned of a key or a value, and of those of a header.
 const SHOWN_BYTES_MAX: usize = 4_096;
@@ -51,6 +52,30 @@ pub struct RecordQuery {
     partition: Option<i32>,
     /// 20 by default, 100 at most. Fewer are returned if they are large or far apart.
     limit: Option<usize>,
+    /// Reads on from this offset of `partition`, or from its start if that is later.
+    from_offset: Option<i64>,
+    /// Reads on from each partition's first record at or after this time.
+    from_ms: Option<i64>,
+}
+
+/// The end of a range of offsets that records are taken from.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    NewestFirst,
+    OldestFirst,
+}
+
+impl RecordQuery {
+    fn order(&self) -> Result<Order, Error> {
+        let invalid = |why| Err(ErrorKind::Invalid.because(why));
+        match (self.from_offset, self.from_ms) {
+            (None, None) => Ok(Order::NewestFirst),
+            (Some(_), Some(_)) => invalid("give either 'from_offset' or 'from_ms'"),
+            (Some(..0), _) | (_, Some(..0)) => invalid("an offset or a time cannot be negative"),
+            (Some(_), _) if self.partition.is_none() => invalid("'from_offset' needs 'partition'"),
+            _ => Ok(Order::OldestFirst),
+        }
+    }
 }
 
 #[derive(Serialize, ToSchema)]
@@ -58,8 +83,11 @@ pub struct RecordList {
     /// The number of the topic's partitions.
     partitions: usize,
     partitions_read: usize,
-    /// Newest first. Those of aborted transactions are among them.
+    /// Newest first, or oldest first from an offset or a time. Those of aborted transactions are
+    /// among them.
     records: Vec<ListedRecord>,
+    /// The `from_offset` of the next page, if one partition is read forward and goes on.
+    next_offset: Option<i64>,
     problems: Vec<String>,
 }
 
@@ -91,23 +119,27 @@ struct Excerpt {
     truncated: bool,
 }
 
-/// Reads the latest records of a topic or partition.
+/// Reads records of a topic or partition: the latest, or those from an offset or a time.
 #[utoipa::path(get, path = "/api/records", operation_id = "records", params(RecordQuery),
     responses(
         (status = 200, description = "The records", body = RecordList),
         (status = "default", description = "Why it failed", body = Error),
     )
 )]
-pub async fn latest(
+pub async fn list(
     console: State<Console>,
     Parameters(query): Parameters<RecordQuery>,
 ) -> Reply<RecordList> {
     let limit = checked_limit(query.limit, LIMIT_DEFAULT, LIMIT_MAX)?;
+    let order = query.order()?;
     let survey = Survey::begin(&console).await?;
     let topic = survey.topic(&query.topic)?;
     let partitions = selected(topic, query.partition)?;
     let (starts, ends) = tokio::join!(
-        survey.offsets(&partitions, OffsetSpec::Earliest),
+        survey.offsets(
+            &partitions,
+            query.from_ms.map_or(OffsetSpec::Earliest, OffsetSpec::Timestamp)
+        ),
         survey.offsets(&partitions, OffsetSpec::Latest(Isolation::Uncommitted)),
     );
     // Every other offset may be a transaction's marker.
@@ -116,9 +148,14 @@ pub async fn latest(
     for (leader, led) in survey.by_leader(&partitions) {
         for at in led {
             let Some((start, end)) = starts.get(at).zip(ends.get(at)) else { continue };
-            let offsets = (end - window).max(*start)..*end;
+            let offsets = match order {
+                Order::NewestFirst => (end - window).max(*start)..*end,
+                // No record is as late as the time.
+                Order::OldestFirst if *start < 0 => *end..*end,
+                Order::OldestFirst => query.from_offset.unwrap_or(0).max(*start)..*end,
+            };
             let position = Position { partition: at.clone(), topic_id: topic.id, offset: 0 };
-            let read = Box::pin(read(&survey, leader, position, offsets, limit));
+            let read = Box::pin(read(&survey, leader, position, offsets, order, limit));
             reads.push(survey.query(format!("the records of {at}"), read));
         }
     }
@@ -128,12 +165,18 @@ pub async fn latest(
         partitions_read += usize::from(read.is_some());
         records.extend(read.unwrap_or_default());
         if partitions.len() > 1 {
-            records.sort_by_key(|it| Reverse((it.timestamp_ms, it.offset, it.partition)));
+            records.sort_by_key(|it| (it.timestamp_ms, it.offset, it.partition));
+            if order == Order::NewestFirst {
+                records.reverse();
+            }
             records.truncate(limit);
         }
     }
+    let is_paged = order == Order::OldestFirst && partitions.len() == 1;
+    let next_offset = records.last().map(|last| last.offset + 1);
+    let next_offset = next_offset.filter(|next| is_paged && ends.values().any(|end| next < end));
     let (partitions, problems) = (topic.partitions.len(), survey.problems());
-    Ok(Json(RecordList { partitions, partitions_read, records, problems }))
+    Ok(Json(RecordList { partitions, partitions_read, records, next_offset, problems }))
 }
 
 fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition>, Error> {
@@ -145,12 +188,13 @@ fn selected(topic: &TopicImage, index: Option<i32>) -> Result<Vec<TopicPartition
     Ok(vec![found])
 }
 
-/// The last `limit` records among `offsets`, newest first.
+/// Up to `limit` records from one end of `offsets`.
 async fn read(
     survey: &Survey<'_>,
     leader: i32,
     mut position: Position,
     offsets: Range<i64>,
+    order: Order,
     limit: usize,
 ) -> anyhow::Result<Vec<ListedRecord>> {
     let options = FetchOptions {
@@ -159,7 +203,7 @@ async fn read(
         bytes_max: FETCH_BYTES_MAX,
         partition_bytes_max: FETCH_BYTES_MAX,
     };
-    let mut batches = VecDeque::new();
+    let (mut batches, mut fetches) = (Vec::new(), 0);
     position.offset = offsets.start;
     while position.offset < offsets.end {
         let results = survey.admin.fetch(leader, std::slice::from_ref(&position), options).await?;
@@ -170,17 +214,28 @@ async fn read(
         position.offset = fetched.next_offset;
         batches.extend(fetched.batches);
         let left = offsets.end - position.offset;
-        if left > TAIL_OFFSETS {
+        if order == Order::OldestFirst {
+            fetches += usize::from(!batches.is_empty());
+            // The first batch may begin before the range.
+            let counts = batches.iter().skip(1).map(|batch| batch.header.record_count);
+            let found: usize = counts.map(|count| usize::try_from(count).unwrap_or(0)).sum();
+            if found >= limit || fetches == FETCHES_MAX {
+                break;
+            }
+        } else if left > TAIL_OFFSETS {
             // The records are large, and the newest matter most.
             position.offset += left / 2;
             batches.clear();
         }
     }
+    if order == Order::NewestFirst {
+        batches.reverse();
+    }
     let partition = position.partition.partition.0;
     let permit = DECODERS.acquire().await?;
     let decode = move || {
         let (_permit, mut listed) = (permit, Vec::new());
-        (add_newest(&mut listed, partition, &batches, limit), listed)
+        (add_records(&mut listed, partition, &batches, offsets.start, order, limit), listed)
     };
     let (decoded, listed) = tokio::task::spawn_blocking(decode).await?;
     if let Err(error) = decoded {
@@ -189,15 +244,17 @@ async fn read(
     Ok(listed)
 }
 
-/// Adds records from the newest on, up to the first batch that cannot be decoded.
-fn add_newest(
+/// Adds the records of `batches`, which are in `order`, up to the first that cannot be decoded.
+fn add_records(
     listed: &mut Vec<ListedRecord>,
     partition: i32,
-    batches: &VecDeque<RecordBatch>,
+    batches: &[RecordBatch],
+    start: i64,
+    order: Order,
     limit: usize,
 ) -> anyhow::Result<()> {
     let mut plain_bytes = 0;
-    for batch in batches.iter().rev() {
+    for batch in batches {
         let wanted = limit - listed.len();
         if wanted == 0 || plain_bytes > PLAIN_BYTES_MAX {
             break;
@@ -205,16 +262,20 @@ fn add_newest(
         let records = batch.records_within(PLAIN_BYTES_MAX);
         let offset = batch.header.base_offset;
         let records = records.map_err(|error| anyhow!("offset {offset}: {error}"))?;
-        let mut last = VecDeque::new();
+        let mut kept = VecDeque::new();
         for record in records {
             let mut record = record?;
             plain_bytes += size(&record);
             record.headers.truncate(HEADERS_MAX);
             record.headers.shrink_to_fit();
-            last.push_front(record);
-            last.truncate(wanted);
+            match order {
+                Order::NewestFirst => kept.push_front(record),
+                Order::OldestFirst if record.offset.0 < start => {}
+                Order::OldestFirst => kept.push_back(record),
+            }
+            kept.truncate(wanted);
         }
-        listed.extend(last.iter().map(|record| ListedRecord::new(partition, record)));
+        listed.extend(kept.iter().map(|record| ListedRecord::new(partition, record)));
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use actors::request::broker::Broker;
 use chaos::{Error, ErrorKind};
 use client::admin::Admin;
 use client::admin::offsets::{OffsetSpec, Offsets};
+use client::mirrors::admin::MirrorAdmin;
 use client::text::plural;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -23,6 +24,8 @@ use crate::{CLIENT_ID, Console, take_turn};
 
 /// Time limit for all queries together.
 const DEADLINE: Duration = Duration::from_secs(3);
+/// A broker itself waits up to 3 s for silent leaders, and as long for a silent coordinator.
+const MIRRORS_DEADLINE: Duration = Duration::from_secs(7);
 /// Time limit for one request, so that a silent broker leaves time for the others.
 const REQUEST_DEADLINE: Duration = Duration::from_secs(1);
 /// Problems that a response lists; the rest are counted.
@@ -44,7 +47,14 @@ impl Survey<'_> {
         Survey::begin_with(console, Routing::AsAddressed, DEADLINE).await
     }
 
-    pub async fn begin_with(
+    /// For requests about mirrors, which any broker answers.
+    pub async fn of_mirrors(console: &Console) -> Result<(Survey<'_>, MirrorAdmin), Error> {
+        let survey = Survey::begin_with(console, Routing::ToBestBroker, MIRRORS_DEADLINE).await?;
+        let admin = MirrorAdmin::new(survey.admin.client().clone());
+        Ok((survey, admin))
+    }
+
+    async fn begin_with(
         console: &Console,
         routing: Routing,
         deadline: Duration,
@@ -77,6 +87,16 @@ impl Survey<'_> {
             Err(_) => self.report(format!("Cannot read {what}: no response in time.")),
         }
         None
+    }
+
+    /// Like [`Survey::query`], for a result that the response cannot do without.
+    pub async fn require<T, E: Display>(
+        &self,
+        what: &str,
+        query: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Error> {
+        let result = self.query(what, query).await;
+        result.ok_or_else(|| ErrorKind::Failed.because(self.problems().join(" ")))
     }
 
     pub fn report(&self, problem: String) {
@@ -121,6 +141,11 @@ impl Survey<'_> {
         }
         join_all(queries).await.into_iter().flatten().flatten().collect()
     }
+}
+
+pub fn check_mirror_exists(image: &MetadataImage, mirror: &str) -> Result<(), Error> {
+    let unknown = || ErrorKind::NoMatch.because(format!("there is no mirror '{mirror}'"));
+    image.mirror_exists(mirror).then_some(()).ok_or_else(unknown)
 }
 
 /// The first problems, and a sentence on the rest.

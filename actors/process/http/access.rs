@@ -13,6 +13,13 @@ use subtle::ConstantTimeEq;
 pub(super) const CONSOLE_IS_OFF: &str =
     "the console is off: start the process with 'console.token'";
 
+const READ_ONLY: &str = "this token is read-only: it shows no records, and allows no changes";
+
+/// Whether a request bears `console.readonly.token`.
+pub fn is_read_only(config: &BrokerConfig, headers: &HeaderMap) -> bool {
+    config.console.readonly_token.as_ref().is_some_and(|token| bears(headers, token))
+}
+
 /// Checks the headers of a request to a route of chaos.
 ///
 /// # Errors
@@ -20,6 +27,7 @@ pub(super) const CONSOLE_IS_OFF: &str =
 pub fn check_chaos(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
     check_origin(headers)?;
     match &config.chaos.token {
+        _ if is_read_only(config, headers) => forbidden(READ_ONLY),
         Some(token) if !bears(headers, token) => Err(ErrorKind::Unauthorized.because(
             "the token is missing or wrong: send 'chaos.token' as 'Authorization: Bearer TOKEN', \
              or set HELIOGRAPH_TOKEN for heliograph chaos",
@@ -37,7 +45,8 @@ pub(super) fn check_console(config: &BrokerConfig, headers: &HeaderMap) -> Resul
     check_origin(headers)?;
     match &config.console.tokens[..] {
         _ if !config.console.enable => forbidden(CONSOLE_IS_OFF),
-        [] => check_loopback(headers),
+        _ if is_read_only(config, headers) => forbidden(READ_ONLY),
+        [] if config.console.readonly_token.is_none() => check_loopback(headers),
         tokens if tokens.iter().any(|token| bears(headers, token)) => Ok(()),
         _ => Err(ErrorKind::Unauthorized.because(
             "the token is missing or wrong: send 'console.token', or the token in the address \
@@ -46,10 +55,18 @@ pub(super) fn check_console(config: &BrokerConfig, headers: &HeaderMap) -> Resul
     }
 }
 
+/// Like [`check_console`], but also admits the read-only token.
+pub(super) fn check_viewer(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
+    match is_read_only(config, headers) {
+        true => check_origin(headers),
+        false => check_console(config, headers),
+    }
+}
+
 /// Admits the users of chaos and those of the console.
 pub(super) fn check_either(config: &BrokerConfig, headers: &HeaderMap) -> Result<(), Error> {
     match check_chaos(config, headers) {
-        Err(_) if config.console.enable => check_console(config, headers),
+        Err(_) if config.console.enable => check_viewer(config, headers),
         checked => checked,
     }
 }

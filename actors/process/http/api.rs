@@ -50,7 +50,10 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
         .route("/chaos/resolve", get(resolve))
         .route_layer(guard(access::check_chaos))
         .with_state(chaos);
-    let console = console.map(|console| console.api.route_layer(guard(access::check_console)));
+    let console = console.map(|console| {
+        let of_viewers = console.viewer_api.route_layer(guard(access::check_viewer));
+        console.api.route_layer(guard(access::check_console)).merge(of_viewers)
+    });
     Router::new()
         .route("/openapi.json", get(move || std::future::ready(document(of_console))))
         .fallback(move || std::future::ready(unknown()))

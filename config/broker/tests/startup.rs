@@ -83,7 +83,7 @@ fn a_server_allows_chaos_only_with_a_token() {
     let config = read(COMBINED, "chaos.enable=true chaos.token=s3cret").unwrap();
     assert!(config.chaos.enable);
     let described = describe_broker(&DynamicConfig::at_start(&config));
-    for name in ["chaos.enable", "chaos.token", "console.token"] {
+    for name in ["chaos.enable", "chaos.token", "console.token", "console.readonly.token"] {
         assert!(described.iter().all(|setting| setting.name != name));
         assert!(validate_broker_change(ChangeScope::Cluster, name, "true").is_err());
     }
@@ -97,6 +97,14 @@ fn a_server_has_a_console_only_with_its_own_token() {
     let config = read(COMBINED, "console.token=s3cret").unwrap();
     assert!(config.console.enable && !config.chaos.enable);
     assert!(!format!("{config:?}").contains("s3cret"));
+}
+
+#[test]
+fn the_readonly_token_turns_the_console_on_and_must_differ_from_the_others() {
+    let console = read(COMBINED, "console.readonly.token=a").unwrap().console;
+    assert!(console.enable && console.tokens.is_empty());
+    assert_refused(COMBINED, "console.readonly.token=a console.token=a", "must differ");
+    assert_refused(COMBINED, "console.readonly.token=a chaos.token=a", "must differ");
 }
 
 #[test]

@@ -106,7 +106,7 @@ pub fn age_line(readiness: &Readiness) -> Option<String> {
 
 /// What the preview of a stop says about a check. It has its own words for the copy and, while
 /// the source is alive, for topics and settings.
-pub(super) fn preview_notes(readiness: &Readiness) -> Vec<String> {
+pub fn preview_notes(readiness: &Readiness) -> Vec<String> {
     let is_old = readiness.source_error.is_some();
     let findings = readiness.findings.iter().filter(|it| match it.subject {
         _ if it.severity == Severity::Ok => false,

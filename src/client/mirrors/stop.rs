@@ -188,6 +188,17 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     Ok(Stopped { outcome, earlier, report: Some(report), readiness: readiness.ok() })
 }
 
+/// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the
+/// source and the syncs, whose present state says nothing about the stop.
+pub async fn review(admin: &MirrorAdmin, mirror: &str) -> Result<Report> {
+    let mut rows = admin.describe(Some(mirror)).await?;
+    rows.retain(|row| row.is(MirroringState::Stopped));
+    let topics = rows.iter().map(|row| row.topic.as_str()).collect();
+    let removals = Removals::count(admin, mirror, &topics, &BTreeSet::new()).await;
+    let description = Description { rows, ..Description::default() };
+    Ok(Report::new(description, source::Observation::default(), removals))
+}
+
 /// The topics that this request stops. For those stopped earlier, the source's end no longer says
 /// what is missing: it may have mirrored them back.
 fn running(outcomes: &[TopicOutcome]) -> BTreeSet<&str> {

@@ -87,16 +87,17 @@ export async function post(path, body) {
 /**
  * The latest `{data, error}` of a route; both are null at first. `subject` says what is read, and
  * `page` which part of it: while another page loads, the previous one stays. `received` is called
- * with each response. With `follow: false` the route is read only when its parameters change.
+ * with each response. With `follow: false` the route is read only when its parameters or the
+ * `revision` change.
  */
-export function watch(path, { subject = {}, page = {}, received, follow = true } = {}) {
+export function watch(path, { subject = {}, page = {}, received, revision, follow = true } = {}) {
   const identity = withParameters(path, subject);
   const url = withParameters(path, { ...subject, ...page });
   if (!queries.has(identity)) queries.set(identity, { data: null, error: null });
   const query = queries.get(identity);
-  const isDue = query.url !== url || (follow && !query.follow);
+  const isDue = query.url !== url || query.revision !== revision || (follow && !query.follow);
   if (!follow && query.follow && query.data) cancel(query);
-  Object.assign(query, { url, received, follow, isWatched: true });
+  Object.assign(query, { url, received, revision, follow, isWatched: true });
   if (isDue) poll(query);
   return query;
 }

@@ -8,9 +8,10 @@ import { h, mount, redraw } from "./dom.js";
 import { clock, words } from "./format.js";
 import { groupsView } from "./groups.js";
 import { recordCluster } from "./history.js";
-import { mirrorsView, watchMirrors } from "./mirrors.js";
+import { mirrorsView } from "./mirrors.js";
+import { mirrorStates } from "./protection.js";
 import { topicsView } from "./topics.js";
-import { address, button, empty, icon, loading, notice, status } from "./widgets.js";
+import { address, badge, button, empty, icon, loading, notice, status } from "./widgets.js";
 
 // A view is called with the name in its address, if any. It returns a function that draws it from
 // the cluster and the rest of the address, and that keeps its filters until the user leaves.
@@ -70,7 +71,8 @@ function tokenForm() {
   return h("main.entrance", { key: "entrance" }, h("form.card", { onsubmit },
     brand(),
     h("h1", "Sign in"),
-    h("p.muted", "Enter the server's ", h("code", "console.token"), ", or open the address that ",
+    h("p.muted", "Enter the server's ", h("code", "console.token"), " or ",
+      h("code", "console.readonly.token"), ", or open the address that ",
       h("code", "heliograph dev"), " printed. The token is kept until you close this tab."),
     session.token && notice("bad", "Wrong token.", "Check it, and try again."),
     h("label", { for: "token" }, "Token"),
@@ -86,9 +88,15 @@ function otherClusters(cluster) {
 }
 
 function sidebar({ data, error }) {
-  const item = (view) =>
-    h("a", { href: address(view), "aria-current": view === route.view ? "page" : null },
-      icon(view), words(view));
+  const [worst] = mirrorStates(data);
+  const item = (view) => {
+    const state = view === "mirrors" && worst;
+    return h("a", {
+      href: address(view), "aria-current": view === route.view ? "page" : null,
+      "aria-label": words(view), "aria-describedby": state ? "worst-state" : null,
+    }, icon(view), words(view), state &&
+      h("span.badge", { id: "worst-state", class: state.tone }, state.label));
+  };
   const tool = (symbol, label, onclick) =>
     button([icon(symbol), h("span", label)], onclick, { kind: "plain", "aria-label": label });
   const connection = data ? status("Live", "good") : status("Connecting");
@@ -97,6 +105,7 @@ function sidebar({ data, error }) {
     h("nav", { "aria-label": "Views" }, [...VIEWS.keys()].map(item)),
     otherClusters(data),
     h("div.tools",
+      data?.read_only && badge("Read-only"),
       h("div.connection", error ? status("Disconnected", "bad") : connection),
       tool("theme", `Theme: ${theme}`, nextTheme),
       session.token && tool("leave", "Sign out", () => signIn(null))));
@@ -113,8 +122,6 @@ function page() {
   if (session.isRefused) return tokenForm();
   const query = watch("cluster", { received: recordCluster });
   const { data: cluster, error } = query;
-  // The lag is recorded in every view, so that its chart has no gaps.
-  if (cluster?.mirrors > 0) watchMirrors();
   const skip = () => document.querySelector("main").focus();
   const key = address(route.view, route.name ?? "");
   return [

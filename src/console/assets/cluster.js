@@ -4,6 +4,7 @@ import { chart } from "./chart.js";
 import { h } from "./dom.js";
 import { UNKNOWN, byteRate, compact, count, duration, plural, words } from "./format.js";
 import { past } from "./history.js";
+import { mirrorStates, statesCard } from "./protection.js";
 import { problems, table } from "./table.js";
 import { badge, card, figures, heading, link, name, status } from "./widgets.js";
 
@@ -15,6 +16,7 @@ export function clusterView() {
       detail: [health(cluster), h("span.mono", cluster.cluster_id), `Version ${cluster.version}`],
     }),
     problems(cluster.problems),
+    statesCard(mirrorStates(cluster)),
     summary(cluster),
     h("div.columns",
       card("Records per second", { note: scope(cluster) }, recordsChart(cluster)),
@@ -34,7 +36,11 @@ function health(cluster) {
   if (cluster.offline > 0) return badge("Partitions offline", "bad");
   const isImpaired = (node) => !["running", "unknown"].includes(stateOf(node));
   const isDegraded = cluster.under_replicated > 0 || cluster.nodes.some(isImpaired);
-  return isDegraded ? badge("Degraded", "warn") : badge("Healthy", "good");
+  if (isDegraded) return badge("Degraded", "warn");
+  // Healthy nodes are not enough for a standby.
+  const [worst] = mirrorStates(cluster);
+  if (cluster.mirrors === 0 || worst?.tone === "good") return badge("Healthy", "good");
+  return worst && badge("A mirror needs attention", worst.tone);
 }
 
 /** What the throughput covers, if not the whole cluster. */

@@ -16,6 +16,7 @@ const CHAOS_HINTS = {
 
 /** Says why nothing can be broken, if that is so. */
 export function chaosNotice(cluster) {
+  if (cluster.read_only) return notice("info", "", "This token can only watch the actors.");
   const hint = CHAOS_HINTS[cluster.chaos];
   return hint && notice("info", ...hint);
 }
@@ -101,12 +102,12 @@ export function openActor(actor, cluster, latest) {
 export function faultsCard(faults, cluster) {
   const disabled = cluster.chaos !== "allowed";
   const undoAll = () => execute({ command: "undo-all", timeout_ms: 0 }, "Undid", "all", "info");
-  const actions = button("Undo all", undoAll, {
+  const actions = !cluster.read_only && button("Undo all", undoAll, {
     kind: "small", disabled: disabled || faults.length === 0,
   });
   const item = ({ fault, command }) => h("li", { key: fault },
     h("span.status.bad.wrapped", fault),
-    button("Undo", () => execute(command, "Undid", fault, "info"), {
+    !cluster.read_only && button("Undo", () => execute(command, "Undid", fault, "info"), {
       kind: "small", disabled, "aria-label": `Undo ${fault}`,
     }));
   return card("Active faults", { actions }, faults.length === 0

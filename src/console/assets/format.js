@@ -34,6 +34,9 @@ export const duration = known((millis) => {
   return `${Math.floor(Math.max(millis, 0) / size)} ${unit}`;
 });
 
+/** Like `duration`, but short ones stay in milliseconds. */
+export const delay = known((millis) => (millis < 2000 ? `${count(millis)} ms` : duration(millis)));
+
 /** An age in milliseconds: 12 min ago. */
 export const ago = known((millis) => (millis < 1000 ? "just now" : `${duration(millis)} ago`));
 

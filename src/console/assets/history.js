@@ -11,7 +11,7 @@ const INTERVAL_MS_MAX = 8000;
 /** Points `[time, value]` per second, and events `{key, time, label, subject, tone}`. */
 export const past = { records: [], bytes_in: [], bytes_out: [], events: [] };
 
-const lags = new Map();
+const mirrorPasts = new Map();
 let restartsSeen = new Map();
 let previous = null;
 let clusterId = null;
@@ -24,6 +24,11 @@ function append(points, time, value) {
   while (points[0][0] < time - KEPT_MS) points.shift();
 }
 
+/** Per second, if it is known. Counters fall when the process was started again. */
+function rate(added, elapsed) {
+  return added >= 0 && elapsed > 0 && elapsed <= INTERVAL_MS_MAX ? (1000 * added) / elapsed : null;
+}
+
 /** The server's time. */
 export function now() {
   return Date.now() + clockOffset;
@@ -34,7 +39,7 @@ export function recordCluster(cluster) {
   clockOffset = cluster.now_ms - Date.now();
   if (cluster.cluster_id && clusterId && cluster.cluster_id !== clusterId) {
     Object.values(past).forEach((list) => (list.length = 0));
-    lags.clear();
+    mirrorPasts.clear();
     previous = null;
   }
   clusterId = cluster.cluster_id ?? clusterId;
@@ -42,26 +47,33 @@ export function recordCluster(cluster) {
   if (elapsed >= 0 && elapsed < INTERVAL_MS_MIN) return;
   for (const counter of ["records", "bytes_in", "bytes_out"]) {
     const added = cluster.throughput[counter] - previous?.throughput[counter];
-    // Counters fall when the process was started again.
-    const isKnown = added >= 0 && elapsed > 0 && elapsed <= INTERVAL_MS_MAX;
-    append(past[counter], cluster.now_ms, isKnown ? (1000 * added) / elapsed : null);
+    append(past[counter], cluster.now_ms, rate(added, elapsed));
   }
   previous = cluster;
 }
 
-/** Keeps the lags of `api/mirrors`. */
+/** Keeps the lags of `api/mirrors`, and derives how many records each mirror copies. */
 export function recordMirrors({ now_ms, mirrors }) {
-  for (const mirror of mirrors) {
-    if (!lags.has(mirror.name)) lags.set(mirror.name, []);
-    append(lags.get(mirror.name), now_ms, mirror.lag);
+  for (const { name, lag, offset_sum, states } of mirrors) {
+    const kept = pastOf(name);
+    mirrorPasts.set(name, kept);
+    append(kept.lag, now_ms, lag);
+    const elapsed = now_ms - kept.sample?.time;
+    if (elapsed >= 0 && elapsed < INTERVAL_MS_MIN) continue;
+    // The sum jumps when partitions are started or stopped.
+    const sample = { time: now_ms, sum: offset_sum ?? Number.NaN, states: JSON.stringify(states) };
+    const added = sample.states === kept.sample?.states ? sample.sum - kept.sample.sum : -1;
+    append(kept.rate, now_ms, rate(added, elapsed));
+    kept.sample = sample;
   }
-  for (const [name, points] of lags) {
-    if (points.at(-1)[0] < now_ms - KEPT_MS) lags.delete(name);
+  for (const [name, { lag }] of mirrorPasts) {
+    if (lag.at(-1)[0] < now_ms - KEPT_MS) mirrorPasts.delete(name);
   }
 }
 
-export function lagOf(mirror) {
-  return lags.get(mirror) ?? [];
+/** The points of a mirror's `lag` and `rate`. */
+export function pastOf(mirror) {
+  return mirrorPasts.get(mirror) ?? { lag: [], rate: [] };
 }
 
 /** Adds the restarts of `api/actors` that the previous response did not list. */

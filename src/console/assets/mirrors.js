@@ -1,11 +1,14 @@
-// The Mirrors view: each mirror with its lag, problems and syncs, and the partitions of one.
+// The Mirrors view: the state of each mirror, and the check, report and partitions of one.
 
 import { watch } from "./api.js";
 import { chart } from "./chart.js";
+import { diagram } from "./diagram.js";
 import { h } from "./dom.js";
-import { changeMirror, isChanging, openFailover } from "./failover.js";
-import { UNKNOWN, ago, compact, count, duration, plural, sum, words } from "./format.js";
-import { lagOf, recordMirrors } from "./history.js";
+import { changeMirror, isChanging, openFailover, openRedirect } from "./failover.js";
+import { ago, compact, count, delay, plural, sum, words } from "./format.js";
+import { pastOf } from "./history.js";
+import { banner, checkAge, findings, hasFailedOver, stateOf, watchMirrors } from "./protection.js";
+import { failoverCards } from "./report.js";
 import { Paging, loaded, problems, table } from "./table.js";
 import {
   address, badge, button, card, empty, facts, heading, link, status,
@@ -18,44 +21,42 @@ function toneOf(state) {
   return state in TONES ? TONES[state] : "info";
 }
 
-export function watchMirrors() {
-  return watch("mirrors", { received: recordMirrors });
-}
-
 export function mirrorsView(mirror) {
   return mirror === undefined ? mirrorList : mirrorDetails(mirror);
 }
 
-function mirrorList() {
+function mirrorList(cluster) {
   const query = watchMirrors();
   const nothing = h("div.card", empty("No mirrors",
     "A mirror copies topics from another cluster into this one, until you fail over. " +
     "This guide sets one up:", "heliograph guide failover"));
-  const item = (mirror, now) =>
+  const item = (mirror) =>
     h("section.card", { key: mirror.name, "aria-label": `Mirror ${mirror.name}` },
       h("header",
         h("div.detail", h("h2", link("mirrors", mirror.name)), states(mirror)),
-        h("div.actions", actions(mirror))),
-      overview(mirror, now));
+        h("div.actions", actions(mirror, cluster),
+          h("a.button", { href: address("mirrors", mirror.name) },
+            hasFailedOver(mirror) ? "Report and next step" : "Details"))),
+      overview(mirror, cluster));
   return [
     heading("Mirrors", { detail: query.data && plural(query.data.mirrors.length, "mirror") }),
-    loaded(query, ({ mirrors, now_ms }) =>
-      mirrors.length ? mirrors.map((mirror) => item(mirror, now_ms)) : nothing),
+    loaded(query, ({ mirrors }) => (mirrors.length ? mirrors.map(item) : nothing)),
   ];
 }
 
 function mirrorDetails(mirrorName) {
   const paging = new Paging();
-  return () => {
+  return (cluster) => {
     const all = watchMirrors();
     const mirror = all.data?.mirrors.find((mirror) => mirror.name === mirrorName);
     const query = watch("mirror", { subject: { name: mirrorName }, page: paging.page });
     const nothing = empty("No topics", "Start some with kafka-mirrors --start.");
     return [
       heading(mirrorName, {
-        parent: "Mirrors", detail: mirror && states(mirror), actions: mirror && actions(mirror),
+        parent: "Mirrors", detail: mirror && states(mirror),
+        actions: mirror && actions(mirror, cluster),
       }),
-      mirror && loaded(all, ({ now_ms }) => card("Overview", {}, overview(mirror, now_ms))),
+      mirror && loaded(all, ({ now_ms }) => cards(mirror, cluster, now_ms)),
       card("Partitions", { actions: paging.search("Filter topics") },
         loaded(query, ({ total, partitions }) =>
           paging.list(total, partitionTable(partitions), nothing))),
@@ -69,36 +70,24 @@ function isUnknown(mirror) {
 }
 
 function states(mirror) {
-  if (isUnknown(mirror)) return badge("State unknown", "warn");
-  const counts = Object.entries(mirror.states).map(([state, partitions]) =>
-    badge(`${count(partitions)} ${words(state).toLowerCase()}`, toneOf(state)));
-  // A partition stays in its state while the source is silent.
-  return [counts, mirror.problems.length > 0 && badge("Needs attention", "warn")];
+  // A partition stays in its state while the source is silent, so these have no colour.
+  return Object.entries(mirror.states).map(([state, partitions]) =>
+    badge(`${count(partitions)} ${words(state).toLowerCase()}`));
 }
 
-function actions(mirror) {
+function actions(mirror, cluster) {
+  if (cluster.read_only || hasFailedOver(mirror)) return null;
   const partitionsIn = (...states) => sum(states, (state) => mirror.states[state]);
   const paused = partitionsIn("PAUSING", "PAUSED");
   const unstopped = mirror.partitions - partitionsIn("STOPPING", "STOPPED");
+  const isBusy = isChanging(mirror.name, "pause", "resume", "failover");
   const action = (label, isPossible, onclick, kind) =>
-    button(label, onclick, { kind, disabled: !isPossible || isChanging(mirror.name) });
+    button(label, onclick, { kind, disabled: !isPossible || isBusy });
   return [
     action("Pause", unstopped > paused, () => changeMirror(mirror.name, "pause")),
     action("Resume", paused > 0 || isUnknown(mirror), () => changeMirror(mirror.name, "resume")),
-    action("Fail over…", unstopped > 0, () => openFailover(mirror.name), "danger"),
+    action("Fail over…", unstopped > 0, () => openFailover(mirror), "danger"),
   ];
-}
-
-function delay(millis) {
-  return millis !== null && millis < 2000 ? `${count(millis)} ms` : duration(millis);
-}
-
-function lag(mirror) {
-  if (mirror.lag === null) return mirror.lag_unknown > 0 ? "Unknown" : UNKNOWN;
-  const unknown = mirror.lag_unknown > 0 &&
-    h("p.note", `Unknown for ${plural(mirror.lag_unknown, "partition")}`);
-  const time = mirror.lag_ms === null ? "" : `, ${delay(mirror.lag_ms)}`;
-  return [plural(mirror.lag, "record") + time, unknown];
 }
 
 function lastSync({ name, last_success_ms, last_error }, now) {
@@ -107,23 +96,46 @@ function lastSync({ name, last_success_ms, last_error }, now) {
     [age, last_error && h("p.note.wrapped.toned.bad", last_error)]];
 }
 
-function overview(mirror, now) {
-  const series = [{ label: "Lag in records", points: lagOf(mirror.name) }];
-  const size = `${plural(mirror.topics, "topic")}, ${plural(mirror.partitions, "partition")}`;
-  const source = (text) => h("span.mono.wrapped", text?.replaceAll(",", ", ") ?? UNKNOWN);
+function overview(mirror, cluster) {
+  // Without its source, everything else fails too, and the banner has said why.
+  const isExplained = mirror.protection?.cause === "source-down";
+  return [banner(stateOf(mirror)), diagram(mirror, cluster),
+    !isExplained && problems(mirror.problems)];
+}
+
+function cards(mirror, cluster, now) {
+  const { lag, rate } = pastOf(mirror.name);
+  const plot = (title, label, points) =>
+    card(title, {}, chart({ title, series: [{ label, points }], format: compact, now }));
+  const redirect = !cluster.read_only &&
+    button("Redirect clients…", () => openRedirect(mirror.name), { kind: "small" });
   return [
-    problems(mirror.problems),
-    h("div.overview",
-      chart({ title: `Lag of ${mirror.name}`, series, format: compact, now }),
-      h("div.summary",
-        facts(
-          ["Source", source(mirror.source)],
-          ["Source cluster", source(mirror.source_cluster_id)],
-          ["Size", h("a", { href: address("mirrors", mirror.name) }, size)],
-          ["Lag", lag(mirror)]),
-        mirror.syncs?.length > 0 &&
-          [h("h3", "Last syncs"), facts(...mirror.syncs.map((sync) => lastSync(sync, now)))])),
+    h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster)),
+    mirror.states.STOPPED > 0 && !mirror.states.STOPPING && failoverCards(mirror, redirect),
+    !hasFailedOver(mirror) && [
+      h("div.columns", { key: "charts" },
+        plot("Throughput", "Records per second", rate), plot("Lag", "Lag in records", lag)),
+      checkCard(mirror, cluster),
+      mirror.syncs.length > 0 && card("Last syncs", {},
+        h("div.prose", facts(...mirror.syncs.map((sync) => lastSync(sync, now))))),
+    ],
   ];
+}
+
+function checkCard({ name }, cluster) {
+  const query = watch("mirror/check", { subject: { name } });
+  const actions = !cluster.read_only && button("Check now", () => changeMirror(name, "check"),
+    { kind: "small", disabled: isChanging(name, "check") });
+  const check = query.data;
+  const note = check &&
+    [h("strong.toned", { class: verdictTone(check) }, check.verdict), " ", checkAge(check)];
+  return card("Could we fail over now?", { actions, note },
+    loaded(query, () => findings(check.findings)));
+}
+
+function verdictTone({ ready, findings }) {
+  if (!ready) return "bad";
+  return findings.some(({ severity }) => severity === "unknown") ? "warn" : "good";
 }
 
 function partitionTable(partitions) {

@@ -1,46 +1,87 @@
-// The latest records of a topic, and the dialog that shows one of them.
+// The records of a topic, and the dialog that shows one of them.
 
 import { watch } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { bytes, count, dateTime } from "./format.js";
+import { now } from "./history.js";
 import { loaded, table } from "./table.js";
-import { badge, card, checkbox, empty, facts, name } from "./widgets.js";
+import { badge, button, card, checkbox, empty, facts, name } from "./widgets.js";
 
 const RECORDS_SHOWN = 25;
 const PREVIEW_CHARACTERS = 200;
 const INDENT_MAX = 16;
+const LOOK_BACK_MS = 3_600_000;
+const STARTS = { latest: "Latest", offset: "From an offset", time: "From a time" };
 
 /** Returns a function that draws the card from the response of `api/topic`. */
 export function recordsCard(topic) {
-  let partition = null;
-  let follow = true;
+  const choice = { start: "latest", partition: null, follow: true, offset: 0, time: null };
   return ({ total }) => {
+    const { start, offset, time } = choice;
+    const partition = choice.partition ?? (start === "offset" ? 0 : null);
+    const from = { offset: { from_offset: offset }, time: { from_ms: time } }[start];
     const query = watch("records", {
-      subject: { topic, partition }, page: { limit: RECORDS_SHOWN }, follow,
+      subject: { topic, partition }, page: { limit: RECORDS_SHOWN, ...from },
+      follow: !from && choice.follow,
     });
-    const oninput = ({ target }) => {
-      if (target.validity.valid) partition = target.value === "" ? null : target.valueAsNumber;
-    };
-    const actions = [
-      checkbox("Follow", follow, (checked) => (follow = checked)),
-      h("input.partition", {
-        type: "number", min: 0, max: total - 1, oninput,
-        placeholder: "All partitions", "aria-label": "Partition",
-        mounted: (element) => (element.value = partition ?? ""),
-      }),
-    ];
     const read = query.data?.partitions_read;
     const note = partition === null && read < total
       ? `From ${count(read)} of ${count(total)} partitions. Enter a number to see another.`
-      : "Newest first, including those of aborted and open transactions";
+      : `${from ? "Oldest" : "Newest"} first, including those of aborted and open transactions`;
     // New records would push away the one that the user is about to open or select.
-    const hold = () => (follow = false);
-    return card("Latest records", { actions, note }, loaded(query, ({ records, problems }) =>
-      records.length
-        ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(records))
-        : empty(problems.length ? "No readable records" : "No records", "New ones appear here.")));
+    const hold = () => (choice.follow = false);
+    const hint = from ? `Try an earlier ${start}.` : "New ones appear here.";
+    return card("Records", { actions: controls(choice, total), note }, loaded(query, (data) => [
+      data.records.length
+        ? h("div.records", { onfocusin: hold, onmousedown: hold }, recordTable(data.records))
+        : empty(data.problems.length ? "No readable records" : "No records", hint),
+      from && data.records.length > 0 && pager(choice, data, partition === null && total > 1),
+    ]));
   };
+}
+
+function controls(choice, partitions) {
+  const { start } = choice;
+  const onchange = ({ target }) => {
+    choice.start = target.value;
+    choice.time ??= Math.floor((now() - LOOK_BACK_MS) / 1000) * 1000;
+  };
+  const set = (field, parse) => ({ target }) => {
+    if (target.validity.valid) choice[field] = parse(target.value);
+  };
+  return [
+    h("select", { "aria-label": "Start", value: start, onchange },
+      Object.entries(STARTS).map(([value, label]) => h("option", { value }, label))),
+    start === "offset" && h("input.offset", {
+      type: "number", min: 0, required: true, "aria-label": "Offset",
+      value: String(choice.offset), oninput: set("offset", Number),
+    }),
+    start === "time" && h("input", {
+      type: "datetime-local", min: "1970-01-02T00:00", step: 1, required: true,
+      "aria-label": "Local time", oninput: set("time", Date.parse),
+      mounted: (element) => (element.value = dateTime(choice.time)),
+    }),
+    h("input.partition", {
+      type: "number", min: 0, max: partitions - 1, "aria-label": "Partition",
+      placeholder: start === "offset" ? "Partition 0" : "All partitions",
+      oninput: set("partition", (text) => (text === "" ? null : Number(text))),
+      mounted: (element) => (element.value = choice.partition ?? ""),
+    }),
+    start === "latest" && checkbox("Follow", choice.follow, (on) => (choice.follow = on)),
+  ];
+}
+
+function pager(choice, { records, next_offset }, isMerged) {
+  if (isMerged) return h("p.pager.note", "Enter a partition to page through it.");
+  const [first, last] = [records[0].offset, records.at(-1).offset];
+  const turn = (label, offset, disabled) => button(label,
+    () => Object.assign(choice, { start: "offset", offset }), { kind: "small", disabled });
+  const earlier = (choice.start === "offset" ? choice.offset : first) - RECORDS_SHOWN;
+  return h("nav.pager", { "aria-label": "Pages" },
+    h("span.note", `Offsets ${count(first)}–${count(last)}`),
+    turn("Previous", Math.max(earlier, 0), earlier === -RECORDS_SHOWN),
+    turn("Next", next_offset, next_offset === null));
 }
 
 function recordTable(records) {

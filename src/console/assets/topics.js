@@ -63,9 +63,9 @@ function topicDetails(topic) {
     ["Records", recordsCard(topic)],
     ["Settings", settingsCard()],
   ]);
-  const labels = [...sections.keys()];
-  const links = labels.map((label) => [label, address("topics", topic, label.toLowerCase())]);
   return (cluster, section) => {
+    const labels = [...sections.keys()].filter((it) => it !== "Records" || !cluster.read_only);
+    const links = labels.map((label) => [label, address("topics", topic, label.toLowerCase())]);
     const query = watch("topic", { subject: { name: topic }, page: paging.page });
     const current = labels.find((label) => label.toLowerCase() === section) ?? labels[0];
     return [

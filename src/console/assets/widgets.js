@@ -15,6 +15,11 @@ const ICONS = {
   info: "M12 3a9 9 0 100 18 9 9 0 000-18zM12 11v5M12 8h.01",
   check: "M5 12l5 5 9-10",
   close: "M6 6l12 12M18 6L6 18",
+  shield: "M12 3l8 3v6c0 4-3 7-8 9-5-2-8-5-8-9V6zM8.5 12l2.5 2.5 4.5-5",
+  question: "M8 8c0-5 8-5 8 0 0 3-4 3-4 7M12 20h.01",
+  clock: "M12 3a9 9 0 100 18 9 9 0 000-18zM12 7v5l3 2",
+  pause: "M9 6v12M15 6v12",
+  copy: "M9 9h11v11H9zM5 15H4V4h11v1",
   leave: "M10 4H5v16h5M10 12h10l-4-4M20 12l-4 4",
 };
 

@@ -337,7 +337,7 @@ impl Report {
     }
 
     /// Each topic with its total loss and its partitions.
-    fn topics(&self) -> impl Iterator<Item = (&str, Count, &[Loss])> {
+    pub fn topics(&self) -> impl Iterator<Item = (&str, Count, &[Loss])> {
         self.losses.chunk_by(|a, b| a.row.topic == b.row.topic).map(|losses| {
             (losses[0].row.topic.as_str(), losses.iter().map(Loss::records).sum(), losses)
         })

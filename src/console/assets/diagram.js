@@ -1,0 +1,75 @@
+// A mirror as a picture: its source, the link, and this cluster.
+
+import { h } from "./dom.js";
+import { UNKNOWN, ago, compact, count, delay, plural } from "./format.js";
+import { pastOf } from "./history.js";
+import { hasFailedOver, stateOf } from "./protection.js";
+import { badge, icon, name } from "./widgets.js";
+
+const SOURCE_CAUSES = ["source-down", "source-silent"];
+
+export function diagram(mirror, cluster) {
+  const { cause } = mirror.protection ?? {};
+  const isOver = hasFailedOver(mirror);
+  const isLost = SOURCE_CAUSES.includes(cause);
+  const clients = (side) => mirror.port_leads_to === side && badge("Clients are sent here", "info");
+  const size = `${plural(mirror.topics, "topic")}, ${plural(mirror.partitions, "partition")}`;
+  const brokers = cluster.nodes.filter((node) => node.broker && node.address);
+  return h("div.diagram",
+    site(isOver ? "Former source" : "Source", mirror.source.split(","),
+      mirror.source_cluster_id ? `Cluster ${mirror.source_cluster_id}` : "Never reached",
+      isOver ? "retired" : isLost && "bad",
+      isLost && badge("Unavailable", "bad"),
+      cause === "source-in-use" && badge("Still written to", "warn"),
+      clients("source")),
+    connection(mirror),
+    site(isOver ? "This cluster" : "Standby (this cluster)", brokers.map((node) => node.address),
+      size, isOver && "good", access(mirror), clients("here")));
+}
+
+function site(title, addresses, detail, look, ...badges) {
+  const more = addresses.length > 1 && h("span.note", `+${addresses.length - 1}`);
+  return h("div.site", { class: look, role: "group", "aria-label": title },
+    h("strong.inline", icon("cluster"), title),
+    h("div.inline", { title: addresses.join(", ") },
+      h("span.mono", name(addresses[0] ?? UNKNOWN)), more),
+    h("p.note", name(detail)),
+    badges.some(Boolean) && h("div.actions", badges));
+}
+
+function access({ protection, states, partitions }) {
+  if (!protection || partitions === 0) return null;
+  if (states.STOPPED === partitions) return badge("Writable", "good");
+  return states.STOPPED ? badge(`${count(states.STOPPED)} writable`, "warn") : badge("Read-only");
+}
+
+function connection(mirror) {
+  const { above, below, look, symbol } = flow(mirror);
+  const tone = hasFailedOver(mirror) ? "" : stateOf(mirror).tone;
+  return h("div.flow", { class: `${tone} ${look ?? ""}`, role: "group", "aria-label": "Link" },
+    h("strong", above),
+    h("div.wire", symbol && h("span.emblem", icon(symbol))),
+    h("p.note", below));
+}
+
+function flow(mirror) {
+  const { protection, lag, lag_ms, states } = mirror;
+  if (!protection) return { above: "Unknown", look: "broken", symbol: "question" };
+  if (hasFailedOver(mirror)) {
+    return { above: "Stopped", below: "Nothing is copied any more", look: "broken" };
+  }
+  const rate = pastOf(mirror.name).rate.at(-1)?.[1];
+  const behind = lag === null ? "" : `${plural(lag, "record")} behind`;
+  if (rate > 0 || (states.MIRRORING && !SOURCE_CAUSES.includes(protection.cause))) {
+    return {
+      above: rate == null ? "Copying" : `${compact(rate)} records/s`,
+      below: lag > 0 && lag_ms > 0 ? `${behind} (${delay(lag_ms)})` : behind,
+      look: rate > 0 ? "moving" : null,
+    };
+  }
+  const last = protection.behind_ms !== null && `Last copied ${ago(protection.behind_ms)}`;
+  const below = [last, lag > 0 && behind].filter(Boolean).join(", ");
+  return protection.cause === "paused"
+    ? { above: "Paused", below, look: "broken", symbol: "pause" }
+    : { above: "Not copying", below, look: "broken", symbol: "close" };
+}

@@ -1,0 +1,117 @@
+// The state of a mirror and the findings of its check, in words and colours. The brokers decide
+// both.
+
+import { watch } from "./api.js";
+import { h } from "./dom.js";
+import { ago, count, dateTime, delay, sentence } from "./format.js";
+import { now, recordMirrors } from "./history.js";
+import { address, icon, name } from "./widgets.js";
+
+const TONES_WORST_FIRST = ["bad", "warn", "good"];
+const MIRRORS_SHOWN = 5;
+const NAMES_SHOWN = 8;
+
+// These follow from a command, and not from a fault.
+const DELIBERATE_CAUSES = ["no-topics", "stopping", "paused", "partly-stopped", "catching-up"];
+
+const SEVERITIES = {
+  blocker: { label: "Blocker", tone: "bad", symbol: "close" },
+  unknown: { label: "Not checked", tone: "warn", symbol: "question" },
+  warning: { label: "Warning", tone: "warn", symbol: "alert" },
+  ok: { label: "Passed", tone: "good", symbol: "check" },
+};
+
+/** The query of all mirrors. While it fails, none of them counts as protected. */
+export function watchMirrors() {
+  const { data, error } = watch("mirrors", { received: recordMirrors });
+  const unknown = (mirror) => ({ ...mirror, protection: null });
+  return { data: data && error ? { ...data, mirrors: data.mirrors.map(unknown) } : data, error };
+}
+
+export function hasFailedOver(mirror) {
+  return mirror.protection?.state === "failed-over";
+}
+
+/** `{label, when, text, tone, symbol}` for a mirror. */
+export function stateOf({ protection, lag }) {
+  if (!protection) {
+    const text = "No broker has described this mirror in time.";
+    return { label: "State unknown", text, tone: "warn", symbol: "question" };
+  }
+  const { state, cause, reason, since_ms, behind_ms } = protection;
+  const when = (word) => since_ms !== null && `${word} ${dateTime(since_ms)}`;
+  if (state === "protected") {
+    const text = lag === 0
+      ? "No record is known to be missing here."
+      : `Only records of the last ${delay(Math.max(behind_ms, 1))} may be missing here.`;
+    return { label: "Protected", text, tone: "good", symbol: "shield" };
+  }
+  if (state === "failed-over") {
+    const text = sentence(`The topics are writable here${reason ? `. ${sentence(reason)}` : ""}`);
+    const look = cause ? { tone: "warn", symbol: "alert" } : { tone: "good", symbol: "check" };
+    return { label: "Failed over", when: when("at"), text, ...look };
+  }
+  const tone = DELIBERATE_CAUSES.includes(cause) ? "warn" : "bad";
+  const text = sentence(reason);
+  return { label: "Not protected", when: when("since"), text, tone, symbol: "alert" };
+}
+
+/** The states of a cluster's mirrors, the worst first, each with the name of its `mirror`. */
+export function mirrorStates(cluster) {
+  const mirrors = cluster?.mirrors > 0 ? (watchMirrors().data?.mirrors ?? []) : [];
+  const rank = ({ tone }) => TONES_WORST_FIRST.indexOf(tone);
+  const states = mirrors.map((mirror) => ({ mirror: mirror.name, ...stateOf(mirror) }));
+  return states.sort((left, right) => rank(left) - rank(right));
+}
+
+/** The statement that a card or a dialog begins with. */
+export function banner({ label, when, text, tone, symbol }, aside) {
+  return h("div.banner", { class: tone },
+    h("span.emblem", icon(symbol)),
+    h("div", h("strong", label), when && [" ", h("span.muted", when)], h("p.muted", text)),
+    aside);
+}
+
+/** For the first page. */
+export function statesCard(states) {
+  const item = (state) => h("a", { key: state.mirror, href: address("mirrors", state.mirror) },
+    banner(state, h("span.inline.link", name(state.mirror), icon("chevron"))));
+  return states.length > 0 && h("section.card.states", { "aria-label": "State of the mirrors" },
+    states.slice(0, MIRRORS_SHOWN).map(item),
+    states.length > MIRRORS_SHOWN &&
+      h("a.banner", { href: address("mirrors") }, `All ${count(states.length)} mirrors`));
+}
+
+export function checkAge({ checked_ms, source_error }) {
+  const failure = source_error ? ` It cannot be compared now: ${source_error}` : "";
+  return sentence(checked_ms === null
+    ? `Never compared with the source.${failure}`
+    : `Compared with the source ${ago(now() - checked_ms)}.${failure}`);
+}
+
+/** A line in a list of findings. */
+export function finding({ severity, subject, text, names = [], count: total = 0, advice }) {
+  const { label, tone, symbol } = SEVERITIES[severity];
+  const shown = names.slice(0, NAMES_SHOWN);
+  return h("li", { class: tone },
+    h("span.toned", { role: "img", "aria-label": label, title: label }, icon(symbol)),
+    subject && h("strong", subject),
+    h("div",
+      sentence(text).replace(/\.$/, shown.length ? ":" : "."),
+      shown.map((text) => [" ", h("code.chip", h("bdi", text))]),
+      shown.length > 0 && total > shown.length && ` and ${count(total - shown.length)} more`,
+      advice && h("p.note", sentence(advice))));
+}
+
+/** What needs attention. What has passed takes one line, until it is opened. */
+export function findings(all) {
+  const { open = [], passed } =
+    Object.groupBy(all, ({ severity }) => (severity === "ok" ? "passed" : "open"));
+  return h("div.checks",
+    h("ul.findings", open.map(finding)),
+    passed && h("details",
+      h("summary", h("span.toned.good", icon("check")), h("strong", `${passed.length} passed`),
+        h("span.muted", [...new Set(passed.map(({ subject }) => subject))].join(", ")),
+        icon("chevron")),
+      h("ul.findings", passed.map(finding))));
+}

@@ -1,0 +1,120 @@
+// What a failover leaves behind, where clients go afterwards, and the way back.
+
+import { watch } from "./api.js";
+import { announce } from "./dialog.js";
+import { h } from "./dom.js";
+import { ago, clock, count, plural } from "./format.js";
+import { now } from "./history.js";
+import { finding, hasFailedOver } from "./protection.js";
+import { loaded, table } from "./table.js";
+import { button, card, figures, icon, name } from "./widgets.js";
+
+const WARNING = /^Warning: /;
+
+function missing({ at_least, is_exact }) {
+  if (at_least === null) return "Unknown";
+  if (is_exact) return count(at_least);
+  return at_least === 0 ? "None known" : `At least ${count(at_least)}`;
+}
+
+export function lossFigures(report) {
+  const time = (label, millis) => ({
+    label, value: clock(millis), note: millis === null ? "none on record" : ago(now() - millis),
+  });
+  return figures(
+    { label: "Records left behind", value: missing(report.missing),
+      note: `in ${plural(report.total, "topic")}`, tone: report.missing.at_least > 0 && "warn" },
+    time("Source last heard", report.source_heard_ms),
+    time("Group offsets as of", report.offsets_copied_ms));
+}
+
+/** The warnings among `notes`. The other notes and each topic's loss are folded away. */
+export function lossDetails(report, notes) {
+  const { warnings = [], others = [] } =
+    Object.groupBy(notes, (text) => (WARNING.test(text) ? "warnings" : "others"));
+  const hidden = report.total - report.topics.length;
+  return h("div.checks",
+    h("ul.findings", warnings.map((text) =>
+      finding({ severity: "warning", text: text.replace(WARNING, "") }))),
+    h("details",
+      h("summary", h("span.muted", icon("topics")), h("strong", "Details"),
+        h("span.muted", "Each topic, transactions and offsets"), icon("chevron")),
+      table(report.topics, (topic) => topic.name,
+        ["Topic", (topic) => name(topic.name)],
+        ["Partitions", (topic) => count(topic.partitions), "number"],
+        ["Left behind", (topic) => missing(topic.missing), "number"]),
+      h("div.prose.note",
+        hidden > 0 && h("p", `And ${plural(hidden, "more topic")}.`),
+        [...report.details, ...others].map((text) => h("p", text)))));
+}
+
+/** The cards of a mirror that has stopped partitions. `redirect` is a button, if one is offered. */
+export function failoverCards(mirror, redirect) {
+  // Brokers read their logs for the report, so it is requested only when it may have changed.
+  const revision = `${mirror.states.STOPPED} ${mirror.protection?.since_ms}`;
+  const subject = { name: mirror.name };
+  const query = watch("mirror/failover", { subject, revision, follow: false });
+  return loaded(query, (failover) => [
+    hasFailedOver(mirror) && h("div.columns",
+      card("Address for clients", {}, h("div.prose", clients(mirror, failover, redirect))),
+      card("Next step", {}, h("div.prose", nextStep(mirror, failover)))),
+    card("Failover report", { note: "What the source took after it was last heard is not counted" },
+      lossFigures(failover.report), lossDetails(failover.report, failover.warnings)),
+  ]);
+}
+
+/** Browsers offer the clipboard only on HTTPS and on loopback. Elsewhere, a click selects all. */
+function copyable(text, label) {
+  const copy = () => navigator.clipboard.writeText(text).then(
+    () => announce("good", "Copied."),
+    () => announce("bad", "The browser does not allow copying. Select the text instead."));
+  // Lines break between addresses and words, and not at the hyphens of an option.
+  const pieces = text.split(/(?<=[ ,])/).map((piece) => h("span", piece));
+  return h("div.copyable", h("pre", pieces), navigator.clipboard &&
+    button(icon("copy"), copy, { kind: "plain", "aria-label": `Copy ${label}` }));
+}
+
+function clients(mirror, { bootstrap_port, listeners }, redirect) {
+  if (mirror.port_leads_to === "here" && bootstrap_port) {
+    return [
+      h("p", "The bootstrap port now leads to this cluster. Clients that use it keep their ",
+        h("code", "bootstrap.servers"), ":"),
+      copyable(bootstrap_port, "the address"),
+      h("p.note", "Restart clients that are still connected to the source. Which ones follow by " +
+        "themselves: ", h("code", "heliograph guide clients")),
+    ];
+  }
+  return [
+    h("p", "Restart the applications with this ", h("code", "bootstrap.servers"), ":"),
+    listeners.map(({ name, protocol, servers }) => [
+      copyable(servers, `the address of ${name}`),
+      h("p.note", name === protocol ? `Listener ${name}` : `Listener ${name} (${protocol})`),
+    ]),
+    mirror.port_leads_to === "source" && h("div.actions",
+      h("p.toned.warn", "The bootstrap port still leads to the source."), redirect),
+  ];
+}
+
+function nextStep(mirror, { source_can_mirror, listeners: [listener] }) {
+  const server = listener.servers.split(",")[0];
+  const login = listener.protocol === "PLAINTEXT" ? "" : " --command-config LOGIN";
+  const pushBack = (opening) => [
+    h("p", `${opening}, push back what was written here:`),
+    copyable(`heliograph kafka-mirrors --bootstrap-server ${server}${login} --push-back ` +
+      `--mirror ${mirror.name} --mirror-config FILE`, "the command"),
+    h("p.note", "FILE has Kafka's address and login. All steps: ",
+      h("code", "heliograph guide standby")),
+  ];
+  const mirrorBack = (opening) => [
+    h("p", `${opening}, let it mirror this cluster, and then move the clients home. This guide ` +
+      "has the commands:"),
+    copyable("heliograph guide failover", "the guide's command"),
+  ];
+  return [
+    source_can_mirror === false && pushBack("When Apache Kafka is running again"),
+    source_can_mirror === true && mirrorBack("When the source is running again"),
+    source_can_mirror === null &&
+      [pushBack("If the source is Apache Kafka"), mirrorBack("If it is Heliograph")],
+    h("p.note", "Keep this mirror until then: it records up to where both clusters are equal."),
+  ];
+}

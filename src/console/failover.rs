@@ -1,0 +1,157 @@
+//! `/api/mirror/failover`: what a failover left behind, and where clients go now. The report is
+//! built from what the cluster has recorded, so it does not matter who failed over, or with what.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use chaos::Error;
+use client::mirrors::count::Count;
+use client::mirrors::stop::report::Report;
+use client::mirrors::{bootstrap, stop};
+use config::{HostPort, ListenerConfig, ListenerKind};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::query::{Named, Parameters};
+use crate::survey::{Survey, abridged, check_mirror_exists};
+use crate::{Console, Reply};
+
+/// Topics that a report lists; the rest are only counted.
+const TOPICS_MAX: usize = 100;
+
+#[derive(Serialize, ToSchema)]
+pub struct FinishedFailover {
+    /// Of the topics that are stopped.
+    report: LossReport,
+    warnings: Vec<String>,
+    /// The addresses of `mirror.bootstrap.port`, if it is set.
+    bootstrap_port: Option<String>,
+    listeners: Vec<ClientListener>,
+    /// Whether the source can mirror the topics back, which Apache Kafka cannot. Null if unknown.
+    source_can_mirror: Option<bool>,
+    problems: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct ClientListener {
+    name: String,
+    /// Its `security.protocol`.
+    protocol: &'static str,
+    /// For `bootstrap.servers`.
+    servers: String,
+}
+
+/// What a failover leaves behind, or would.
+#[derive(Serialize, ToSchema)]
+pub struct LossReport {
+    /// The number of topics.
+    total: usize,
+    /// Up to 100, those that lack the most first.
+    topics: Vec<TopicLoss>,
+    /// The offsets that were not copied, and the records of transactions that the stop aborts.
+    missing: RecordCount,
+    /// The oldest of the partitions' last contacts with the source.
+    source_heard_ms: Option<i64>,
+    /// The time that the oldest copy of the groups' offsets dates from.
+    offsets_copied_ms: Option<i64>,
+    details: Vec<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct TopicLoss {
+    name: String,
+    partitions: usize,
+    missing: RecordCount,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RecordCount {
+    /// Null if not even a minimum is known.
+    at_least: Option<i64>,
+    is_exact: bool,
+}
+
+/// Reports on the stopped topics of a mirror. It does not query the source.
+#[utoipa::path(get, path = "/api/mirror/failover", operation_id = "mirror_failover", params(Named),
+    responses(
+        (status = 200, description = "The report", body = FinishedFailover),
+        (status = "default", description = "Why it failed", body = Error),
+    )
+)]
+pub async fn describe(
+    console: State<Console>,
+    Parameters(Named { name }): Parameters<Named>,
+) -> Reply<FinishedFailover> {
+    let (survey, admin) = Survey::of_mirrors(&console).await?;
+    check_mirror_exists(&survey.image, &name)?;
+    let (report, port, check) = tokio::join!(
+        survey.require("the report", Box::pin(stop::review(&admin, &name))),
+        survey.query("the bootstrap port", Box::pin(bootstrap::port(&admin, &name))),
+        survey.query("the check", Box::pin(admin.check(&name, Duration::ZERO))),
+    );
+    let report = report?;
+    Ok(Json(FinishedFailover {
+        report: LossReport::from(&report),
+        warnings: abridged([report.warnings(), report.loss_warnings()].concat()),
+        bootstrap_port: port.flatten().map(|port| port.servers),
+        listeners: client_listeners(&survey),
+        source_can_mirror: check.and_then(|check| check.source_can_mirror),
+        problems: survey.problems(),
+    }))
+}
+
+fn client_listeners(survey: &Survey<'_>) -> Vec<ClientListener> {
+    let describe = |listener: &ListenerConfig| {
+        let advertised = survey.image.cluster.brokers.values().flat_map(|it| &it.listeners);
+        let servers = advertised
+            .filter(|at| at.name == listener.name)
+            .map(|at| HostPort::new(&at.host, at.port).to_string());
+        ClientListener {
+            name: listener.name.clone(),
+            protocol: listener.protocol.name(),
+            servers: Vec::from_iter(servers).join(","),
+        }
+    };
+    let config = &survey.broker.host.config;
+    let mut listeners =
+        Vec::from_iter(config.listeners.iter().filter(|it| it.kind == ListenerKind::Broker));
+    // Clients share the brokers' own listener only if there is no other.
+    if listeners.len() > 1 {
+        listeners.retain(|it| config.inter_broker_listener.as_ref() != Some(&it.name));
+    }
+    listeners.into_iter().map(describe).collect()
+}
+
+impl From<&Report> for LossReport {
+    fn from(report: &Report) -> LossReport {
+        let mut topics = Vec::from_iter(report.topics());
+        topics.sort_by_key(|(_, missing, _)| Reverse(missing.minimum()));
+        let listed = topics.iter().take(TOPICS_MAX).map(|&(name, missing, losses)| TopicLoss {
+            name: name.to_owned(),
+            partitions: losses.len(),
+            missing: missing.into(),
+        });
+        let rows = || report.losses.iter().map(|loss| &loss.row);
+        // -1 is unknown. Below that, a topic had no groups.
+        let copies = rows().map(|row| row.offsets_copied_ms).filter(|time| *time >= -1);
+        LossReport {
+            total: topics.len(),
+            topics: listed.collect(),
+            missing: topics.iter().map(|(_, missing, _)| *missing).sum::<Count>().into(),
+            source_heard_ms: rows().map(|row| row.source_heard_ms).min().filter(|it| *it >= 0),
+            offsets_copied_ms: copies.min().filter(|it| *it >= 0),
+            details: abridged(report.details()),
+        }
+    }
+}
+
+impl From<Count> for RecordCount {
+    fn from(count: Count) -> RecordCount {
+        RecordCount {
+            at_least: (count != Count::Unknown).then_some(count.minimum()),
+            is_exact: matches!(count, Count::Exact(_)),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The state of a mirror and the findings of `kafka-mirrors --check`, in the form of this API. The
+//! brokers compute both.
+
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::State;
+use chaos::Error;
+use client::mirrors::check::{self, Cause, Protection, ProtectionState, Readiness, Severity};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::query::{Named, Parameters};
+use crate::survey::{Survey, check_mirror_exists};
+use crate::{Console, Reply};
+
+#[derive(Serialize, ToSchema)]
+pub struct MirrorProtection {
+    /// `protected`, `not-protected` or `failed-over`.
+    #[schema(value_type = String)]
+    state: ProtectionState,
+    /// The kind of reason, such as `source-down` or `paused`.
+    #[schema(value_type = Option<String>)]
+    cause: Option<Cause>,
+    reason: Option<String>,
+    /// When the protection ended, or the mirror failed over.
+    since_ms: Option<i64>,
+    /// Nothing older than this is missing here.
+    behind_ms: Option<i64>,
+}
+
+/// Whether a failover would work now.
+#[derive(Serialize, ToSchema)]
+pub struct MirrorCheck {
+    /// False if a finding is a blocker.
+    ready: bool,
+    /// The answer as a sentence.
+    verdict: String,
+    protection: MirrorProtection,
+    /// When the source was compared with this cluster; null if it never was.
+    checked_ms: Option<i64>,
+    /// Why it could not be compared again.
+    source_error: Option<String>,
+    /// The worst first.
+    findings: Vec<CheckFinding>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct CheckFinding {
+    subject: String,
+    /// `blocker`, `unknown`, `warning` or `ok`.
+    #[schema(value_type = String)]
+    severity: Severity,
+    text: String,
+    /// The first of the `count` topics, groups or users that it concerns.
+    names: Vec<String>,
+    count: usize,
+    advice: Option<String>,
+}
+
+/// Returns the latest check of a mirror, as the brokers keep it.
+#[utoipa::path(get, path = "/api/mirror/check", operation_id = "mirror_check", params(Named),
+    responses(
+        (status = 200, description = "The findings", body = MirrorCheck),
+        (status = "default", description = "Why it failed", body = Error),
+    )
+)]
+pub async fn latest_check(
+    console: State<Console>,
+    Parameters(Named { name }): Parameters<Named>,
+) -> Reply<MirrorCheck> {
+    let (survey, admin) = Survey::of_mirrors(&console).await?;
+    check_mirror_exists(&survey.image, &name)?;
+    let kept = survey.require("the check", Box::pin(admin.check(&name, Duration::ZERO))).await?;
+    Ok(Json(kept.into()))
+}
+
+impl From<Protection> for MirrorProtection {
+    fn from(protection: Protection) -> MirrorProtection {
+        let Protection { state, cause, reason, since_ms, behind_ms, .. } = protection;
+        MirrorProtection { state, cause, reason, since_ms, behind_ms }
+    }
+}
+
+impl From<Readiness> for MirrorCheck {
+    fn from(readiness: Readiness) -> MirrorCheck {
+        let verdict = check::verdict(&readiness);
+        let findings = readiness.findings.into_iter().map(|finding| CheckFinding {
+            subject: finding.subject.title().to_owned(),
+            severity: finding.severity,
+            text: finding.text,
+            names: finding.names,
+            count: finding.count,
+            advice: finding.advice,
+        });
+        MirrorCheck {
+            ready: readiness.is_ready,
+            verdict,
+            protection: readiness.protection.into(),
+            checked_ms: readiness.checked_ms,
+            source_error: readiness.source_error,
+            findings: findings.collect(),
+        }
+    }
+}
