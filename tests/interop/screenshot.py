@@ -1,5 +1,5 @@
-"""Plays with the console of `heliograph demo --console` for a minute, so that its chart is full,
-and saves a picture of the Actors view. scripts/screenshot.sh runs this."""
+"""Saves pictures of a mirror and of the Actors view from `heliograph demo --console`, each after a
+minute, so that its charts are full. scripts/screenshot.sh runs this."""
 
 import re
 import sys
@@ -41,25 +41,36 @@ def play(page):
     page.mouse.move(0, 0)
 
 
-def main(picture):
+def save(page, picture):
+    image = page.screenshot()
+    if len(image) > BYTES_MAX:
+        sys.exit(f"{picture} would have {len(image)} bytes, more than {BYTES_MAX}")
+    picture.write_bytes(image)
+    print(f"{picture}: {len(image)} bytes")
+
+
+def main(pictures):
     with tempfile.TemporaryDirectory() as directory:
         command = [harness.heliograph_binary(), "demo", "--console"]
         demo = harness.Process(command, Path(directory) / "output")
         try:
             address = harness.eventually(lambda: standby_console(demo), 60, "the demo")
             with browser.chromium() as chromium:
-                page = chromium.new_page(viewport={"width": 1280, "height": 800})
+                page = chromium.new_page(viewport={"width": 1280, "height": 574})
                 # The first copy would dwarf the rest of the chart.
                 page.wait_for_timeout(15_000)
+                page.goto(f"{address}#/mirrors")
+                page.get_by_role("link", name="Details").click()
+                page.mouse.move(0, 0)
+                page.wait_for_timeout(56_000)
+                save(page, pictures / "mirror.png")
+                page.set_viewport_size({"width": 1280, "height": 800})
                 page.goto(f"{address}#/actors")
+                page.reload()
                 play(page)
-                image = page.screenshot()
+                save(page, pictures / "console.png")
         finally:
             demo.stop()
-    if len(image) > BYTES_MAX:
-        sys.exit(f"the picture has {len(image)} bytes, more than {BYTES_MAX}")
-    picture.write_bytes(image)
-    print(f"{picture}: {len(image)} bytes")
 
 
 if __name__ == "__main__":

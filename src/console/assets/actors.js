@@ -94,7 +94,7 @@ function nodeCards(actors, context) {
         h("div", h("h2", title), h("span.note", status(state, tone))),
         h("div.actions",
           shortcuts.map(({ label, run }, index) => small(index, label, run)),
-          small("more", "More", () => context.open(node)))),
+          !context.cluster.read_only && small("more", "More", () => context.open(node)))),
       node.uptime_ms === null
         ? empty("This node is down", "Its actors return when it starts.")
         : tree(title, node, visibleRows(node, 1, children, context.view), context));

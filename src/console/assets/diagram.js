@@ -3,16 +3,15 @@
 import { h } from "./dom.js";
 import { UNKNOWN, ago, compact, count, delay, plural } from "./format.js";
 import { pastOf } from "./history.js";
-import { hasFailedOver, stateOf } from "./protection.js";
+import { hasFailedOver, hasLostSource, stateOf } from "./protection.js";
 import { badge, icon, name } from "./widgets.js";
-
-const SOURCE_CAUSES = ["source-down", "source-silent"];
 
 export function diagram(mirror, cluster) {
   const { cause } = mirror.protection ?? {};
   const isOver = hasFailedOver(mirror);
-  const isLost = SOURCE_CAUSES.includes(cause);
-  const clients = (side) => mirror.port_leads_to === side && badge("Clients are sent here", "info");
+  const isLost = hasLostSource(mirror);
+  const clients = (side) =>
+    mirror.port_leads_to === side && badge("Clients are sent here", "info");
   const size = `${plural(mirror.topics, "topic")}, ${plural(mirror.partitions, "partition")}`;
   const brokers = cluster.nodes.filter((node) => node.broker && node.address);
   return h("div.diagram",
@@ -60,7 +59,7 @@ function flow(mirror) {
   }
   const rate = pastOf(mirror.name).rate.at(-1)?.[1];
   const behind = lag === null ? "" : `${plural(lag, "record")} behind`;
-  if (rate > 0 || (states.MIRRORING && !SOURCE_CAUSES.includes(protection.cause))) {
+  if (rate > 0 || (states.MIRRORING && !hasLostSource(mirror))) {
     return {
       above: rate == null ? "Copying" : `${compact(rate)} records/s`,
       below: lag > 0 && lag_ms > 0 ? `${behind} (${delay(lag_ms)})` : behind,

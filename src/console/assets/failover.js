@@ -73,6 +73,7 @@ async function dryRun(failover, repeated = false) {
   failover.dryRun = run;
   run.result = await send(mirror, "failover-dry-run", topics, redirect);
   Object.assign(run, { time: Date.now(), serverTime: now() });
+  if (failover.dryRun === run) failover.shown = run;
   redraw();
 }
 
@@ -114,13 +115,14 @@ function resultDialog(mirror, result) {
 /** What the user must know first: how old the copy is. */
 function recoveryPoint({ result: { check, report }, serverTime }) {
   if (report.total === 0) return notice("info", "", "These topics have failed over already.");
-  const { state, behind_ms = null } = check?.protection ?? {};
+  const { state, cause, behind_ms = null } = check?.protection ?? {};
   // A copy that has ended gets older while the dialog is open. One that still counts as protected
   // is no newer than the last contact with its source.
   const age = state === "protected"
     ? Math.max(behind_ms, check.source_error ? now() - (report.source_heard_ms ?? serverTime) : 0)
     : behind_ms + now() - serverTime;
-  const label = behind_ms === null
+  // The age of a partly stopped mirror is that of the topics which have failed over already.
+  const label = behind_ms === null || cause === "partly-stopped"
     ? "The copy may be incomplete; whatever it lacks stays behind"
     : `Last copied ${ago(age)}; anything newer stays behind`;
   const text = `A failover stops mirroring at once, and makes ${plural(report.total, "topic")} ` +
@@ -128,9 +130,11 @@ function recoveryPoint({ result: { check, report }, serverTime }) {
   return banner({ label, text, tone: behind_ms === null ? "bad" : "warn", symbol: "clock" });
 }
 
-/** The findings without the one on the copy, which the recovery point covers. */
+/** The recovery point covers the copy, and it is too late for advice on a standby's settings. */
 function applicationFindings(run) {
-  return run?.result?.check?.findings.filter(({ subject }) => subject !== "Copy") ?? [];
+  const matters = ({ subject, severity }) =>
+    subject !== "Copy" && (subject !== "Standby" || severity === "blocker");
+  return run?.result.check?.findings.filter(matters) ?? [];
 }
 
 function forecast(run) {
@@ -163,17 +167,20 @@ function topicsForm(failover) {
 }
 
 function failoverDialog(failover) {
-  const { mirror, topics, dryRun: run } = failover;
+  const { mirror, topics, dryRun: run, shown } = failover;
   const frame = { title: `Fail over ${mirror}`, wide: true };
   if (failover.isRunning) {
     return { ...frame, body: loading("Failing over. Closing this dialog does not stop it.") };
   }
   const body = [
-    run.result ? forecast(run) : loading("Working out what would happen…"),
+    // The previous dry run stays until the next has ended, so that the buttons do not move.
+    shown
+      ? h("div.forecast", { class: shown !== run && "stale" }, forecast(shown))
+      : loading("Working out what would happen…"),
     topicsForm(failover),
   ];
   const setRedirect = (redirect) => dryRun(Object.assign(failover, { redirect }));
-  const hasBlocker = applicationFindings(run).some(({ severity }) => severity === "blocker");
+  const hasBlocker = applicationFindings(shown).some(({ severity }) => severity === "blocker");
   const disabled = run.topics !== topics || !run.result?.ok;
   const actions = [
     failover.canRedirect &&

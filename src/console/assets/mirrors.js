@@ -7,7 +7,9 @@ import { h } from "./dom.js";
 import { changeMirror, isChanging, openFailover, openRedirect } from "./failover.js";
 import { ago, compact, count, delay, plural, sum, words } from "./format.js";
 import { pastOf } from "./history.js";
-import { banner, checkAge, findings, hasFailedOver, stateOf, watchMirrors } from "./protection.js";
+import {
+  banner, checkAge, findings, hasFailedOver, hasLostSource, stateOf, watchMirrors,
+} from "./protection.js";
 import { failoverCards } from "./report.js";
 import { Paging, loaded, problems, table } from "./table.js";
 import {
@@ -59,7 +61,7 @@ function mirrorDetails(mirrorName) {
       mirror && loaded(all, ({ now_ms }) => cards(mirror, cluster, now_ms)),
       card("Partitions", { actions: paging.search("Filter topics") },
         loaded(query, ({ total, partitions }) =>
-          paging.list(total, partitionTable(partitions), nothing))),
+          paging.list(total, partitionTable(partitions, mirror), nothing))),
     ];
   };
 }
@@ -69,10 +71,11 @@ function isUnknown(mirror) {
   return mirror.partitions > 0 && Object.keys(mirror.states).length === 0;
 }
 
+/** Unless partitions differ, the mirror's own state says enough. */
 function states(mirror) {
-  // A partition stays in its state while the source is silent, so these have no colour.
-  return Object.entries(mirror.states).map(([state, partitions]) =>
-    badge(`${count(partitions)} ${words(state).toLowerCase()}`));
+  const counts = Object.entries(mirror.states);
+  return counts.length > 1 && counts.map(([state, partitions]) =>
+    badge(`${plural(partitions, "partition")} ${words(state).toLowerCase()}`));
 }
 
 function actions(mirror, cluster) {
@@ -96,10 +99,10 @@ function lastSync({ name, last_success_ms, last_error }, now) {
     [age, last_error && h("p.note.wrapped.toned.bad", last_error)]];
 }
 
-function overview(mirror, cluster) {
+function overview(mirror, cluster, remark) {
   // Without its source, everything else fails too, and the banner has said why.
   const isExplained = mirror.protection?.cause === "source-down";
-  return [banner(stateOf(mirror)), diagram(mirror, cluster),
+  return [banner(stateOf(mirror), remark), diagram(mirror, cluster),
     !isExplained && problems(mirror.problems)];
 }
 
@@ -109,21 +112,28 @@ function cards(mirror, cluster, now) {
     card(title, {}, chart({ title, series: [{ label, points }], format: compact, now }));
   const redirect = !cluster.read_only &&
     button("Redirect clients…", () => openRedirect(mirror.name), { kind: "small" });
+  // A current copy is of little use if the applications cannot log in.
+  const remark = mirror.protection?.state === "protected" &&
+    watchCheck(mirror.name).data?.ready === false && badge("Not ready to fail over", "bad");
   return [
-    h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster)),
+    h("section.card", { "aria-label": "Overview" }, overview(mirror, cluster, remark)),
     mirror.states.STOPPED > 0 && !mirror.states.STOPPING && failoverCards(mirror, redirect),
     !hasFailedOver(mirror) && [
       h("div.columns", { key: "charts" },
         plot("Throughput", "Records per second", rate), plot("Lag", "Lag in records", lag)),
       checkCard(mirror, cluster),
       mirror.syncs.length > 0 && card("Last syncs", {},
-        h("div.prose", facts(...mirror.syncs.map((sync) => lastSync(sync, now))))),
+        h("div.prose.syncs", facts(...mirror.syncs.map((sync) => lastSync(sync, now))))),
     ],
   ];
 }
 
+function watchCheck(name) {
+  return watch("mirror/check", { subject: { name } });
+}
+
 function checkCard({ name }, cluster) {
-  const query = watch("mirror/check", { subject: { name } });
+  const query = watchCheck(name);
   const actions = !cluster.read_only && button("Check now", () => changeMirror(name, "check"),
     { kind: "small", disabled: isChanging(name, "check") });
   const check = query.data;
@@ -138,16 +148,22 @@ function verdictTone({ ready, findings }) {
   return findings.some(({ severity }) => severity === "unknown") ? "warn" : "good";
 }
 
-function partitionTable(partitions) {
+function partitionTable(partitions, mirror) {
+  // A partition stays in its state while the source is silent.
+  const isWaiting = (row) => row.state === "MIRRORING" && hasLostSource(mirror) &&
+    (row.lag === null || mirror.protection.cause === "source-down");
+  const state = (row) => (isWaiting(row)
+    ? status("Waiting for the source", "warn")
+    : status(words(row.state), toneOf(row.state)));
   // The source may have got further since it was last heard.
-  const isLowerBound = (row) => row.lag !== null && row.state.startsWith("STOP");
+  const isLowerBound = (row) =>
+    row.lag !== null && (row.state.startsWith("STOP") || isWaiting(row));
   return table(partitions, (row) => `${row.topic} ${row.partition}`,
     ["Topic", (row) => link("topics", row.topic)],
     ["Partition", (row) => row.partition, "number"],
-    ["State", (row) => [status(words(row.state), toneOf(row.state)),
-      row.reason && h("p.note.wrapped", row.reason)]],
+    ["State", (row) => [state(row), row.reason && h("p.note.wrapped", row.reason)]],
     ["Source offset", (row) => count(row.source_offset), "number"],
     ["Offset here", (row) => count(row.destination_offset), "number"],
     ["Lag", (row) => (isLowerBound(row) ? "at least " : "") + count(row.lag), "number"],
-    ["Behind by", (row) => delay(row.lag_ms), "number"]);
+    ["Behind by", (row) => delay(isLowerBound(row) ? null : row.lag_ms), "number"]);
 }

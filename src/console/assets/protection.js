@@ -28,6 +28,10 @@ export function watchMirrors() {
   return { data: data && error ? { ...data, mirrors: data.mirrors.map(unknown) } : data, error };
 }
 
+export function hasLostSource(mirror) {
+  return ["source-down", "source-silent"].includes(mirror?.protection?.cause);
+}
+
 export function hasFailedOver(mirror) {
   return mirror.protection?.state === "failed-over";
 }

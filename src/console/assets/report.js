@@ -48,7 +48,7 @@ export function lossDetails(report, notes) {
         [...report.details, ...others].map((text) => h("p", text)))));
 }
 
-/** The cards of a mirror that has stopped partitions. `redirect` is a button, if one is offered. */
+/** The cards of a mirror that has stopped partitions. `redirect` is a button, or false. */
 export function failoverCards(mirror, redirect) {
   // Brokers read their logs for the report, so it is requested only when it may have changed.
   const revision = `${mirror.states.STOPPED} ${mirror.protection?.since_ms}`;
@@ -58,7 +58,7 @@ export function failoverCards(mirror, redirect) {
     hasFailedOver(mirror) && h("div.columns",
       card("Address for clients", {}, h("div.prose", clients(mirror, failover, redirect))),
       card("Next step", {}, h("div.prose", nextStep(mirror, failover)))),
-    card("Failover report", { note: "What the source took after it was last heard is not counted" },
+    card("Failover report", { note: "Counted up to the last contact with the source" },
       lossFigures(failover.report), lossDetails(failover.report, failover.warnings)),
   ]);
 }
@@ -80,8 +80,8 @@ function clients(mirror, { bootstrap_port, listeners }, redirect) {
       h("p", "The bootstrap port now leads to this cluster. Clients that use it keep their ",
         h("code", "bootstrap.servers"), ":"),
       copyable(bootstrap_port, "the address"),
-      h("p.note", "Restart clients that are still connected to the source. Which ones follow by " +
-        "themselves: ", h("code", "heliograph guide clients")),
+      h("p.note", "Restart clients that are still connected to the source. For those that " +
+        "follow by themselves, see ", h("code", "heliograph guide clients")),
     ];
   }
   return [
@@ -102,8 +102,8 @@ function nextStep(mirror, { source_can_mirror, listeners: [listener] }) {
     h("p", `${opening}, push back what was written here:`),
     copyable(`heliograph kafka-mirrors --bootstrap-server ${server}${login} --push-back ` +
       `--mirror ${mirror.name} --mirror-config FILE`, "the command"),
-    h("p.note", "FILE has Kafka's address and login. All steps: ",
-      h("code", "heliograph guide standby")),
+    h("p.note", "FILE has Kafka's address and login", login && ", and LOGIN your login here",
+      ". All steps: ", h("code", "heliograph guide standby")),
   ];
   const mirrorBack = (opening) => [
     h("p", `${opening}, let it mirror this cluster, and then move the clients home. This guide ` +

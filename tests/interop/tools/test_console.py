@@ -2,6 +2,7 @@
 the content security policy, a request to another origin, or an unexpected error response."""
 
 import re
+import time
 import urllib.parse
 from contextlib import closing
 
@@ -151,24 +152,38 @@ def test_crash_and_cut_are_listed_as_faults_and_undone(cluster, page):
 def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, page):
     with harness.Heliograph(nodes=1) as source:
         harness.create_topic(source, "copied", 1)
+        harness.create_topic(source, "forgotten", 1)
         assert produce(source, "copied", *[{"value": "before"}] * 10) == []
-        cluster.mirrors().create("standby", source.bootstrap)
+        cluster.mirrors().create("standby", source.bootstrap, **{"mirror.bootstrap.port": 0})
         cluster.mirrors().start("standby", "copied")
         page.goto(f"{cluster.http}/#/mirrors")
         expect(card(page, "Mirror standby")).to_contain_text(source.bootstrap)
         link(page, "standby").click()
         expect(row(page, "copied")).to_contain_text("Mirroring")
+        expect(link(page.get_by_label("Views"), "Mirrors")).to_contain_text("Protected")
+        expect(card(page, "Could we fail over now?")).to_contain_text("mirror.deletion.delay.ms")
+        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
 
         button(page, "Pause").click()
         expect(row(page, "copied")).to_contain_text("Paused")
+        expect(card(page, "Overview")).to_contain_text("Not protected since")
         assert produce(source, "copied", *[{"value": "during"}] * 7) == []
         expect(page.get_by_role("img", name="Lag in records 7")).to_be_visible()
         button(page, "Resume").click()
         expect(page.get_by_role("img", name="Lag in records 0")).to_be_visible()
+        link(page, "Cluster").click()
+        expect(page.get_by_text("Healthy")).to_be_visible()
 
+    expect(card(page, "State of the mirrors")).to_contain_text("Not protected since")
+    expect(link(page, "Mirrors")).to_contain_text("Not protected")
+    expect(page.get_by_text("Healthy")).to_have_count(0)
+    card(page, "State of the mirrors").get_by_role("link").click()
+    expect(page.get_by_role("group", name="Source")).to_contain_text("Unavailable")
     button(page, "Fail over…").click()
     dialog = page.get_by_role("dialog")
-    expect(dialog.locator("pre")).to_contain_text("copied")
+    expect(dialog).to_contain_text(re.compile("Last copied .* ago; anything newer stays behind"))
+    expect(card(dialog, "Will applications work here?")).to_contain_text("forgotten")
+    dialog.get_by_label("Redirect").check()
     assert_fits(page)
     # The dry run changed nothing, and does not count for other topics.
     assert produce(cluster, "copied", {"value": "too early"}, retries=0) != []
@@ -181,10 +196,99 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     button(dialog, "Fail over").click()
     expect(dialog).to_contain_text("The dry run was out of date.")
     button(dialog, "Fail over").click()
-    expect(dialog).to_contain_text("Failed over.")
-    button(dialog, "Done").click()
+    expect(dialog).to_contain_text("Clients can now write to 1 topic here.")
+    button(dialog, "Continue").click()
     expect(row(page, "copied")).to_contain_text("Stopped")
     assert produce(cluster, "copied", {"value": "after"}) == []
+    page.reload()
+    expect(card(page, "Overview").locator(".banner.good")).to_contain_text("Failed over at")
+    expect(figure(page, "Records left behind")).to_have_text("None known")
+    port = cluster.mirrors().describe("standby")[0]["bootstrap"]
+    assert port["leadsTo"] == "here"
+    expect(card(page, "Address for clients").locator("pre")).to_have_text(port["servers"])
+    expect(card(page, "Next step").locator("pre")).to_have_text("heliograph guide failover")
+    expect(page.locator(".notice")).to_have_count(0)
+    assert_fits(page)
+
+
+def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls(cluster, page):
+    tokens = {"chaos.token": TOKEN, "console.readonly.token": "auditor"}
+    harness.create_topic(cluster, "audited", 1)
+    assert produce(cluster, "audited", {"value": "secret"}) == []
+    with harness.Heliograph(nodes=1, overrides=tokens,
+                            arguments=["--http-port", *harness.free_ports(1)]) as standby, \
+            closing(page):
+        mirrors = standby.mirrors()
+        mirrors.create("main", cluster.bootstrap, **{"mirror.bootstrap.port": 0})
+        mirrors.must("--start", "--mirror=main", "--topics=audited", "--wait")
+        mirrors.must("--pause", "--mirror=main", "--topics=audited")
+        page.goto(f"{standby.http}/#token=auditor")
+        link(page, "Topics").click()
+        link(page, "audited").click()
+        expect(page.get_by_label("Sections").get_by_role("link")).to_have_text(
+            ["Partitions", "Settings"])
+        link(page, "Actors").click()
+        expect(card(page, "Node 1")).to_contain_text("log-manager")
+        expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+        page.goto(f"{standby.http}/#/mirrors/main")
+        expect(row(page, "audited")).to_contain_text("Paused")
+        assert produce(cluster, "audited", *[{"value": "late"}] * 4) == []
+        expect(page.get_by_role("group", name="Link")).to_contain_text("4 records behind")
+        expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
+
+        mirrors.stop("main", "audited")
+        expect(figure(page, "Records left behind")).to_have_text("At least 4")
+        page.goto("about:blank")
+        standby.kill()
+        standby.restart()
+        page.goto(f"{standby.http}/#/mirrors/main")
+        expect(figure(page, "Records left behind")).to_have_text("At least 4")
+        clients = card(page, "Address for clients")
+        expect(clients.locator("pre")).to_have_text(standby.bootstrap)
+        expect(button(page, "Redirect clients…")).to_have_count(0)
+
+        # An administrator can still turn the port.
+        page.goto(f"{standby.http}/#token={urllib.parse.quote(TOKEN, safe='')}")
+        card(page, "State of the mirrors").get_by_role("link").click()
+        button(page, "Redirect clients…").click()
+        button(page, "Redirect").click()
+        expect(clients).to_contain_text("now leads to this cluster")
+
+
+@pytest.mark.long
+def test_next_step_after_a_failover_from_apache_kafka_is_the_push_back(source, unique, page):
+    topic = harness.create_topic(source, unique("home"), 1)
+    with harness.Heliograph(nodes=1) as standby, closing(page):
+        standby.mirrors().create("kafka", source.bootstrap)
+        standby.mirrors().start("kafka", topic)
+        page.goto(f"{standby.http}/#/mirrors/kafka")
+        expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
+        standby.mirrors().stop("kafka", topic)
+        expect(card(page, "Next step").locator("pre")).to_have_text(
+            f"heliograph kafka-mirrors --bootstrap-server {standby.bootstrap} --push-back "
+            "--mirror kafka --mirror-config FILE")
+
+
+def test_records_are_paged_from_an_offset_and_from_a_local_time(cluster, page):
+    harness.create_topic(cluster, "paged", 1)
+    start = int(time.time()) // 60 * 60 - 120
+    records = [{"value": "v", "timestamp": (start + second) * 1000} for second in range(60)]
+    assert produce(cluster, "paged", *records) == []
+    page.goto(f"{cluster.http}/#/topics/paged/records")
+    first = page.locator("td[data-label=Offset]").first
+    expect(first).to_have_text("59")
+    page.get_by_label("Start").select_option("From an offset")
+    page.get_by_label("Offset").fill("12")
+    expect(first).to_have_text("12")
+    button(page, "Next").click()
+    expect(first).to_have_text("37")
+    expect(button(page, "Next")).to_be_disabled()
+    page.get_by_label("Start").select_option("From a time")
+    page.get_by_label("Local time").fill(time.strftime("%FT%T", time.localtime(start + 41)))
+    expect(first).to_have_text("41")
+    assert_fits(page)
+    button(page, "Previous").click()
+    expect(first).to_have_text("16")
 
 
 def test_html_binary_and_huge_records_are_shown_as_text(cluster, page):

@@ -5,6 +5,7 @@ import json
 import os
 import re
 import signal
+import time
 import urllib.parse
 
 import harness
@@ -15,9 +16,11 @@ from harness import eventually, servers
 pytestmark = pytest.mark.mirroring
 
 TOKEN = "the-token-of-the-console"
+READONLY_TOKEN = "the-token-of-the-auditor"
 JSON = {"Content-Type": "application/json"}
 READS = ["cluster", "actors", "topics", "topic?name=orders", "records?topic=orders", "groups",
-         "group?name=nobody", "mirrors", "mirror?name=none"]
+         "group?name=nobody", "mirrors", "mirror?name=none", "mirror/check?name=none",
+         "mirror/failover?name=none"]
 FAILOVER = {"name": "none", "action": "failover", "topics": ".*"}
 
 
@@ -75,7 +78,8 @@ def secured():
 
 @pytest.fixture(scope="module")
 def processes():
-    with servers.Cluster([servers.COMBINED, servers.BROKER], {"console.token": TOKEN}) as started:
+    tokens = {"console.token": TOKEN, "console.readonly.token": READONLY_TOKEN}
+    with servers.Cluster([servers.COMBINED, servers.BROKER], tokens) as started:
         harness.create_topic(started, "orders", 2, replicas=[[1], [2]])
         yield started
 
@@ -116,6 +120,9 @@ def test_another_web_page_can_neither_read_nor_fail_over(console):
 @pytest.mark.parametrize("route, status", [
     ("topic?name=none", 404), ("records?topic=orders&partition=3", 404), ("group?name=..", 404),
     ("mirror?name=none", 404), ("nothing", 404), ("topics?limit=1001", 400),
+    ("mirror/check?name=none", 404), ("mirror/failover?name=none", 404),
+    ("records?topic=orders&from_offset=0", 400), ("records?topic=orders&from_ms=-1", 400),
+    ("records?topic=orders&partition=0&from_offset=0&from_ms=0", 400),
     ("records?topic=orders&limit=101", 400), ("actors?offset=-1", 400), ("records", 400)])
 def test_bad_requests_get_an_error_message(console, route, status):
     found, text, _ = console.request(f"/api/{route}")
@@ -157,6 +164,27 @@ def test_the_latest_records_are_bounded_in_count_and_bytes(cluster, console):
     found = console.get("records", topic="latest", partition=0)
     assert [record["value"]["text"] for record in found["records"]] == ["newer"]
     assert "offset 50" in found["problems"][0]
+
+
+def test_records_are_read_forward_from_an_offset_or_a_time(cluster, console):
+    def read(**query):
+        found = console.get("records", topic="forward", **{"limit": 3, **query})
+        assert found["problems"] == []
+        return [(it["partition"], it["offset"]) for it in found["records"]], found["next_offset"]
+
+    harness.create_topic(cluster, "forward", 2)
+    start = int(time.time() * 1000)
+    write(cluster, "forward", [b"x"] * 10, settings={"compression.type": "zstd"}, timestamp=start)
+    write(cluster, "forward", [b"x"], timestamp=start + 2)
+    write(cluster, "forward", [b"x"], 1, timestamp=start + 1)
+    assert read(partition=0, from_offset=4) == ([(0, 4), (0, 5), (0, 6)], 7)
+    assert read(partition=0, from_offset=9) == ([(0, 9), (0, 10)], None)
+    assert read(from_ms=start + 1) == ([(1, 0), (0, 10)], None)
+    assert read(from_ms=start + 3) == read(partition=0, from_offset=99) == ([], None)
+    # Large records shorten a page, but none is skipped.
+    write(cluster, "forward", [bytes(600_000)] * 8, 1)
+    page, following = read(partition=1, from_offset=1, limit=8)
+    assert page == [(1, offset) for offset in range(1, following)] and 1 < following < 9
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
@@ -208,6 +236,7 @@ def test_a_mirror_is_paused_resumed_and_failed_over(cluster, console, processes)
     harness.create_topic(processes, "copied", 2)
     write(processes, "copied", [b"x"] * 5)
     cluster.mirrors().create("standby", processes.bootstrap)
+    console.until("mirrors", lambda it: "no-topics" in str(it))
     cluster.mirrors().start("standby", "copied")
 
     def reach(state):
@@ -220,18 +249,23 @@ def test_a_mirror_is_paused_resumed_and_failed_over(cluster, console, processes)
     assert reach("MIRRORING")["source"] == processes.bootstrap
     console.until("mirror", lambda it: it["partitions"][0]["destination_offset"] == 5,
                   name="standby")
+    console.until("mirrors", lambda it: it["mirrors"][0]["protection"]["state"] == "protected")
+    assert reach("MIRRORING")["offset_sum"] == 5 and change("check", "")["check"]["checked_ms"]
     paused = change("pause")
     assert paused["output"] == "Paused mirroring for 1 topic(s) in mirror standby: [copied]\n"
-    reach("PAUSED")
+    assert reach("PAUSED")["protection"]["cause"] == "paused"
+    assert not console.get("mirror/check", name="standby")["ready"]
     write(processes, "copied", [b"x"] * 3)
     console.until("mirrors", lambda it: it["mirrors"][0]["lag"] == 3)
     preview = change("failover-dry-run")
+    assert preview["report"]["missing"] == {"at_least": 3, "is_exact": False}
     of_tool = cluster.mirrors().must("--stop", "--dry-run", "--mirror=standby", "--topics=.*")
     assert preview["output"].splitlines()[0] == of_tool.splitlines()[0]
     assert change("resume")["ok"] and not change("resume", "other.*")["ok"]
     reach("MIRRORING")
     assert "RECORDS-LOST" in change("failover")["output"]
-    assert reach("STOPPED")["lag"] is None
+    stopped = reach("STOPPED")
+    assert (stopped["lag"], stopped["problems"]) == (None, [])
     write(cluster, "copied", [b"written here"])
     assert "2 of 2 partitions" not in cluster.process.log.read_text()
 
@@ -284,8 +318,37 @@ def test_the_token_of_a_server_opens_the_console_but_not_chaos(processes):
     assert [Console(url).status(route) for route in READS] == [401] * len(READS)
     assert console.get("cluster")["chaos"] == "off" and console.get("actors")["actors"]
     assert console.status("chaos", {"command": "crash", "node": 1}) == 403
+    assert not console.get("cluster")["read_only"]
     assert "/api/records" in console.get("openapi.json")["paths"]
     assert TOKEN not in url + processes.processes[1].logged()
+
+
+def test_the_readonly_token_opens_only_the_listed_routes():
+    overrides = {**servers.CHAOS, "console.readonly.token": READONLY_TOKEN}
+    with servers.Cluster([servers.COMBINED], overrides) as server:
+        auditor = Console(server.http, READONLY_TOKEN)
+        routes = [(method, path.removeprefix("/api/"))
+                  for path, methods in auditor.get("openapi.json")["paths"].items()
+                  for method in methods]
+
+        def statuses(console, **headers):
+            return {(method, route): console.status(route, FAILOVER if method == "post" else None,
+                                                    **headers) for method, route in routes}
+
+        admitted = {route for route, status in statuses(auditor).items() if status != 403}
+        assert admitted == {("get", route) for route in (
+            "cluster", "actors", "topics", "topic", "groups", "group", "mirrors", "mirror",
+            "mirror/check", "mirror/failover")}
+        assert {("get", "records"), ("post", "mirror"), ("post", "chaos")} < set(routes)
+        assert auditor.get("cluster")["read_only"]
+        assert set(statuses(auditor, Origin="http://attacker.example").values()) == {403}
+        # Leaving the token out gains nothing, although there is no console.token.
+        assert set(statuses(Console(server.http)).values()) == {401}
+
+
+def test_dev_refuses_a_readonly_token_while_chaos_needs_none():
+    done = servers.run("dev", "--port=0", "--override", f"console.readonly.token={READONLY_TOKEN}")
+    assert done.returncode != 0 and "chaos.token" in done.stderr, done
 
 
 def test_a_server_has_no_console_without_its_token():
