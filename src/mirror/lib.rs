@@ -113,6 +113,7 @@ pub mod names;
 pub mod overlap;
 pub mod patterns;
 pub mod protection;
+pub mod push_back;
 pub mod readiness;
 pub mod removal;
 pub mod retry;
