@@ -350,10 +350,10 @@ async fn execute(arguments: &Arguments, plan: &Plan) -> Result<Printout> {
             Box::pin(recover::run(&admin, mirror, topics.as_ref())).await
         }
         Action::Delete { mirror } => delete(&admin, mirror).await,
-        Action::PushBack(options) => Box::pin(push_back::run(&admin, options)).await,
-        Action::Export(options, file) => Box::pin(push_back::export(&admin, options, file)).await,
         Action::List => check::list(&admin).await,
         Action::Check { mirror } => check::run(&admin, mirror).await,
+        Action::PushBack(options) => Box::pin(push_back::run(&admin, options)).await,
+        Action::Export(options, file) => Box::pin(push_back::export(&admin, options, file)).await,
         Action::Describe { mirror, topics, json, watch } => {
             let filter = Filter {
                 mirror: mirror.as_deref(),

@@ -63,12 +63,12 @@ pub enum Action {
     Delete {
         mirror: String,
     },
-    PushBack(push_back::Options),
-    /// Saves the records that only the source has.
-    Export(push_back::Options, PathBuf),
     Check {
         mirror: String,
     },
+    PushBack(push_back::Options),
+    /// Saves the records that only the source has.
+    Export(push_back::Options, PathBuf),
     List,
     Describe {
         mirror: Option<String>,
