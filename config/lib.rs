@@ -52,8 +52,8 @@ pub use mirror::start_position::StartPosition;
 pub use mirror::{
     MirrorConfig, bootstrap_port, check_mirror_change, client_security, defers_pid_reset,
     deletion_delay_ms, describe_mirror, follows_truncation, groups_sync_interval,
-    has_local_retention, loggable, mirror_keys, needs_reconnect, source_protocol, source_servers,
-    standby_keys, throttled_by_mirror,
+    has_local_retention, keeps_tombstones, loggable, mirror_keys, needs_reconnect,
+    source_protocol, source_servers, standby_keys, throttled_by_mirror,
 };
 pub use reference::settings_reference;
 pub use security::connection::{

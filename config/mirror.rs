@@ -164,7 +164,15 @@ pub fn standby_keys() -> impl Iterator<Item = &'static str> {
 
 /// `mirror.local.retention` in a mirror's validated settings.
 pub fn has_local_retention(settings: &BTreeMap<String, String>) -> bool {
-    let raw = settings.get("mirror.local.retention");
+    is_true(settings.get("mirror.local.retention"))
+}
+
+/// `mirror.keep.tombstones` in a mirror's validated settings.
+pub fn keeps_tombstones(settings: &BTreeMap<String, String>) -> bool {
+    is_true(settings.get("mirror.keep.tombstones"))
+}
+
+fn is_true(raw: Option<&String>) -> bool {
     raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
 }
 

@@ -223,7 +223,12 @@ pub async fn stop(
     let mut response = StopMirrorTopicsResponse { mirror_name, ..decided };
     for result in &mut response.topics {
         let topic = before.topics.by_name(&result.name);
-        result.was_stopped = topic.is_some_and(|it| is_writable(it) && !it.is_opened_by_stop());
+        result.was_stopped = topic.is_some_and(|topic| is_writable(topic));
+        if result.was_stopped && topic.is_some_and(|topic| topic.is_opened_by_stop()) {
+            let note = "a stop ends the push-back, and allows writes here. Make sure that no \
+                        application runs on the source.";
+            result.error_message.get_or_insert_with(|| note.to_owned());
+        }
     }
     if validate_only {
         add_missing(context, &mut response).await;

@@ -120,9 +120,15 @@ impl PartitionShared {
     /// The settings for its log. Until a mirror topic is STOPPED, only the log start of its source
     /// decides what is deleted, unless its mirror has `mirror.local.retention`.
     pub(crate) fn log_config(&self, host: &Host) -> LogConfig {
-        let config = host.settings().log_config(&self.topic);
+        let mut config = host.settings().log_config(&self.topic);
         let image = host.image();
         let mirrors = image.mirror_of(self.topic_id, self.partition);
+        if let Some(compaction) = &mut config.compaction
+            && let Some(raft::MirrorRole::Stopped { mirror, stop }) = &mirrors
+            && image.configs.mirror(mirror).is_some_and(|it| config::keeps_tombstones(it))
+        {
+            compaction.tombstones_kept_from = Some(stop.last_mirrored_offset.next());
+        }
         match mirrors.is_some_and(|role| role.is_read_only())
             && image.suspends_retention(self.topic_id)
         {

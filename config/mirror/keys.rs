@@ -102,6 +102,13 @@ pub(crate) const MIRROR: &[Key] = &[
          than its source. The source's retention.ms and retention.bytes are then not copied.",
     ),
     Key::new(
+        "mirror.keep.tombstones",
+        Boolean,
+        Some("false"),
+        "Whether compaction keeps the tombstones that were written since a stop, until the topic \
+         is started again or the mirror is deleted. A push-back cannot delete keys without them.",
+    ),
+    Key::new(
         "mirror.replication.factor",
         Int,
         None,

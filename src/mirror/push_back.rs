@@ -1,7 +1,7 @@
 //! What the brokers know of a push-back, in which a tool produces the records that were written
 //! here since a stop to the source. KIP-1279 has no such thing: its sources can mirror.
 
-use protocol::ids::Offset;
+use protocol::ids::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
 /// How far the push-back of a stopped partition has got, numbered as on the wire.
@@ -42,11 +42,13 @@ pub struct PushedRange {
     pub end: Offset,
     /// The offset after the last of these records at the source.
     pub source_end: Offset,
+    /// The leader epoch of that record there; `NONE` if there is none.
+    pub source_epoch: LeaderEpoch,
 }
 
 impl PushedRange {
     /// The offset from which a truncation to `to` loses records. Pushed ones count as lost if the
-    /// source, which now ends at `source_end`, has lost any since.
+    /// source has lost any since: their epoch then has an earlier `source_end`.
     #[must_use]
     pub fn first_unsaved(self, to: Offset, source_end: Offset) -> Offset {
         if self.start <= to && self.source_end <= source_end { self.end.max(to) } else { to }

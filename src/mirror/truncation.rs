@@ -54,7 +54,7 @@ pub struct Stop {
 pub struct CommonPrefix {
     /// The source is known to have deleted the records below.
     pub source_start: Offset,
-    /// The source's log is known to reach this far.
+    /// Where the source ends the leader epoch of the last record that was pushed back to it.
     pub source_end: Offset,
     /// No record from this offset on is shared.
     pub end: Offset,

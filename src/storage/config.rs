@@ -61,6 +61,8 @@ pub struct RetentionConfig {
 pub struct CompactionConfig {
     /// `delete.retention.ms`: how long tombstones stay after the first compaction.
     pub delete_retention_ms: i64,
+    /// Tombstones from this offset on do not begin to expire.
+    pub tombstones_kept_from: Option<protocol::ids::Offset>,
     /// `min.compaction.lag.ms`: newer records are not compacted.
     pub lag_min_ms: i64,
     /// `max.compaction.lag.ms`: older records are compacted whatever the ratio.
@@ -94,6 +96,7 @@ impl Default for CompactionConfig {
     /// Kafka's defaults.
     fn default() -> Self {
         Self {
+            tombstones_kept_from: None,
             delete_retention_ms: 24 * 3_600 * 1_000,
             lag_min_ms: 0,
             lag_max_ms: i64::MAX,

@@ -378,9 +378,12 @@ impl MirrorState {
         let source = SourceLog { client, partition, leader, deadline: REQUEST_DEADLINE, samples };
         let shared = Arc::clone(&self.shared);
         let host = Arc::clone(&self.host);
+        let stop = host.image().topics.partition(id).and_then(|it| it.stop.last().cloned());
+        let pushed = stop.and_then(|it| Some(it.push_back.as_ref()?.pushed.source_epoch));
         self.spawn(async move {
             // By then the caller has timed out, and will retry.
-            let result = timeout(EPOCH_QUERY_DEADLINE, source.common_prefix(&log, epoch)).await;
+            let result =
+                timeout(EPOCH_QUERY_DEADLINE, source.common_prefix(&log, epoch, pushed)).await;
             let Ok(end) = result else { return };
             let end = end.map_err(|failure| match failure {
                 // Only this broker is down; the retry finds the new leader.

@@ -49,6 +49,7 @@ impl SourceLog {
         &self,
         log: &Arc<ReadView>,
         epoch: LeaderEpoch,
+        pushed_epoch: Option<LeaderEpoch>,
     ) -> Result<CommonPrefix, CallError> {
         let (end, is_proven) = match epoch {
             LeaderEpoch::NONE => (log.log_end(), false),
@@ -57,8 +58,12 @@ impl SourceLog {
         let SourceLog { client, partition, leader, deadline, .. } = self;
         let source_start =
             source::list_offset(client, partition, *leader, source::EARLIEST, *deadline).await?;
-        let source_end =
-            source::list_offset(client, partition, *leader, source::LATEST, *deadline).await?;
+        let pushed_end = match pushed_epoch.filter(|it| *it != LeaderEpoch::NONE) {
+            Some(epoch) => self.epoch_end(epoch).await?.filter(|it| it.epoch == epoch),
+            None => None,
+        };
+        // What the source has deleted, it has not lost.
+        let source_end = pushed_end.map_or(source_start, |it| it.end_offset);
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)

@@ -82,7 +82,7 @@ impl MirrorLog {
         until: Instant,
     ) -> Result<StartRemoval, storage::Error> {
         let view = &self.view;
-        let (mut removal, end) = (StartRemoval::default(), source_start.min(to));
+        let (mut removal, end) = (StartRemoval::default(), source_start.min(local_from));
         if discards {
             removal.local = own_log::local_records(view, local_from, until)?;
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use mirror::push_back::{PushPhase, PushedRange};
-use protocol::ids::{Offset, PartitionIndex, TopicId};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
 use protocol::messages::stop_mirror_topics_response::{MirrorTopicResult, StoredPushBack};
 use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
@@ -44,7 +44,8 @@ impl PushBack {
         };
         let [start, end, source_end] =
             [update.start_offset, update.end_offset, update.source_end_offset].map(Offset);
-        let pushed = PushedRange { start, end, source_end };
+        let pushed =
+            PushedRange { start, end, source_end, source_epoch: LeaderEpoch(update.source_epoch) };
         Ok(PushBack {
             version: update.version,
             phase,
@@ -58,9 +59,6 @@ impl PushBack {
             partition_index: partition.0,
             version: self.version,
             phase: self.phase.code(),
-            start_offset: self.pushed.start.0,
-            end_offset: self.pushed.end.0,
-            source_end_offset: self.pushed.source_end.0,
             checkpoint: self.checkpoint.clone(),
         }
     }
@@ -81,16 +79,16 @@ impl MirrorRole {
 }
 
 impl TopicImage {
-    /// Whether a stop would open one of its partitions for writes.
+    /// Whether a stop would open one of its partitions for writes, or end a push-back.
     pub fn is_opened_by_stop(&self) -> bool {
         self.is_read_only() || self.reopening_records().next().is_some()
     }
 
-    /// Makes the partitions writable that a push-back has made read-only.
+    /// Ends the push-back of each partition that has one.
     pub(super) fn reopening_records(&self) -> impl Iterator<Item = MetadataRecord> {
         self.partitions.iter().filter_map(|(partition, image)| {
             let StopState::Stopped(stop) = &image.stop else { return None };
-            let push_back = stop.push_back.as_ref().filter(|it| it.phase.is_read_only())?;
+            let push_back = stop.push_back.as_ref()?;
             Some(record(self.id, *partition, stop, push_back.reopened()))
         })
     }

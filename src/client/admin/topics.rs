@@ -19,8 +19,9 @@ use crate::{Result, check, only};
 
 /// How long the controller may take for a change.
 const CHANGE_TIMEOUT_MS: i32 = 30_000;
-/// Write, in a set of authorized operations (KIP-430).
-const WRITE_BIT: i32 = 1 << 4;
+/// Operations, as bits in a set of authorized ones (KIP-430).
+pub const WRITE: i32 = 1 << 4;
+pub const ALTER: i32 = 1 << 7;
 
 /// A topic as a broker's metadata shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,13 +77,13 @@ impl Admin {
         self.retry(|| self.metadata(Some(topics.clone()), false)).await
     }
 
-    /// Those of the topics that the user may describe, but not write to.
-    pub async fn unwritable_topics(&self, names: &[String]) -> Result<Vec<String>> {
+    /// Those of the topics on which the user may not perform an operation, such as [`WRITE`].
+    pub async fn denied_topics(&self, names: &[String], operation: i32) -> Result<Vec<String>> {
         let mut request = metadata_request(Some(names));
         request.include_topic_authorized_operations = true;
         let mut response: MetadataResponse = self.retry(|| self.call_any(request.clone())).await?;
         // The sign bit stands for unknown rights.
-        response.topics.retain(|it| it.topic_authorized_operations & (WRITE_BIT | i32::MIN) == 0);
+        response.topics.retain(|it| it.topic_authorized_operations & (operation | i32::MIN) == 0);
         Ok(response.topics.into_iter().filter_map(|topic| topic.name).collect())
     }
 

@@ -35,6 +35,8 @@ pub(super) struct Rules<'a> {
     now: TimestampMs,
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
+    /// Tombstones from this offset on get no delete horizon.
+    pub(super) tombstones_kept_from: Option<Offset>,
 }
 
 /// Which records belong to aborted transactions.
@@ -81,6 +83,7 @@ impl<'a> Rules<'a> {
             open: BTreeSet::new(),
             now,
             delete_retention_ms: i64::MAX,
+            tombstones_kept_from: None,
         }
     }
 
@@ -116,7 +119,8 @@ impl<'a> Rules<'a> {
                 self.remembered.contains(&(header.producer_id, header.last_offset()));
             return Ok(may_come_again.then(|| batch.emptied()));
         }
-        let horizon = (header.delete_horizon().is_none() && kept.has_tombstone())
+        let expires = self.tombstones_kept_from.is_none_or(|from| header.last_offset() < from);
+        let horizon = (expires && header.delete_horizon().is_none() && kept.has_tombstone())
             .then(|| self.delete_horizon());
         kept.build(horizon).map(Some).map_err(Error::corrupt)
     }

@@ -18,12 +18,14 @@ mod survey;
 mod topics;
 mod translate;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use client::admin::configs::{MIRROR, Resource};
 use client::admin::offsets::{OffsetSpec, Offsets, topic_names};
+use client::admin::topics::{ALTER, WRITE};
 use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::problems::some_of;
@@ -55,6 +57,8 @@ pub const QUIET_PERIOD: Duration = Duration::from_secs(5);
 const CONCURRENCY: usize = 16;
 /// Kafka's default `transaction.timeout.ms`, and time for its coordinator to act on it.
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
+const OPEN_TRANSACTION_ADVICE: &str = "It has to end or time out first. If it never does, use \
+                                       find-hanging and abort of Kafka's kafka-transactions.sh.";
 
 /// The command line of `--push-back`.
 #[derive(Debug, PartialEq)]
@@ -92,8 +96,6 @@ struct PushBack<'a> {
     partitions: Vec<Partition>,
     groups: Vec<Group>,
     port_leads_here: bool,
-    /// Whether an earlier run has stored checkpoints.
-    is_resumed: bool,
     exported: u64,
     notes: Vec<String>,
 }
@@ -107,6 +109,7 @@ pub(super) async fn run(admin: &MirrorAdmin, options: &Options) -> Result<Printo
     let unfinished: BTreeSet<_> = unfinished.map(|it| it.id.topic.clone()).collect();
     run.partitions.retain(|it| unfinished.contains(&it.id.topic));
     run.note_unmirrored_topics().await?;
+    run.note_expired_tombstones().await?;
     let failures = match options.is_dry_run {
         _ if unfinished.is_empty() => Vec::new(),
         true => Box::pin(run.preview()).await?,
@@ -168,7 +171,6 @@ impl<'a> PushBack<'a> {
         Ok(PushBack {
             names: topic_names(partitions.iter().map(|it| &it.id)),
             port_leads_here: ports.any(|port| port.leads_to == BootstrapTarget::Here),
-            is_resumed: partitions.iter().any(|it| it.version > 0),
             options,
             store,
             here,
@@ -192,6 +194,27 @@ impl<'a> PushBack<'a> {
             self.notes.push(format!("These topics are in no mirror, and stay here: {names}."));
         }
         Ok(())
+    }
+
+    async fn note_expired_tombstones(&mut self) -> Result<()> {
+        if config::keeps_tombstones(&self.mirror_settings(&["mirror.keep.tombstones"]).await?) {
+            return Ok(());
+        }
+        let compacted = topics::of(&self.partitions).filter(|it| it.is_compacted);
+        let names = Vec::from_iter(compacted.map(|it| it.here.name()));
+        if !names.is_empty() {
+            self.notes.push(format!(
+                "Warning: mirror.keep.tombstones is not set. Keys that were deleted here longer \
+                 ago than delete.retention.ms may still exist at the source, in {}.",
+                some_of(&names)
+            ));
+        }
+        Ok(())
+    }
+
+    async fn mirror_settings(&self, keys: &[&str]) -> Result<BTreeMap<String, String>> {
+        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
+        Ok(self.here.settings(&mirror, keys).await?)
     }
 
     /// Returns why the run would be refused.
@@ -234,7 +257,10 @@ impl<'a> PushBack<'a> {
         moved?;
         if drain.is_some() {
             let mut obstacles = self.groups.iter().filter_map(|it| it.obstacle);
-            if obstacles.any(|it| it != Obstacle::Excluded) || self.unsettled().await?.is_some() {
+            if obstacles.any(|it| it != Obstacle::Excluded)
+                || groups::commits(&self.find_groups(true).await?) != groups::commits(&self.groups)
+                || self.unsettled().await?.is_some()
+            {
                 bail!("a client came back during the last step");
             }
             self.enter(PushPhase::Finished).await?;
@@ -284,13 +310,14 @@ impl<'a> PushBack<'a> {
             let (checkpoint, foreign) = read.with_context(|| it.id.to_string())?;
             it.totals.stranded = survey::stranded(it, None).await?;
             it.totals.only_at_source = foreign;
-            Ok(checkpoint)
+            let exported_end = if foreign > 0 { ends[&it.id] } else { checkpoint.exported_end };
+            Ok(Checkpoint { exported_end, ..checkpoint })
         }));
         let checkpoints = with_spinner("Reading the source", counting).await?;
-        let open = open.map(|it| format!("{it} It has to end or time out first."));
-        let mut refusals = Vec::from_iter(open);
-        let denied = self.source.unwritable_topics(&self.names).await?;
-        refusals.extend(denied.iter().map(|it| format!("No right to Write {it} at the source.")));
+        let mut refusals = Box::pin(self.missing_rights()).await?;
+        // The real run waits for the transaction.
+        let lines = if self.options.is_dry_run { &mut self.notes } else { &mut refusals };
+        lines.extend(open.map(|it| format!("{it} {OPEN_TRANSACTION_ADVICE}")));
         let to_save = |it: &Partition| it.totals.only_at_source + it.totals.stranded;
         let count: u64 = self.partitions.iter().map(to_save).sum();
         match &self.options.export {
@@ -315,6 +342,22 @@ impl<'a> PushBack<'a> {
         Ok(refusals)
     }
 
+    /// A line for each right that would be missed only in the middle of the run.
+    async fn missing_rights(&self) -> Result<Vec<String>> {
+        let grown = topics::of(&self.partitions).filter(|it| it.has_grown());
+        let grown = Vec::from_iter(grown.map(|it| it.here.name().to_owned()));
+        let denied = [
+            ("Write to the topics", self.source.denied_topics(&self.names, WRITE).await?),
+            ("Alter the topics", self.source.denied_topics(&grown, ALTER).await?),
+            ("Read the groups", self.denied_groups().await?),
+        ];
+        let denied = denied.into_iter().filter(|(_, names)| !names.is_empty());
+        let line = |(right, names): (_, Vec<_>)| {
+            format!("The login at the source may not {right} {}.", names.join(", "))
+        };
+        Ok(denied.map(line).collect())
+    }
+
     /// Pushes what is committed now, and returns whether there was anything.
     async fn push_all(&mut self) -> Result<bool> {
         let (ids, store) = (self.ids(), Some(self.store).filter(|_| !self.options.is_dry_run));
@@ -323,9 +366,15 @@ impl<'a> PushBack<'a> {
         let total = self.partitions.iter().map(behind).sum();
         let label = if store.is_some() { "pushed" } else { "counted" };
         let meter = Meter::new(label, total, self.options.rate_mb);
-        concurrently(self.partitions.iter_mut().filter(|it| behind(it) > 0).map(async |it| {
+        let is_due = |it: &&mut Partition| {
+            behind(it) > 0 || it.checkpoint.verified.is_none_or(|at| at.end < it.checkpoint.next)
+        };
+        concurrently(self.partitions.iter_mut().filter(is_due).map(async |it| {
             it.push(ends[&it.id], store, &meter).await.with_context(|| it.id.to_string())?;
-            if let Some(store) = store { it.save(store).await } else { Ok(()) }
+            let Some(store) = store else { return Ok(()) };
+            it.checkpoint.verified =
+                Some(survey::verify(it).await.with_context(|| it.id.to_string())?);
+            it.save(store).await
         }))
         .await?;
         if store.is_some() {

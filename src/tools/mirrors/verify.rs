@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use client::admin::Admin;
 use client::admin::configs::Resource;
 use client::mirrors::admin::MirrorAdmin;

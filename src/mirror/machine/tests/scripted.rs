@@ -76,6 +76,7 @@ impl<'a> Words<'a> {
                 start: self.offset("from"),
                 end: self.offset("to"),
                 source_end: self.offset("source-end"),
+                source_epoch: LeaderEpoch::NONE,
             }),
         }
     }

@@ -47,6 +47,17 @@ pub enum Fillers {
     Never(Shift),
 }
 
+/// A point up to which the push was seen in the source's log. If the source loses its tail and
+/// writes again, it does so in a later leader epoch, and this one ends earlier.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verified {
+    /// The offset here.
+    pub end: i64,
+    pub source_end: i64,
+    /// -1 if the source has none of the pushed records.
+    pub source_epoch: i32,
+}
+
 /// The progress of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
@@ -71,6 +82,9 @@ pub struct Checkpoint {
     /// The number of those records.
     pub equal_records: i64,
     pub shift: Option<Shift>,
+    /// The source's end when records of its own were last exported; 0 if it never had any.
+    pub exported_end: i64,
+    pub verified: Option<Verified>,
     /// The offsets of the records that may be on their way, as half-open ranges.
     pub planned: VecDeque<(i64, i64)>,
 }
@@ -163,8 +177,13 @@ impl Checkpoint {
         } else if offset < self.equal_end {
             Some(offset.max(self.origin))
         } else {
-            (offset >= self.next || self.records == self.equal_records).then_some(self.after_last)
+            (offset >= self.next || self.records == self.equal_records).then_some(self.tail())
         }
+    }
+
+    /// Where a group resumes that has read everything here.
+    pub fn tail(&self) -> i64 {
+        self.after_last.max(self.exported_end)
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use client::mirrors::problems::some_of;
 use mirror::push_back::PushPhase;
 
-use super::groups::Obstacle;
+use super::groups::{self, Obstacle};
 use super::{Drain, PushBack, report, say};
 
 const PAUSE: Duration = Duration::from_millis(250);
@@ -21,22 +21,27 @@ impl PushBack<'_> {
         say("Draining. Stop this cluster's producers and consumers, or cancel with Ctrl-C.");
         let began = Instant::now();
         let (mut last_write, mut shown) = (began, (began, Vec::new()));
+        let mut commits = None;
         loop {
             tokio::time::sleep(PAUSE).await;
-            if self.push_all().await? {
+            let has_pushed = self.push_all().await?;
+            let mut groups = self.find_groups(false).await?;
+            groups.retain(|it| it.obstacle != Some(Obstacle::Excluded));
+            let earlier = commits.replace(groups::commits(&groups));
+            if has_pushed || (earlier.is_some() && earlier != commits) {
                 last_write = Instant::now();
             }
+            // Notices a takeover even while there is nothing to push.
+            self.partitions[0].renew_lease(self.store).await?;
             let is_read_only = self.partitions.iter().all(|it| it.phase.is_read_only());
             let mut active = Vec::new();
-            if !is_read_only && last_write.elapsed() < drain.quiet_period {
+            if last_write.elapsed() < drain.quiet_period {
                 let period = humantime::format_duration(drain.quiet_period);
-                active.push(format!("{period} without a new record"));
+                active.push(format!("{period} without a new record or commit"));
             } else {
                 active.extend(self.unsettled().await?);
-                let mut groups = self.find_groups(false).await?;
-                groups.retain(|it| it.obstacle != Some(Obstacle::Excluded));
-                active.extend(report::blocked_groups(&groups));
             }
+            active.extend(report::blocked_groups(&groups));
             if active.is_empty() && is_read_only {
                 return Ok(());
             } else if active.is_empty() {

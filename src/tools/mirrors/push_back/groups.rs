@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result};
-use client::admin::configs::{MIRROR, Resource};
 use client::admin::group::GroupListing;
 use client::admin::group::commits::{Commit, CommitMetadata, Commits, Committer};
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
+use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
+use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::translate::{Translation, translate};
 use super::{PushBack, concurrently};
@@ -44,18 +45,19 @@ pub struct Group {
     pub moved: Commits,
     /// Whether it may read records again.
     pub is_inexact: bool,
-    /// Whether the source had later offsets, which were kept.
-    pub was_ahead: bool,
+    /// Whether the source had later offsets.
+    pub is_rewound: bool,
+    /// Whether it resumes in front of records that only the source has.
+    pub reads_exported: bool,
 }
 
-/// For each partition, the source's end before the push-back, and the translated offsets.
+/// For each partition, the end of the source's own records, and the translated offsets.
 type Translations = BTreeMap<TopicPartition, (i64, BTreeMap<i64, Translation>)>;
 
 impl PushBack<'_> {
     /// The groups as they are now. With `stable`, waits for offsets in open transactions.
     pub(super) async fn find_groups(&self, stable: bool) -> Result<Vec<Group>> {
-        let mirror = Resource { kind: MIRROR, name: self.options.mirror.clone() };
-        let settings = self.here.settings(&mirror, &PATTERN_KEYS).await?;
+        let settings = self.mirror_settings(&PATTERN_KEYS).await?;
         let [include, exclude] = PATTERN_KEYS.map(|key| settings.get(key).map_or("", |it| it));
         let patterns = TopicPatterns::new(&split_list(include), &split_list(exclude))?;
         let theirs = self.source.groups().await.context("at the source")?;
@@ -85,6 +87,19 @@ impl PushBack<'_> {
         Ok(groups.await?.into_iter().flatten().collect())
     }
 
+    /// The groups whose commits the source would refuse. The heartbeat of an unknown member needs
+    /// the same right, and changes nothing.
+    pub(super) async fn denied_groups(&self) -> Result<Vec<String>> {
+        let mut groups = self.find_groups(false).await?;
+        groups.retain(|it| it.obstacle != Some(Obstacle::Excluded));
+        let denied = concurrently(groups.into_iter().map(async |Group { id, .. }| {
+            let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
+            let response: HeartbeatResponse = self.source.send(request).await?;
+            Ok((response.error_code == ErrorCode::GroupAuthorizationFailed.code()).then_some(id))
+        }));
+        Ok(denied.await?.into_iter().flatten().collect())
+    }
+
     /// Commits the offsets of the groups without an obstacle.
     pub(super) async fn move_groups(&self, groups: &mut [Group]) -> Result<()> {
         let movable = Vec::from_iter(groups.iter_mut().filter(|it| it.obstacle.is_none()));
@@ -92,7 +107,7 @@ impl PushBack<'_> {
             let offsets = movable.iter().filter_map(|group| group.commits.get(&it.id));
             let translated = translate(it, offsets.map(|commit| commit.offset).collect()).await;
             let translated = translated.with_context(|| it.id.to_string())?;
-            Ok((it.id.clone(), (it.checkpoint.origin, translated)))
+            Ok((it.id.clone(), (it.checkpoint.exported_end, translated)))
         }));
         let translations = Translations::from_iter(translations.await?);
         let moves = movable.into_iter().map(|group| self.move_group(group, &translations));
@@ -102,24 +117,26 @@ impl PushBack<'_> {
     async fn move_group(&self, group: &mut Group, translations: &Translations) -> Result<()> {
         let there = self.source.group(&group.id);
         let theirs = there.committed(true).await?;
-        let (mut commits, mut kept) = (Commits::new(), Commits::new());
+        let mut commits = Commits::new();
         for (id, ours) in &group.commits {
-            let (origin, translated) = &translations[id];
+            let (exported_end, translated) = &translations[id];
             let Translation { offset, is_exact } = translated[&ours.offset];
-            // The group has already read pushed records there.
-            if let Some(ahead) = theirs.get(id).filter(|it| it.offset > offset.max(*origin)) {
-                kept.insert(id.clone(), *ahead);
-                continue;
-            }
+            group.is_rewound |= theirs.get(id).is_some_and(|it| it.offset > offset);
+            group.reads_exported |= offset < *exported_end;
             group.is_inexact |= !is_exact;
             // Our leader epochs are higher than any that the source knows.
             commits.insert(id.clone(), Commit { offset, leader_epoch: -1 });
         }
         there.commit_with_metadata(&Committer::OUTSIDER, &commits, &group.metadata).await?;
-        group.was_ahead = !kept.is_empty();
-        group.moved = commits.into_iter().chain(kept).collect();
+        group.moved = commits;
         Ok(())
     }
+}
+
+/// The offsets to move. Consumers that are no members, such as Flink's, show only by changing them.
+pub fn commits(groups: &[Group]) -> Vec<Commits> {
+    let included = groups.iter().filter(|it| it.obstacle != Some(Obstacle::Excluded));
+    included.map(|it| it.commits.clone()).collect()
 }
 
 fn is_busy(group: &GroupListing) -> bool {

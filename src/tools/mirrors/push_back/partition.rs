@@ -114,6 +114,7 @@ impl Partition {
         self.checkpoint.next = self.checkpoint.next.max(log_start);
         let mut chunks = Chunks::new(&self.topic.here, self.index(), self.checkpoint.next..end);
         while let Some(chunk) = chunks.next().await? {
+            chunk.iter().try_for_each(|it| self.topic.check_acceptable(&it.record))?;
             self.checkpoint.plan(chunk.iter().map(LocalRecord::offset));
             if let Some(store) = store {
                 self.save(store).await?;
@@ -202,7 +203,7 @@ impl Partition {
         self.checkpoint.producer_ids.context("the checkpoint has no producer ids")
     }
 
-    async fn renew_lease(&mut self, store: Store<'_>) -> Result<()> {
+    pub async fn renew_lease(&mut self, store: Store<'_>) -> Result<()> {
         if self.saved_at.elapsed() < LEASE { Ok(()) } else { self.save(store).await }
     }
 

@@ -34,7 +34,7 @@ impl PushBack<'_> {
                 "Restart the applications on the source now: its leader epochs are lower.\n\
                  Then make this cluster the standby again:"
             };
-            output += "\nThe source has everything, and the topics are read-only here.\n";
+            output += "\nThe push-back is complete, and the topics are read-only here.\n";
             output += &format!("{text}\n  {command}\n");
         } else if is_read_only {
             let text = "The topics are read-only here, and the push-back is not complete. Repeat \
@@ -71,7 +71,7 @@ impl PushBack<'_> {
 
     fn summary(&self) -> String {
         if self.partitions.is_empty() {
-            return "An earlier run has completed the push-back.\n".to_owned();
+            return "An earlier run has pushed everything. Nothing was changed.\n".to_owned();
         }
         let rows = self.partitions.chunk_by(|a, b| a.id.topic == b.id.topic).map(|topic| {
             let totals = || topic.iter().map(|it| it.totals);
@@ -113,14 +113,9 @@ impl PushBack<'_> {
             let cases = [
                 (checkpoint.shift.is_some(), shift.as_str()),
                 (
-                    totals.only_at_source > 0 && !self.is_resumed,
+                    totals.only_at_source > 0,
                     "the records that only the source has stay there, but groups will not read \
-                     them, except those that are still below the offset of the stop.",
-                ),
-                (
-                    totals.only_at_source > 0 && self.is_resumed,
-                    "the records that only the source has stay there, but groups that resume \
-                     after them will not read them.",
+                     them, unless they have yet to read earlier ones.",
                 ),
                 (
                     checkpoint.start < stop.1 && totals.records > 0,
@@ -142,7 +137,10 @@ impl PushBack<'_> {
     fn topic_notes(&self) -> Vec<String> {
         let texts = topics::of(&self.partitions).flat_map(|topic| {
             let (ours, theirs) = topic.partition_counts();
+            let keys = topic.different_settings.join(", ");
+            let differs = format!("the source has other values for {keys}, which apply there.");
             let cases = [
+                (!keys.is_empty(), differs.as_str()),
                 (
                     topic.has_append_time,
                     "records get new timestamps at the source (LogAppendTime).",
@@ -151,7 +149,8 @@ impl PushBack<'_> {
                 (ours < theirs, "the source has more partitions, which are left as they are."),
             ];
             let name = topic.here.name();
-            cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, name.to_owned()))
+            let cases = cases.into_iter().filter(|(holds, _)| *holds);
+            Vec::from_iter(cases.map(|(_, text)| (text.to_owned(), name.to_owned())))
         });
         grouped(texts).map(|(text, names)| format!("{names}: {text}")).collect()
     }
@@ -160,7 +159,11 @@ impl PushBack<'_> {
         let texts = self.groups.iter().flat_map(|group| {
             let cases = [
                 (group.is_inexact, "may read records again, because of compaction since the push"),
-                (group.was_ahead, "keep the later offsets that they have at the source"),
+                (
+                    group.is_rewound,
+                    "had later offsets at the source, and now have those from here",
+                ),
+                (group.reads_exported, "are behind, and so will also read exported records"),
             ];
             cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, group.id.clone()))
         });

@@ -74,8 +74,9 @@ fn update(partition: &Partition) -> PushBackUpdate {
         version: partition.version.saturating_add(1),
         phase: partition.phase.code(),
         start_offset: checkpoint.start,
-        end_offset: checkpoint.next,
-        source_end_offset: checkpoint.after_last,
+        end_offset: checkpoint.verified.map_or(checkpoint.start, |it| it.end),
+        source_end_offset: checkpoint.verified.map_or(0, |it| it.source_end),
+        source_epoch: checkpoint.verified.map_or(-1, |it| it.source_epoch),
         checkpoint: serde_json::to_string(checkpoint).expect("numbers always serialize"),
     }
 }

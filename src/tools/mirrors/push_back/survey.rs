@@ -6,10 +6,13 @@ use anyhow::{Result, bail};
 use client::topic::{Isolation, PartitionReader, Topic};
 use protocol::batch::BatchHeader;
 
-use super::checkpoint::Checkpoint;
+use super::checkpoint::{Checkpoint, Verified};
 use super::partition::Partition;
 use crate::mirrors::export::file::ExportFile;
 use crate::mirrors::export::lost::LostRecords;
+
+const LOST: &str = "the source has lost records since the push-back began. This cluster still has \
+                    them; see 'heliograph guide push-back'";
 
 /// The offset up to which the source, which ends at `source_end`, has what was mirrored. After a
 /// power cut or an unclean election, that is less than all.
@@ -46,17 +49,38 @@ pub async fn read_source(
 ) -> Result<(Checkpoint, u64)> {
     let mut checkpoint = partition.checkpoint.clone();
     let offsets = checkpoint.source_end..end;
-    if end < offsets.start {
-        bail!(
-            "the source has lost records since the push-back began: it ends at offset {end}, not \
-             {}. This cluster still has them; see 'heliograph guide push-back'",
-            offsets.start
-        );
+    if end < offsets.start || !has_verified_records(partition).await? {
+        bail!(LOST);
     }
     let is_foreign = |_: &LostRecords, batch: &BatchHeader| !checkpoint.confirm(batch);
     let source = &partition.topic.source;
     let foreign = save_tail(source, partition.index(), offsets, is_foreign, file).await?;
     Ok((Checkpoint { source_end: end, ..checkpoint }, foreign))
+}
+
+async fn has_verified_records(partition: &Partition) -> Result<bool> {
+    let (source, index) = (&partition.topic.source, partition.index());
+    let verified = partition.checkpoint.verified.filter(|it| it.source_epoch >= 0);
+    let Some(Verified { source_end, source_epoch, .. }) = verified else { return Ok(true) };
+    Ok(match source.epoch_end(index, source_epoch).await? {
+        Some((epoch, end)) if epoch == source_epoch => end >= source_end,
+        _ => source.start(index).await? >= source_end,
+    })
+}
+
+/// Finds the last pushed record in the source's log.
+pub async fn verify(partition: &Partition) -> Result<Verified> {
+    let (source, index) = (&partition.topic.source, partition.index());
+    let checkpoint = &partition.checkpoint;
+    let source_end = if checkpoint.records > 0 { checkpoint.after_last } else { 0 };
+    let last = (source_end - 1).max(source.start(index).await?)..source_end;
+    let reader = PartitionReader::new(source, index, last, Isolation::Uncommitted);
+    let batch = reader.with_fetch_bytes(1).next().await?.map(|batch| batch.header);
+    if batch.is_some_and(|it| !checkpoint.is_pushed(&it)) {
+        bail!(LOST);
+    }
+    let source_epoch = batch.map_or(-1, |it| it.leader_epoch.0);
+    Ok(Verified { end: checkpoint.next, source_end, source_epoch })
 }
 
 /// Counts the committed records below the first pushed offset whose marker the source has lost. It

@@ -11,6 +11,7 @@ use client::mirrors::selection::{Scope, select};
 use client::topic::Topic;
 use mirror::MirroringState;
 use protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use protocol::record::Record;
 
 use super::checkpoint::{Fillers, Shift};
 use super::partition::Partition;
@@ -19,6 +20,9 @@ use crate::mirrors::source::check_same_topic;
 
 /// Kafka's default for `max.message.bytes`, roughly. Larger batches would gain little.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+const AGE_KEY: &str = "message.timestamp.before.max.ms";
+const COMPARED_KEYS: [&str; 4] =
+    ["cleanup.policy", "max.message.bytes", "retention.bytes", "retention.ms"];
 
 type Settings = BTreeMap<String, BTreeMap<String, Setting>>;
 
@@ -33,9 +37,32 @@ pub struct TopicPair {
     /// The limit for a batch's records before compression.
     pub batch_bytes_max: usize,
     pub fillers: Fillers,
+    /// Those of the settings that decide which records stay, and that differ at the source.
+    pub different_settings: Vec<&'static str>,
+    /// The oldest timestamp that the source accepts.
+    timestamp_min: i64,
+    requires_keys: bool,
 }
 
 impl TopicPair {
+    /// Finds a record that the source would refuse, in the dry run and before its fillers.
+    pub fn check_acceptable(&self, record: &Record) -> Result<()> {
+        let offset = record.offset.0;
+        if !self.has_append_time && (0..self.timestamp_min).contains(&record.timestamp.0) {
+            bail!("the record at offset {offset} is too old for the source: raise its {AGE_KEY}");
+        }
+        if self.requires_keys && record.key.is_none() {
+            bail!("the record at offset {offset} has no key: change the source's cleanup.policy");
+        }
+        Ok(())
+    }
+
+    /// Whether partitions were added here.
+    pub fn has_grown(&self) -> bool {
+        let (ours, theirs) = self.partition_counts();
+        ours > theirs
+    }
+
     /// The numbers of partitions here and at the source, when the topic was opened.
     pub fn partition_counts(&self) -> (usize, usize) {
         (self.here.listed_partitions().len(), self.source.listed_partitions().len())
@@ -92,6 +119,7 @@ pub async fn open(
         (None, Some((_, source))) if !source.may_write_markers().await? => Some(Shift::NoRight),
         _ => no_fillers,
     };
+    let now = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
     let mut partitions = Vec::new();
     for ((here, source), rows) in opened.into_iter().zip(topics) {
         let value = |settings: &Settings, key: &str| {
@@ -102,7 +130,12 @@ pub async fn open(
         let limit = limits.into_iter().flatten().fold(BATCH_BYTES_MAX, usize::min);
         let is_compacted = value(&ours, "cleanup.policy").contains("compact");
         let fillers = if is_compacted { Fillers::Limited } else { Fillers::Always };
+        let differs = |key: &&str| value(&ours, key) != value(&theirs, key);
+        let age_max: i64 = value(&theirs, AGE_KEY).parse().unwrap_or(i64::MAX);
         let topic = Rc::new(TopicPair {
+            different_settings: COMPARED_KEYS.into_iter().filter(differs).collect(),
+            timestamp_min: now.saturating_sub(age_max),
+            requires_keys: value(&theirs, "cleanup.policy").contains("compact"),
             here,
             source,
             is_compacted,

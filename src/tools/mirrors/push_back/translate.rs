@@ -5,13 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use client::topic::{Isolation, PartitionReader};
 use protocol::record::Record;
 
 use super::checkpoint::records_between;
 use super::partition::Partition;
 use super::records::Chunks;
+
+/// The searches usually end in the first batch.
+const FETCH_BYTES: i32 = 1 << 20;
 
 /// Where a group resumes at the source.
 #[derive(Clone, Copy, Debug)]
@@ -25,11 +28,33 @@ pub struct Translation {
 /// Translates committed offsets of one partition.
 pub async fn translate(
     partition: &Partition,
+    offsets: BTreeSet<i64>,
+) -> Result<BTreeMap<i64, Translation>> {
+    let (here, index, start) =
+        (&partition.topic.here, partition.index(), partition.checkpoint.start);
+    // A group with only markers between it and the stop skips the source's own records too.
+    let mut caught_up = start;
+    for &offset in offsets.range(..start).rev().filter(|_| partition.checkpoint.exported_end > 0) {
+        let unread = PartitionReader::new(here, index, offset..caught_up, Isolation::Committed);
+        if offset < here.start(index).await?
+            || unread.with_fetch_bytes(FETCH_BYTES).next().await?.is_some()
+        {
+            break;
+        }
+        caught_up = offset;
+    }
+    let position = |offset: &i64| if *offset < caught_up { *offset } else { start.max(*offset) };
+    let found = Box::pin(look_up(partition, offsets.iter().map(position).collect())).await?;
+    Ok(offsets.iter().map(|offset| (*offset, found[&position(offset)])).collect())
+}
+
+async fn look_up(
+    partition: &Partition,
     mut offsets: BTreeSet<i64>,
 ) -> Result<BTreeMap<i64, Translation>> {
     let (checkpoint, topic) = (&partition.checkpoint, &partition.topic);
     // An offset that is followed by no record keeps the default.
-    let known = |it: &i64| checkpoint.translate(*it).unwrap_or(checkpoint.after_last);
+    let known = |it: &i64| checkpoint.translate(*it).unwrap_or(checkpoint.tail());
     let exact = offsets.iter().map(|it| (*it, Translation { offset: known(it), is_exact: true }));
     let mut translated = BTreeMap::from_iter(exact);
     offsets.retain(|offset| checkpoint.translate(*offset).is_none());
@@ -71,8 +96,9 @@ async fn find(
     let from = checkpoint.equal_end.max(checkpoint.origin);
     let from = from + (numbers.start() - checkpoint.equal_records);
     let offsets = from.max(topic.source.start(index).await?)..checkpoint.after_last;
+    let may_be_gone = offsets.is_empty() || topic.is_compacted;
     let mut reader = PartitionReader::new(&topic.source, index, offsets, Isolation::Committed)
-        .with_fetch_bytes(1 << 20);
+        .with_fetch_bytes(FETCH_BYTES);
     let (mut first, mut equal) = (None, None);
     'log: while let Some(batch) = reader.next().await? {
         let header = batch.header;
@@ -98,6 +124,9 @@ async fn find(
                 break 'log;
             }
         }
+    }
+    if first.is_none() && !may_be_gone {
+        bail!("the source has not returned the pushed records from offset {from} on");
     }
     let first = (first.unwrap_or(checkpoint.after_last), numbers.start() == numbers.end());
     let (offset, is_exact) = equal.unwrap_or(first);
