@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::protection::{Protection, ProtectionState};
+use mirror::readiness::Readiness;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::{
     DescribeMirrorsRequest, DescribeMirrorsResponse, RecordMirrorStatusRequest,
@@ -59,12 +60,9 @@ pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
         }
         let Some(protection) = watcher.observe().await else { continue };
         let is_standby = protection.topics > 0 && protection.state != ProtectionState::FailedOver;
-        if is_standby && watcher.is_source_usable() && Instant::now() >= check_at {
+        let is_due = is_standby && watcher.is_source_usable() && Instant::now() >= check_at;
+        if is_due && watcher.check().await.is_some_and(|it| it.source_error.is_none()) {
             check_at = Instant::now() + interval * SYNCS_PER_CHECK;
-            let check_timeout_ms = SOURCE_TIMEOUT_MS;
-            watcher
-                .describe(DescribeMirrorsRequest { check_timeout_ms, ..Default::default() })
-                .await;
         }
     }
 }
@@ -103,6 +101,12 @@ impl Watcher {
             record(&self.host, status).await;
         }
         Some(protection)
+    }
+
+    async fn check(&self) -> Option<Readiness> {
+        let options =
+            DescribeMirrorsRequest { check_timeout_ms: SOURCE_TIMEOUT_MS, ..Default::default() };
+        serde_json::from_slice(&self.describe(options).await?.mirrors.pop()?.readiness).ok()
     }
 
     async fn query_ends(&self) -> Option<BTreeMap<(String, i32), i64>> {

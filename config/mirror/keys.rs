@@ -38,9 +38,13 @@ pub(crate) const MIRROR: &[Key] = &[
          ports.",
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
-    Key::new(CHECK_EXCLUDE, List, Some(""),
-        "Patterns of the users, topics, groups and other names that kafka-mirrors --check ignores.",
-    ).valid(Valid::Regex),
+    Key::new(
+        CHECK_EXCLUDE,
+        List,
+        Some(""),
+        "Patterns of users, topics, groups and other names that kafka-mirrors --check ignores.",
+    )
+    .valid(Valid::Regex),
     Key::new(
         "mirror.deletion.delay.ms",
         Long,
@@ -96,9 +100,13 @@ pub(crate) const MIRROR: &[Key] = &[
          record at a partition's last offset need on-write.",
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
-    Key::new(QUOTAS_INCLUDE, List, Some(""),
+    Key::new(
+        QUOTAS_INCLUDE,
+        List,
+        Some(""),
         "Patterns of the users, client ids and addresses whose quotas are copied.",
-    ).valid(Valid::Regex),
+    )
+    .valid(Valid::Regex),
     Key::new(
         "mirror.topic.properties.exclude",
         List,

@@ -10,12 +10,13 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use protocol::ids::TopicName;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::numbered::numbered;
-pub use copies::applies_to_any;
 pub use image::{AclsImage, Caller};
 pub use rules::{ACL_INCLUDE, AclRules};
 
@@ -129,6 +130,14 @@ impl Acl {
     pub fn encoded_bytes_max(&self) -> usize {
         self.name.len() + self.principal.len() + self.host.len() + 20
     }
+}
+
+/// Whether the ACL concerns one of the topics. If a name or prefix matches any, it matches the
+/// first that does not sort before it.
+pub fn applies_to_any<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> bool {
+    let from = if acl.name == WILDCARD { "" } else { acl.name.as_str() };
+    acl.resource_type == ResourceType::Topic
+        && topics.range::<&str, _>(from..).next().is_some_and(|topic| acl.applies_to(topic))
 }
 
 /// A mirror has copied an ACL, or no longer has a say in it.

@@ -165,6 +165,13 @@ impl MetadataDelta {
             mirrors: differing(before.mirrors.map(), after.mirrors.map()),
             ..Self::default()
         };
+        // Brokers read a mirror's status when they need it, and never react to it.
+        let without_status = |image: &MetadataImage, mirror: &str| {
+            let mut data = image.mirrors.get(mirror).map(|it| (**it).clone()).unwrap_or_default();
+            (data.timeline, data.comparison) = Default::default();
+            data
+        };
+        delta.mirrors.retain(|it| without_status(before, it) != without_status(after, it));
         for resource in &delta.configs {
             if resource.kind == ResourceKind::Mirror {
                 delta.mirrors.insert(MirrorName::from(&*resource.name));

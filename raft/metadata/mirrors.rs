@@ -19,7 +19,6 @@ use protocol::messages::{
 
 pub use history::MirrorEventKind;
 pub use start::StartArgs;
-pub use status::MirrorStatus;
 
 use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;

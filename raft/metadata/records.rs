@@ -7,9 +7,11 @@
 //! `heliograph.version` on.
 
 mod eligibility;
+mod mirror_status;
 mod numbers;
 
 pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault, TruncationCause};
+pub use mirror_status::MirrorStatus;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -26,7 +28,6 @@ use uuid::Uuid;
 
 use crate::metadata::acl::{Acl, MirrorAcl, TopicAwaitsAcls};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::mirrors::MirrorStatus;
 use crate::metadata::quotas::{ClientQuota, MirrorQuota};
 
 /// One fact the cluster agreed on. A Raft entry carries a batch of these, applied as one.

@@ -131,7 +131,7 @@ mod tests {
             ApiKey::ALL.iter().filter(|key| key.is_mirroring()).map(|key| key.as_i16()).collect();
         assert_eq!(mirroring, [94, 95, 96, 98, 99, 100, 101, 102, 103, 104, 105]);
         let private = ApiKey::ALL.iter().filter(|key| key.is_private()).count();
-        assert_eq!(private, 17);
+        assert_eq!(private, 19);
     }
 
     #[test]

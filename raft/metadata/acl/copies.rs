@@ -17,7 +17,8 @@ use protocol::messages::{RecordMirrorAclsRequest, RecordMirrorAclsResponse};
 use super::image::EVERYONE;
 use super::rules::ACL_INCLUDE;
 use super::{
-    Acl, AclsImage, MirrorAcl, Operations, Permission, ResourceType, TopicAwaitsAcls, WILDCARD,
+    Acl, AclsImage, MirrorAcl, Operations, Permission, ResourceType, TopicAwaitsAcls,
+    applies_to_any,
 };
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
@@ -244,14 +245,6 @@ impl<'a> Grants<'a> {
                 self.0.get(&(acl.resource_type, principal)).is_some_and(|it| it.0 & denied.0 != 0)
             })
     }
-}
-
-/// Whether the ACL concerns one of the topics. If a name or prefix matches any, it matches the
-/// first that does not sort before it.
-pub fn applies_to_any<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> bool {
-    let from = if acl.name == WILDCARD { "" } else { acl.name.as_str() };
-    acl.resource_type == ResourceType::Topic
-        && topics.range::<&str, _>(from..).next().is_some_and(|topic| acl.applies_to(topic))
 }
 
 impl TryFrom<&SourceAcl> for Acl {

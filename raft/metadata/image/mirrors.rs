@@ -10,9 +10,8 @@ use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicName};
 
 use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::mirrors::MirrorStatus;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId,
+    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId, MirrorStatus,
     MirrorTopicListing, ResourceKind,
 };
 

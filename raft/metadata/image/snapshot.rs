@@ -2,11 +2,10 @@
 
 use super::{MetadataImage, StopState, TopicImage};
 use crate::metadata::error::ReplayError;
-use crate::metadata::mirrors::MirrorStatus;
 use crate::metadata::records::{
     ClusterCreated, ConfigRecord, DeletedMirrorTopics, FeatureLevel, MetadataRecord,
     MirrorClientsRedirected, MirrorHistory, MirrorPartitionStarted, MirrorPartitionStopped,
-    MirrorSourceClusterId, MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState,
+    MirrorSourceClusterId, MirrorStatus, MirrorTopicListing, MirrorTopicRemoved, MirrorTopicState,
     PartitionRecord, ProducerIds, TopicRecord,
 };
 use protocol::ids::{BrokerEpoch, MirrorIncarnation, NodeId};

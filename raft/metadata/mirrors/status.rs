@@ -3,23 +3,11 @@
 
 use mirror::protection::Timeline;
 use protocol::messages::{RecordMirrorStatusRequest, RecordMirrorStatusResponse};
-use serde::{Deserialize, Serialize};
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::MetadataImage;
-use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::MetadataRecord;
-
-/// Replaces the parts of a mirror's status that it has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MirrorStatus {
-    pub mirror: MirrorName,
-    pub timeline: Option<Timeline>,
-    /// A [`mirror::readiness::Comparison`] as JSON, so that checks can be added without a new
-    /// record. The controller does not read it.
-    pub comparison: Option<Vec<u8>>,
-}
+use crate::metadata::records::{MetadataRecord, MirrorStatus};
 
 impl MetadataImage {
     /// Stores a mirror's timeline, or its comparison with the source.

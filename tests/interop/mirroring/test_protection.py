@@ -66,8 +66,8 @@ def test_state_and_check_are_kept_although_nobody_has_asked_for_them():
 
 
 def assert_alerts(cluster, *names, before=None):
-    """Checks which alerts fire if the metrics stay as they are for half an hour. Counters grow each
-    minute by as much as since the scrape `before`."""
+    """Checks which alerts fire if the metrics stay as they are for half an hour. Counters grow
+    each minute by as much as since the scrape `before`."""
     def by_series(scrape):
         return {it.name + "{" + ",".join(f'{key}="{value}"' for key, value in it.labels.items())
                 + ',job="dr"}': it.value for it in scrape.samples if "_mirror_" in it.name}

@@ -102,7 +102,8 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
                  acls=["User:shop WRITE on TOPIC orders"])
         warnings = {
             "topics": ["wages"], "groups": ["audit"], "transactions": ["till"],
-            "settings": ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
+            "settings":
+                ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = mirrors(admin, "--check").stdout

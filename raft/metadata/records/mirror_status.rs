@@ -1,0 +1,16 @@
+//! The record of what brokers have seen of a mirror.
+
+use mirror::protection::Timeline;
+use serde::{Deserialize, Serialize};
+
+use crate::metadata::mirror_name::MirrorName;
+
+/// Replaces the parts of a mirror's status that it has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorStatus {
+    pub mirror: MirrorName,
+    pub timeline: Option<Timeline>,
+    /// A [`mirror::readiness::Comparison`] as JSON, so that checks can be added without a new
+    /// record. The controller does not read it.
+    pub comparison: Option<Vec<u8>>,
+}
