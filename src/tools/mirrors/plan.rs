@@ -380,8 +380,8 @@ mod tests {
         assert_eq!(refusal("--bootstrap-server , --list"), "--bootstrap-server must be specified");
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
-        let json = "--json is only supported for describing mirrors, --check, --verify, --stop and \
-             --dry-run";
+        let json = "--json is only supported for describing mirrors, --check, --verify, \
+             --stop and --dry-run";
         assert_eq!(with("--list --json"), json);
         let topics = "--topics is only valid with --start, --stop, --pause, --resume, --describe \
                       and --verify";
