@@ -9,31 +9,17 @@ use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
 use protocol::messages::stop_mirror_topics_response::{MirrorTopicResult, StoredPushBack};
 use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
-use serde::{Deserialize, Serialize};
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorRole, StopState, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{MetadataRecord, MirrorPartitionStopped, MirrorStop};
+use crate::metadata::records::{MetadataRecord, MirrorPartitionStopped, MirrorStop, PushBack};
 
 /// Every node keeps the checkpoints in memory.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
 /// Bounds the size of a response, and of an entry in the metadata log.
 const PARTITIONS_MAX: usize = 256;
-
-/// The push-back of one partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PushBack {
-    /// Counts the updates, from 1.
-    pub version: i32,
-    /// Whether clients may still write.
-    pub phase: PushPhase,
-    /// The records that a start may discard without consent.
-    pub pushed: PushedRange,
-    /// What else the tool needs to continue.
-    pub checkpoint: String,
-}
 
 impl PushBack {
     fn parse(update: &PushBackUpdate) -> Result<PushBack, Error> {

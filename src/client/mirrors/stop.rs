@@ -122,6 +122,7 @@ async fn stop(
     let earlier: Vec<&str> = names.iter().copied().filter(|it| !running.contains(it)).collect();
     if !earlier.is_empty() {
         outcome.notes.push(format!("These topics were stopped already: {}", some_of(&earlier)));
+        outcome.notes.extend(super::start::notes(&outcomes));
     }
     let earlier = earlier.into_iter().map(str::to_owned).collect();
     let names = names.into_iter().collect();

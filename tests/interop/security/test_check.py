@@ -90,7 +90,7 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         admin.create("m", [f"bootstrap.servers={address}", "security.protocol=SASL_PLAINTEXT",
                            "sasl.mechanism=SCRAM-SHA-256", "mirror.groups.exclude=audit",
                            f'sasl.jaas.config={SCRAM} username="mirror" password="x";',
-                           "mirror.pid.reset=on-write"])
+                           "mirror.pid.reset=on-write", "mirror.keep.tombstones=true"])
         admin.run("mirrors --start --mirror m --topics orders --wait")
         wait_for(admin, "unknown", logins=[], acls=[], quotas=[], transactions=[])
         wait_for(admin, "blocker", groups=[])
@@ -102,7 +102,8 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
                  acls=["User:shop WRITE on TOPIC orders"])
         warnings = {
             "topics": ["wages"], "groups": ["audit"], "transactions": ["till"],
-            "settings": ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
+            "settings":
+                ["orders (message.timestamp.type is CreateTime here, LogAppendTime there)"],
             "standby": ["mirror.deletion.delay.ms"]}
         wait_for(admin, "warning", quotas=["producer_byte_rate of user shop"], **warnings)
         text = mirrors(admin, "--check").stdout

@@ -214,5 +214,6 @@ fn group_json(group: &Group) -> Value {
             "sourceOffset": group.moved.get(id).map(|it| it.offset),
         })
     });
-    json!({"group": group.id, "moved": !group.moved.is_empty(), "offsets": Vec::from_iter(offsets)})
+    let offsets = Vec::from_iter(offsets);
+    json!({"group": group.id, "moved": !group.moved.is_empty(), "offsets": offsets})
 }
