@@ -564,7 +564,7 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= known".to_owned()])
 }
 
-/// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE] [from=NAME:OFFSET…] [as=mirror]`.
+/// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE] [offset=NAME:START…] [as=mirror]`.
 fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let topics = args.words[1..].iter().map(|word| {
         let mut parts = word.split(':');
@@ -581,7 +581,7 @@ fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
         exclude_patterns: args.texts("exclude"),
         redirect_clients: args.text("redirect").is_some(),
         keep_local_records: args.text("keep").is_some(),
-        copy_starts: Vec::from_iter(args.texts("from").iter().map(|text| {
+        copy_starts: Vec::from_iter(args.texts("offset").iter().map(|text| {
             let mut parts = text.split(':');
             let name = parts.next().unwrap_or_default().to_owned();
             start_mirror_topics_request::CopyStart { name, offsets: parts.map(parse).collect() }
