@@ -5,11 +5,14 @@
 pub(crate) mod authority;
 mod client_verifier;
 pub(crate) mod context;
+mod curves;
 mod java_store;
+mod leaf;
 mod pem;
 mod stores;
 mod stream;
 mod subject;
+mod trust;
 mod verifier;
 
 use std::io;
@@ -18,6 +21,7 @@ use std::sync::Arc;
 use config::{HostPort, TlsConfig, TlsVersion};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
 use rustls::{AlertDescription, CertificateError, ClientConfig, SupportedProtocolVersion};
 use tokio::task::spawn_blocking;
 
@@ -25,6 +29,7 @@ use crate::peer_link::BoxFuture;
 use crate::stream::{BoxedStream, Connector};
 use stores::StoreError;
 use stream::{TlsStream, buffered};
+use trust::Trust;
 use verifier::Verifier;
 
 /// Opens TLS connections over those of another connector.
@@ -106,7 +111,7 @@ fn explain(error: &rustls::Error) -> String {
     } else if let rustls::Error::InvalidMessage(_) = error {
         "the peer does not use TLS: check the port and security.protocol".to_owned()
     } else {
-        error.to_string()
+        trust::reason(error)
     }
 }
 
@@ -124,14 +129,17 @@ pub(crate) fn client_config(
     config: &TlsConfig,
     trusts_system: bool,
 ) -> Result<ClientConfig, StoreError> {
-    let builder = ClientConfig::builder_with_provider(provider(config))
+    let mut provider = provider(config);
+    // Listeners lack it: it is slow, and anyone could choose it before a login.
+    provider.kx_groups.push(&curves::P521Group);
+    let builder = ClientConfig::builder_with_provider(provider.into())
         .with_protocol_versions(&versions(config))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(server_verifier(config, trusts_system)?));
     match &config.keystore {
         Some(keystore) => {
-            let (chain, key) = stores::identity(keystore)?;
-            Ok(builder.with_client_auth_cert(chain, key)?)
+            let own = SingleCertAndKey::from(stores::certified_key(keystore)?);
+            Ok(builder.with_client_cert_resolver(Arc::new(own)))
         }
         None => Ok(builder.with_no_client_auth()),
     }
@@ -142,18 +150,17 @@ fn server_verifier(config: &TlsConfig, trusts_system: bool) -> Result<Verifier, 
     if trusts_system {
         trusted.extend(stores::trusted_by_system(trusted.is_empty())?);
     }
-    let algorithms = provider(config).signature_verification_algorithms;
-    Ok(Verifier::new(trusted, config.check_hostname, algorithms))
+    Ok(Verifier { trust: Trust::new(trusted), check_hostname: config.check_hostname })
 }
 
-fn provider(config: &TlsConfig) -> Arc<CryptoProvider> {
-    #[expect(deprecated, reason = "the provider with post-quantum algorithms is harder to build")]
-    let mut provider = rustls::crypto::ring::default_provider();
+fn provider(config: &TlsConfig) -> CryptoProvider {
+    let mut provider = curves::ring_provider();
+    provider.signature_verification_algorithms = *curves::ALGORITHMS;
     if !config.cipher_suites.is_empty() {
         let is_chosen = |name: &String| config.cipher_suites.contains(name);
         provider.cipher_suites.retain(|suite| is_chosen(&java_name(suite.suite())));
     }
-    Arc::new(provider)
+    provider
 }
 
 fn versions(config: &TlsConfig) -> Vec<&'static SupportedProtocolVersion> {

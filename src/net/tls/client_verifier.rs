@@ -1,5 +1,4 @@
-//! Decides whether to trust a client's certificate. As in Java, one that is itself in the
-//! truststore needs no issuer.
+//! Decides whether to trust a client's certificate.
 
 use std::sync::Arc;
 
@@ -8,22 +7,18 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
-    SignatureScheme,
-};
-use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 
+use super::leaf::Leaf;
 use super::provider;
 use super::stores::{self, StoreError};
+use super::trust::Trust;
 
 #[derive(Debug)]
 struct ClientVerifier {
-    trusted: Vec<CertificateDer<'static>>,
-    /// Names all of them to clients, and verifies the signatures of handshakes.
+    trust: Trust,
+    /// Names the trusted certificates to clients, and verifies the signatures of handshakes.
     handshakes: Arc<dyn ClientCertVerifier>,
-    /// Verifies chains; `None` if the truststore has only certificates of single clients.
-    authorities: Option<Arc<dyn ClientCertVerifier>>,
     is_required: bool,
 }
 
@@ -35,21 +30,13 @@ pub(super) fn client_verifier(
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
     let trusted = config.tls.truststore.as_ref().map_or(Ok(Vec::new()), stores::trusted)?;
-    let verifier = |includes: fn(&[u8]) -> bool| {
-        let mut issuers = RootCertStore::empty();
-        issuers.add_parsable_certificates(trusted.iter().filter(|one| includes(one)).cloned());
-        WebPkiClientVerifier::builder_with_provider(Arc::new(issuers), provider(&config.tls))
-            .build()
-    };
-    let (handshakes, authorities) = (verifier(|_| true)?, verifier(is_authority).ok());
+    let mut issuers = RootCertStore::empty();
+    issuers.add_parsable_certificates(trusted.iter().cloned());
+    let handshakes =
+        WebPkiClientVerifier::builder_with_provider(issuers.into(), provider(&config.tls).into())
+            .build()?;
     let is_required = config.client_auth == ClientAuth::Required;
-    Ok(Arc::new(ClientVerifier { trusted, handshakes, authorities, is_required }))
-}
-
-/// Whether the certificate may sign others. A trusted client could otherwise take any name.
-fn is_authority(certificate: &[u8]) -> bool {
-    X509Certificate::from_der(certificate)
-        .is_ok_and(|(_, one)| one.is_ca() || one.version() == X509Version::V1)
+    Ok(Arc::new(ClientVerifier { trust: Trust::new(trusted), handshakes, is_required }))
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -67,11 +54,8 @@ impl ClientCertVerifier for ClientVerifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        if self.trusted.contains(end_entity) {
-            return Ok(ClientCertVerified::assertion());
-        }
-        let authorities = self.authorities.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        authorities.verify_client_cert(end_entity, intermediates, now)
+        self.trust.verify(end_entity, intermediates, now, webpki::KeyUsage::client_auth())?;
+        Ok(ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -80,7 +64,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.handshakes.verify_tls12_signature(message, certificate, signature)
+        self.handshakes.verify_tls12_signature(message, &Leaf::new(certificate).der, signature)
     }
 
     fn verify_tls13_signature(
@@ -89,7 +73,7 @@ impl ClientCertVerifier for ClientVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.handshakes.verify_tls13_signature(message, certificate, signature)
+        self.handshakes.verify_tls13_signature(message, &Leaf::new(certificate).der, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::NoServerSessionStorage;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -20,7 +21,7 @@ use super::client_verifier::client_verifier;
 use super::stores::{self, StoreError};
 use super::stream::{TlsStream, buffered};
 use super::subject::{alternative_names, subject};
-use super::{client_config, connect, provider, server_verifier, versions};
+use super::{client_config, connect, provider, server_verifier, trust, versions};
 use crate::peer_link::BoxFuture;
 use crate::stream::{BoxedStream, Connector, Stream};
 
@@ -122,7 +123,11 @@ impl TlsContext {
         let loaded = self.load().await?;
         let server = loaded.server.clone().ok_or(io::ErrorKind::Unsupported)?;
         let handshake = tokio_rustls::TlsAcceptor::from(server).accept(buffered(socket));
-        let stream = TlsStream(tokio::time::timeout(deadline, handshake).await??);
+        let explain = |error: io::Error| match error.get_ref().and_then(|it| it.downcast_ref()) {
+            Some(cause) => io::Error::new(error.kind(), trust::reason(cause)),
+            None => error,
+        };
+        let stream = TlsStream(tokio::time::timeout(deadline, handshake).await?.map_err(explain)?);
         let certificate = stream.0.get_ref().1.peer_certificates().and_then(|chain| chain.first());
         let user = certificate.zip(loaded.config.principal_rules.as_ref()).map(|(own, rules)| {
             let subject = subject(own)?;
@@ -196,13 +201,13 @@ impl Inputs {
 impl Loaded {
     fn read(config: &Arc<ListenerTls>) -> Result<Loaded, StoreError> {
         let tls = &config.tls;
-        let identity = tls.keystore.as_ref().map(stores::identity).transpose()?;
-        let chain = identity.as_ref().map(|(chain, _)| chain.clone()).unwrap_or_default();
-        let server = identity.filter(|_| config.is_server).map(|(chain, key)| {
-            let mut server = ServerConfig::builder_with_provider(provider(tls))
+        let identity = tls.keystore.as_ref().map(stores::certified_key).transpose()?;
+        let chain = identity.as_ref().map(|own| own.cert.clone()).unwrap_or_default();
+        let server = identity.filter(|_| config.is_server).map(|own| {
+            let mut server = ServerConfig::builder_with_provider(provider(tls).into())
                 .with_protocol_versions(&versions(tls))?
                 .with_client_cert_verifier(client_verifier(config)?)
-                .with_single_cert(chain, key)?;
+                .with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
             // A resumed session would outlive the client's certificate.
             server.session_storage = Arc::new(NoServerSessionStorage {});
             server.send_tls13_tickets = 0;
@@ -220,6 +225,7 @@ impl Loaded {
     fn check_own_certificate(&self) -> io::Result<()> {
         let Some((own, issuers)) = self.chain.split_first() else { return Ok(()) };
         let refused = |error: rustls::Error| {
+            let error = trust::reason(&error);
             io::Error::other(format!(
                 "brokers with this truststore would refuse the keystore's certificate ({error})"
             ))

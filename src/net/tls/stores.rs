@@ -12,9 +12,10 @@ use pkcs8::pkcs5::pbes2::Kdf;
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer,
 };
-use x509_parser::prelude::{FromDer, X509Certificate, X509Version};
+use rustls::sign::CertifiedKey;
 
-use super::{java_store, pem};
+use super::leaf::Leaf;
+use super::{curves, java_store, pem, trust};
 
 /// What is wrong with a keystore or a truststore.
 #[derive(Debug, thiserror::Error)]
@@ -29,8 +30,13 @@ pub(crate) enum StoreError {
     Locked { store: String, source: p12_keystore::error::Error },
     #[error("{store} holds no certificate")]
     NoCertificate { store: String },
-    #[error("the certificate in {store} has X.509 version 1: use a version 3 certificate")]
-    OldCertificate { store: String },
+    #[error("in {store}, {advice}")]
+    WeakKey { store: String, advice: String },
+    #[error(
+        "the private key in {store} is not supported: use RSA with 2048, 3072 or 4096 bits, \
+         P-256, P-384, P-521 or Ed25519"
+    )]
+    UnsupportedKey { store: String },
     #[error("{store} holds no private key with its certificate")]
     NoKey { store: String },
     #[error("the private key in {store} is encrypted: set ssl.key.password")]
@@ -96,17 +102,19 @@ pub(super) fn trusted_by_system(needed: bool) -> Result<Vec<CertificateDer<'stat
 /// A certificate, followed by those of its issuers, and its key.
 type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// Our own identity. TLS libraries refuse certificates of version 1, without saying why.
-pub(super) fn identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
-    let found = read_identity(keystore)?;
-    let own = found.0.first().and_then(|own| X509Certificate::from_der(own).ok());
-    if own.is_some_and(|(_, own)| own.version() == X509Version::V1) {
-        return Err(StoreError::OldCertificate { store: name(&keystore.store) });
+/// Our own identity, ready for handshakes.
+pub(super) fn certified_key(keystore: &KeyStore) -> Result<CertifiedKey, StoreError> {
+    let ((chain, key), store) = (identity(keystore)?, name(&keystore.store));
+    let Some(own) = chain.first() else { return Err(StoreError::NoCertificate { store }) };
+    if let Some(advice) = trust::parse(own).as_ref().and_then(trust::weak_key) {
+        return Err(StoreError::WeakKey { store, advice });
     }
-    Ok(found)
+    let key = curves::signing_key(&key).ok_or(StoreError::UnsupportedKey { store })?;
+    CertifiedKey::new(vec![Leaf::new(own).der.into_owned()], key.clone()).keys_match()?;
+    Ok(CertifiedKey::new(chain, key))
 }
 
-fn read_identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
+pub(super) fn identity(keystore: &KeyStore) -> Result<Identity, StoreError> {
     let store = name(&keystore.store);
     match read(&keystore.store)? {
         Content::Pem(text) => {

@@ -343,23 +343,6 @@ fn password_for_an_unencrypted_store_is_refused() {
 }
 
 #[test]
-fn x509_version_1_certificate_is_refused_with_advice() {
-    // Made with `openssl x509 -req`, which adds no extensions unless asked to.
-    let old = "-----BEGIN CERTIFICATE-----
-        MIIBFzCBvwIUc74MGvfyJTdQ/Er0xsY7jknq/O0wCgYIKoZIzj0EAwIwDjEMMAoG
-        A1UEAwwDb2xkMCAXDTI2MTIyNDAzMzM0OFoYDzIxMjYxMTMwMDMzMzQ4WjAOMQww
-        CgYDVQQDDANvbGQwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAS6K9aECcOk3L2D
-        g/GeJONdiS1bYAX5PmTWzp5RnZDorv6nOP1eajopFQCDjHJ1DhzzarjtWP598oOk
-        /7eQgMvUMAoGCCqGSM49BAMCA0cAMEQCIBWauzuI8lNgl8Pdoib0JTzjHQuQ5pX0
-        K6P3hKFYgTlUAiBKPu9606Lumun8c6419PYBMyaafC86ECYqSoIivZ2H1A==
-        -----END CERTIFICATE-----\n";
-    let text = format!("{old}{}", KeyPair::generate().unwrap().serialize_pem());
-    let keystore = KeyStore { store: Store::Pem(Secret::new(text)), key_password: None };
-    let fault = stores::identity(&keystore).unwrap_err().to_string();
-    assert!(fault.contains("use a version 3 certificate"), "{fault}");
-}
-
-#[test]
 fn every_cipher_suite_that_can_be_set_exists() {
     let key = config::mirror_keys().iter().find(|key| key.name == "ssl.cipher.suites").unwrap();
     let config::schema::Valid::OneOf(names) = key.valid else { panic!("{:?}", key.valid) };

@@ -1,39 +1,26 @@
 //! Decides whether to trust a server's certificate, as Java does, so that a truststore that works
 //! for Kafka's clients works here.
 //!
-//! Java makes two exceptions: a certificate that is itself in the truststore needs no issuer, and
-//! one that lists no host names may name the host as its subject. This file verifies no signatures
-//! itself.
+//! A certificate that lists no host names may name the host as its subject. This file verifies no
+//! signatures itself.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::verify_server_name;
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+
+use super::curves::ALGORITHMS;
+use super::leaf::Leaf;
+use super::trust::Trust;
 
 /// Checks the certificates of servers.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    trusted: Vec<CertificateDer<'static>>,
-    issuers: RootCertStore,
-    check_hostname: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl Verifier {
-    /// Trusts these certificates, and those that they have signed.
-    pub(super) fn new(
-        trusted: Vec<CertificateDer<'static>>,
-        check_hostname: bool,
-        algorithms: WebPkiSupportedAlgorithms,
-    ) -> Verifier {
-        let mut issuers = RootCertStore::empty();
-        // Old ones that cannot be parsed sign nothing that can be verified.
-        issuers.add_parsable_certificates(trusted.iter().cloned());
-        Verifier { trusted, issuers, check_hostname, algorithms }
-    }
+    pub(super) trust: Trust,
+    pub(super) check_hostname: bool,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -45,17 +32,10 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        if !self.trusted.contains(end_entity) {
-            verify_server_cert_signed_by_trust_anchor(
-                &certificate,
-                &self.issuers,
-                intermediates,
-                now,
-                self.algorithms.all,
-            )?;
-        }
+        self.trust.verify(end_entity, intermediates, now, webpki::KeyUsage::server_auth())?;
         if self.check_hostname {
+            let leaf = Leaf::new(end_entity);
+            let certificate = ParsedCertificate::try_from(&leaf.der)?;
             verify_server_name(&certificate, server_name).or_else(|error| {
                 if is_subject(end_entity, server_name) { Ok(()) } else { Err(error) }
             })?;
@@ -69,7 +49,7 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
+        verify_tls12_signature(message, &Leaf::new(certificate).der, signature, &ALGORITHMS)
     }
 
     fn verify_tls13_signature(
@@ -78,11 +58,11 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
+        verify_tls13_signature(message, &Leaf::new(certificate).der, signature, &ALGORITHMS)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        ALGORITHMS.supported_schemes()
     }
 }
 

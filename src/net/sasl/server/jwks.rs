@@ -9,14 +9,13 @@ use std::time::Duration;
 use config::JwksLocation;
 use http_body_util::Full;
 use hyper::Method;
-use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::LoginError;
+use super::signatures::PublicKey;
 use crate::sasl::endpoint::{Endpoint, RESPONSE_BYTES_MAX};
 use crate::stream::TcpConnector;
 
@@ -41,7 +40,7 @@ pub(super) struct KeySet {
 
 #[derive(Debug)]
 struct Cache {
-    keys: Vec<(Jwk, DecodingKey)>,
+    keys: Vec<PublicKey>,
     /// Counts finished loads, so that logins that wait together share one.
     loads: u64,
     next_load: Instant,
@@ -65,9 +64,9 @@ impl KeySet {
     /// The keys that may have signed a token with this header.
     pub(super) async fn find(
         &self,
-        algorithm: Algorithm,
+        algorithm: &str,
         id: Option<&str>,
-    ) -> Result<Vec<DecodingKey>, LoginError> {
+    ) -> Result<Vec<PublicKey>, LoginError> {
         let loads = {
             let cache = self.cache.lock();
             let keys = cache.matching(algorithm, id);
@@ -113,13 +112,9 @@ impl KeySet {
 }
 
 impl Cache {
-    fn matching(&self, algorithm: Algorithm, id: Option<&str>) -> Vec<DecodingKey> {
-        let matching = self.keys.iter().filter(|(Jwk { common, .. }, key)| {
-            key.family() == algorithm.family()
-                && common.key_algorithm.is_none_or(|own| own == KeyAlgorithm::from(algorithm))
-                && (id.is_none() || id == common.key_id.as_deref())
-        });
-        matching.map(|(_, key)| key.clone()).collect()
+    fn matching(&self, algorithm: &str, id: Option<&str>) -> Vec<PublicKey> {
+        let usable = self.keys.iter().filter(|key| key.algorithm == algorithm);
+        usable.filter(|key| id.is_none() || id == key.id.as_deref()).cloned().collect()
     }
 }
 
@@ -143,16 +138,9 @@ async fn read(location: JwksLocation) -> io::Result<Vec<u8>> {
     }
 }
 
-/// Skips keys of unknown types, as the RFC recommends, and symmetric ones, with which everyone
-/// who can read the set could sign.
-fn parse(text: &[u8]) -> io::Result<Vec<(Jwk, DecodingKey)>> {
+/// Skips keys of unknown types, as the RFC recommends.
+fn parse(text: &[u8]) -> io::Result<Vec<PublicKey>> {
     let set: Value = serde_json::from_slice(text).unwrap_or_default();
     let keys = set["keys"].as_array().ok_or_else(|| io::Error::other("it is not a JWK set"))?;
-    let usable = keys.iter().filter_map(|key| {
-        let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
-        (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
-    });
-    Ok(usable.collect())
+    Ok(keys.iter().filter_map(PublicKey::from_jwk).flatten().collect())
 }

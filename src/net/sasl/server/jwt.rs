@@ -3,8 +3,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use config::JwtConfig;
-use jsonwebtoken::errors::{Error, ErrorKind};
-use jsonwebtoken::{Algorithm, Validation};
 use serde_json::Value;
 
 use super::jwks::KeySet;
@@ -22,71 +20,87 @@ pub(super) struct TokenValidator {
 
 impl TokenValidator {
     pub(super) fn new(config: JwtConfig) -> TokenValidator {
-        signatures::install();
         TokenValidator { keys: KeySet::new(config.jwks.clone(), config.jwks_refresh), config }
     }
 
     /// The token's user, and how long the token remains valid.
     pub(super) async fn validate(&self, token: &str) -> Result<(String, Duration), LoginError> {
-        let is_small = token.find('.').is_some_and(|length| length <= HEADER_BYTES_MAX);
-        let header = is_small.then(|| jsonwebtoken::decode_header(token).ok()).flatten();
-        let (algorithm, key_id) =
-            header.map(|it| (it.alg, it.kid)).ok_or_else(|| invalid("it is not a signed JWT"))?;
-        let keys = self.keys.find(algorithm, key_id.as_deref()).await?;
-        let validation = self.validation(algorithm);
-        // A token without a key id may be signed with any of the keys.
-        let decoded = keys
-            .iter()
-            .map(|key| jsonwebtoken::decode::<Value>(token, key, &validation))
-            .find(|it| !matches!(it, Err(error) if *error.kind() == ErrorKind::InvalidSignature))
-            .ok_or_else(|| invalid("no key of the issuer has signed it"))?;
-        let claims = decoded.map_err(|error| explain(&error))?.claims;
+        let [header, claims, signature] = Vec::from_iter(token.splitn(4, '.'))[..] else {
+            return Err(invalid("it is not a JWT"));
+        };
+        let signed = &token[..header.len() + 1 + claims.len()];
+        let header = Some(header).filter(|it| it.len() <= HEADER_BYTES_MAX).and_then(json);
+        let header = header.ok_or_else(|| invalid("it is not a JWT"))?;
+        self.check_signature(&header, signed, signature).await?;
+        let claims = json(claims).ok_or_else(|| invalid("it is malformed"))?;
+        check_claim(&claims, "aud", &self.config.audiences, "it is for another audience")?;
+        check_claim(&claims, "iss", self.config.issuer.as_slice(), "it is from another issuer")?;
         let claim = &self.config.user_claim;
         let user = claims[claim].as_str().filter(|user| !user.trim().is_empty());
         let user = user.ok_or_else(|| invalid(format!("its claim '{claim}' names no user")))?;
-        let lifetime = self.lifetime(&claims).ok_or_else(|| invalid("it has expired"))?;
-        Ok((user.to_owned(), lifetime))
+        Ok((user.to_owned(), self.lifetime(&claims)?))
     }
 
-    fn validation(&self, algorithm: Algorithm) -> Validation {
-        let mut validation = Validation::new(algorithm);
-        validation.leeway = self.config.clock_skew.as_secs();
-        validation.validate_nbf = true;
-        validation.validate_aud = !self.config.audiences.is_empty();
-        if validation.validate_aud {
-            validation.set_audience(&self.config.audiences);
-            validation.required_spec_claims.insert("aud".to_owned());
+    async fn check_signature(
+        &self,
+        header: &Value,
+        signed: &str,
+        signature: &str,
+    ) -> Result<(), LoginError> {
+        if !header["crit"].is_null() {
+            return Err(invalid("its header has critical extensions"));
         }
-        if let Some(issuer) = &self.config.issuer {
-            validation.set_issuer(&[issuer]);
-            validation.required_spec_claims.insert("iss".to_owned());
+        let algorithm = header["alg"].as_str().filter(|name| *name != "none");
+        let (algorithm, signature) = algorithm
+            .zip(signatures::decode(signature))
+            .ok_or_else(|| invalid("it is not a signed JWT"))?;
+        // A token without a key id may be signed with any of the keys.
+        let keys = self.keys.find(algorithm, header["kid"].as_str()).await?;
+        match keys.iter().any(|key| key.has_signed(signed.as_bytes(), &signature)) {
+            true => Ok(()),
+            false => Err(invalid("no key of the issuer has signed it")),
         }
-        validation
     }
 
     /// The time until the token expires or, after that, what is left of the allowed clock skew.
-    fn lifetime(&self, claims: &Value) -> Option<Duration> {
-        let expiry = Duration::try_from_secs_f64(claims["exp"].as_f64()?).ok()?;
-        let now = UNIX_EPOCH.elapsed().ok()?;
-        expiry.checked_sub(now).or_else(|| self.config.clock_skew.checked_sub(now - expiry))
+    fn lifetime(&self, claims: &Value) -> Result<Duration, LoginError> {
+        let time = |name: &str| {
+            let time = claims[name].as_f64().and_then(|it| Duration::try_from_secs_f64(it).ok());
+            time.ok_or_else(|| malformed(name))
+        };
+        let now = UNIX_EPOCH.elapsed().map_err(|_| invalid("this node's clock is wrong"))?;
+        let (expiry, skew) = (time("exp")?, self.config.clock_skew);
+        if !claims["nbf"].is_null() && time("nbf")?.saturating_sub(now) > skew {
+            return Err(invalid("it is not valid yet"));
+        }
+        let left = expiry.checked_sub(now).or_else(|| skew.checked_sub(now - expiry));
+        left.ok_or_else(|| invalid("it has expired"))
     }
+}
+
+/// Checks that a claim is or lists one of the expected values, if there are any.
+fn check_claim(
+    claims: &Value,
+    name: &str,
+    expected: &[String],
+    otherwise: &str,
+) -> Result<(), LoginError> {
+    let claim = &claims[name];
+    let given = claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice);
+    if expected.is_empty() || given.iter().any(|value| expected.iter().any(|it| value == it)) {
+        return Ok(());
+    }
+    Err(if claim.is_null() { malformed(name) } else { invalid(otherwise) })
+}
+
+fn json(part: &str) -> Option<Value> {
+    serde_json::from_slice(&signatures::decode(part)?).ok()
 }
 
 fn invalid(reason: impl Into<String>) -> LoginError {
     LoginError::Token(reason.into())
 }
 
-/// The library's own messages may quote the token.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the library's list of errors is open")]
-fn explain(error: &Error) -> LoginError {
-    match error.kind() {
-        ErrorKind::ExpiredSignature => invalid("it has expired"),
-        ErrorKind::ImmatureSignature => invalid("it is not valid yet"),
-        ErrorKind::InvalidAudience => invalid("it is for another audience"),
-        ErrorKind::InvalidIssuer => invalid("it is from another issuer"),
-        ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
-            invalid(format!("its claim '{name}' is missing or malformed"))
-        }
-        _ => invalid("it is malformed"),
-    }
+fn malformed(claim: &str) -> LoginError {
+    invalid(format!("its claim '{claim}' is missing or malformed"))
 }

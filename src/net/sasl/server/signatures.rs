@@ -1,69 +1,91 @@
-//! Lets `jsonwebtoken` verify signatures with ring, which TLS uses already. The library's own
-//! backends would each add a second implementation of the same algorithms.
+//! The public keys of a token issuer, and the signature algorithms of RFC 7518 that they verify.
+//! There are no symmetric ones, with which everyone who can read the keys could sign.
 
-use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::signature::{Error, Verifier};
-use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use p521::ecdsa::signature::Verifier;
 use ring::signature::{
     self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
+use serde_json::Value;
 
-static RSA: [(Algorithm, &RsaParameters); 6] = [
-    (Algorithm::RS256, &signature::RSA_PKCS1_2048_8192_SHA256),
-    (Algorithm::RS384, &signature::RSA_PKCS1_2048_8192_SHA384),
-    (Algorithm::RS512, &signature::RSA_PKCS1_2048_8192_SHA512),
-    (Algorithm::PS256, &signature::RSA_PSS_2048_8192_SHA256),
-    (Algorithm::PS384, &signature::RSA_PSS_2048_8192_SHA384),
-    (Algorithm::PS512, &signature::RSA_PSS_2048_8192_SHA512),
+static RSA: [(&str, &RsaParameters); 6] = [
+    ("RS256", &signature::RSA_PKCS1_2048_8192_SHA256),
+    ("RS384", &signature::RSA_PKCS1_2048_8192_SHA384),
+    ("RS512", &signature::RSA_PKCS1_2048_8192_SHA512),
+    ("PS256", &signature::RSA_PSS_2048_8192_SHA256),
+    ("PS384", &signature::RSA_PSS_2048_8192_SHA384),
+    ("PS512", &signature::RSA_PSS_2048_8192_SHA512),
 ];
 
-static CURVES: [(Algorithm, &dyn VerificationAlgorithm); 3] = [
-    (Algorithm::ES256, &signature::ECDSA_P256_SHA256_FIXED),
-    (Algorithm::ES384, &signature::ECDSA_P384_SHA384_FIXED),
-    (Algorithm::EdDSA, &signature::ED25519),
-];
-
-static PROVIDER: CryptoProvider = CryptoProvider {
-    signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
-    verifier_factory: |algorithm, key| Ok(Box::new(PublicKey(*algorithm, key.clone()))),
-    key_utils: KeyUtils::new_unimplemented(),
-};
-
-/// A process has one provider. If a program that embeds a cluster has its own, that one is used.
-pub(super) fn install() {
-    if CryptoProvider::try_get_default().is_none() {
-        // It fails only if another thread was faster.
-        let _ = PROVIDER.install_default();
-    }
+/// A key, with one algorithm that it may be used with.
+#[derive(Debug, Clone)]
+pub(super) struct PublicKey {
+    pub(super) id: Option<String>,
+    pub(super) algorithm: &'static str,
+    material: Material,
 }
 
-struct PublicKey(Algorithm, DecodingKey);
+#[derive(Debug, Clone)]
+enum Material {
+    Rsa(&'static RsaParameters, RsaPublicKeyComponents<Vec<u8>>),
+    Curve(&'static dyn VerificationAlgorithm, Vec<u8>),
+    P521(Vec<u8>),
+}
 
 impl PublicKey {
-    fn parameters<T: Copy>(&self, table: &[(Algorithm, T)]) -> Result<T, Error> {
-        table.iter().find(|row| row.0 == self.0).map(|row| row.1).ok_or_else(Error::new)
-    }
-}
-
-impl JwtVerifier for PublicKey {
-    fn algorithm(&self) -> Algorithm {
-        self.0
-    }
-}
-
-impl Verifier<Vec<u8>> for PublicKey {
-    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), Error> {
-        let verified = match self.1.kind() {
-            DecodingKeyKind::RsaModulusExponent { n, e } => {
-                // Some issuers write a sign byte, which ring refuses.
-                let (n, e) = (n.strip_prefix(&[0]).unwrap_or(n), e.as_slice());
-                RsaPublicKeyComponents { n, e }.verify(self.parameters(&RSA)?, message, signature)
-            }
-            DecodingKeyKind::SecretOrDer(point) => {
-                UnparsedPublicKey::new(self.parameters(&CURVES)?, point).verify(message, signature)
-            }
+    /// One for each algorithm that a JSON Web Key allows; `None` if its type is unknown.
+    pub(super) fn from_jwk(jwk: &Value) -> Option<Vec<PublicKey>> {
+        // Some issuers write a sign byte, and others leave out leading zeros.
+        let number = |name: &str, width: usize| {
+            let bytes = decode(jwk[name].as_str()?)?;
+            let digits = Vec::from_iter(bytes.into_iter().skip_while(|byte| *byte == 0));
+            Some([vec![0; width.saturating_sub(digits.len())], digits].concat())
         };
-        verified.map_err(|_| Error::new())
+        let point = |width| Some([vec![4], number("x", width)?, number("y", width)?].concat());
+        let mut uses = match (jwk["kty"].as_str()?, jwk["crv"].as_str().unwrap_or_default()) {
+            ("RSA", _) => {
+                let key = RsaPublicKeyComponents { n: number("n", 0)?, e: number("e", 0)? };
+                RSA.map(|(name, padding)| (name, Material::Rsa(padding, key.clone()))).to_vec()
+            }
+            ("EC", "P-256") => {
+                vec![("ES256", Material::Curve(&signature::ECDSA_P256_SHA256_FIXED, point(32)?))]
+            }
+            ("EC", "P-384") => {
+                vec![("ES384", Material::Curve(&signature::ECDSA_P384_SHA384_FIXED, point(48)?))]
+            }
+            ("EC", "P-521") => vec![("ES512", Material::P521(point(66)?))],
+            ("OKP", "Ed25519") => {
+                vec![("EdDSA", Material::Curve(&signature::ED25519, number("x", 32)?))]
+            }
+            _ => return None,
+        };
+        let allows = |field: &str, value: &str| jwk[field].is_null() || jwk[field] == value;
+        uses.retain(|(algorithm, _)| allows("use", "sig") && allows("alg", algorithm));
+        let id = || jwk["kid"].as_str().map(str::to_owned);
+        Some(
+            uses.into_iter()
+                .map(|(algorithm, material)| PublicKey { id: id(), algorithm, material })
+                .collect(),
+        )
     }
+
+    pub(super) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+        match &self.material {
+            Material::Rsa(padding, key) => key.verify(padding, message, signature).is_ok(),
+            Material::Curve(algorithm, point) => {
+                UnparsedPublicKey::new(*algorithm, point).verify(message, signature).is_ok()
+            }
+            Material::P521(point) => p521::ecdsa::VerifyingKey::from_sec1_bytes(point)
+                .and_then(|key| {
+                    key.verify(message, &p521::ecdsa::Signature::from_slice(signature)?)
+                })
+                .is_ok(),
+        }
+    }
+}
+
+/// Decodes a part of a token or a key. As in Java, it may be padded.
+pub(super) fn decode(text: &str) -> Option<Vec<u8>> {
+    BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
 }

@@ -3,7 +3,6 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use config::{JwksLocation, JwtConfig};
-use jsonwebtoken::get_current_timestamp as now;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -12,6 +11,10 @@ use tempfile::NamedTempFile;
 use super::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
+
+fn now() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()
+}
 
 struct SigningKey(&'static str, EcdsaKeyPair);
 
