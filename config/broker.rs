@@ -271,6 +271,10 @@ impl BrokerConfig {
 
     fn check_together(&self, faults: &mut Vec<Fault>) {
         let mut conflict = |text: String| faults.push(Fault::conflict(text));
+        // Whoever resolves the placeholders removes this setting.
+        if self.layers.given("config.providers").is_some_and(|raw| !raw.trim().is_empty()) {
+            conflict("'config.providers' works only with 'heliograph server'".to_owned());
+        }
         for name in &self.mirror_admin_listeners {
             if self.roles.broker && !self.listeners.iter().any(|listener| listener.name == *name) {
                 conflict(format!(

@@ -195,7 +195,6 @@ fn risk(key: &Key, raw: &str) -> Option<&'static str> {
         }
         "principal.builder.class" => Some("clients would not be identified"),
         "ssl.engine.factory.class" => Some("its checks of certificates would not run"),
-        "config.providers" => Some("placeholders in other settings would be taken literally"),
         "remote.log.storage.system.enable" => Some("records would never reach tiered storage"),
         _ => None,
     }

@@ -27,6 +27,12 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1),
     Key::new(
+        "config.providers",
+        List,
+        Some(""),
+        "Providers that resolve placeholders in a server's settings at its start.",
+    ),
+    Key::new(
         "controlled.shutdown.enable",
         Boolean,
         Some("true"),

@@ -31,7 +31,6 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("compression.gzip.level", Int, Some("-1")),
     key("compression.lz4.level", Int, Some("9")),
     key("compression.zstd.level", Int, Some("3")),
-    key("config.providers", List, Some("")),
     key("controller.performance.always.log.threshold.ms", Long, Some("2000")),
     key("controller.performance.sample.period.ms", Long, Some("60000")),
     key("controller.quorum.append.linger.ms", Int, Some("25")),

@@ -52,8 +52,7 @@ const PLUGIN_PREFIXES: [&str; 12] = [
 ];
 
 /// Prefixes of Java's keys that a login would depend on, and that are not supported.
-const UNSUPPORTED_PREFIXES: [&str; 7] = [
-    "config.providers",
+const UNSUPPORTED_PREFIXES: [&str; 6] = [
     "sasl.kerberos.",
     "sasl.oauthbearer.assertion.",
     "sasl.oauthbearer.header.",
@@ -99,6 +98,11 @@ pub fn ignored_keys_note<'a>(names: impl Iterator<Item = &'a String>) -> Option<
 pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> Fault {
     if let Some(&(name, java)) = LIBRDKAFKA_KEYS.iter().find(|(key, _)| *key == name) {
         Fault::LibrdkafkaKey { name, java }
+    } else if name.starts_with("config.providers") {
+        Fault::conflict(format!(
+            "'{name}' works only in a file that Heliograph's tools read, for the providers that \
+             it lists: brokers resolve no placeholders in requests"
+        ))
     } else if UNSUPPORTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
         Fault::NotBuilt { name: name.to_owned(), default: None }
     } else {
@@ -151,7 +155,7 @@ mod tests {
         for (key, expected) in [
             ("sesion.timeout.ms", "Did you mean 'session.timeout.ms'?"),
             ("sasl.password", "use 'sasl.jaas.config'"),
-            ("config.providers", "is not built"),
+            ("config.providers", "resolve no placeholders"),
             ("sasl.oauthbearer.assertion.file", "is not built"),
         ] {
             let error = config(&format!("{key}=hunter2")).unwrap_err();

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
 use config::schema::split_list;
-use config::{BrokerConfig, Profile, Properties};
+use config::{BrokerConfig, Properties};
 
 /// Stands for a file's name in messages.
 pub const SOURCE: &str = "configuration";
@@ -90,8 +90,7 @@ pub fn read(overrides: &Properties) -> Result<BrokerConfig> {
     if !ignored.is_empty() {
         tracing::warn!("these variables have no effect and are ignored: {}", ignored.join(", "));
     }
-    BrokerConfig::from_settings(settings, Profile::Server)
-        .map_err(|error| tools::properties::faults(Path::new(SOURCE), &error))
+    crate::node_settings::resolve(Path::new(SOURCE), settings)
 }
 
 fn kafka_variables() -> Result<Variables> {
@@ -115,7 +114,7 @@ fn settings(
     let mounted = root.join(MOUNTED_FILE);
     let cannot_read = || format!("cannot read {}", mounted.display());
     let mut settings = match mounted.try_exists().with_context(cannot_read)? {
-        true => tools::properties::read_properties(&mounted)?,
+        true => tools::properties::read_unresolved(&mounted)?,
         false => Properties::new(),
     };
     let mut ignored = Vec::new();

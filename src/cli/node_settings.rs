@@ -2,17 +2,26 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use config::{BrokerConfig, Profile, Properties};
-use tools::properties::{faults, read_properties};
+use tools::properties::{faults, providers, read_unresolved};
 
 /// Reads and validates a file, with `overrides` on top.
 ///
 /// # Errors
 /// The file cannot be read, or has faults: one line for each.
 pub fn read(file: &Path, overrides: &Properties) -> Result<BrokerConfig> {
-    let mut settings = read_properties(file)?;
+    let mut settings = read_unresolved(file)?;
     settings.extend(overrides.clone());
+    resolve(file, settings)
+}
+
+/// Adds the secrets that the settings of `file` refer to, and validates them.
+///
+/// # Errors
+/// A secret cannot be read, or the settings have faults: one line for each.
+pub fn resolve(file: &Path, settings: Properties) -> Result<BrokerConfig> {
+    let settings = providers::resolve(settings).with_context(|| file.display().to_string())?;
     BrokerConfig::from_settings(settings, Profile::Server).map_err(|error| faults(file, &error))
 }
 

@@ -1,6 +1,8 @@
 //! Properties from a file and from `KEY=VALUE` options. A tool takes those that it understands, so
 //! that the rest can be refused or named.
 
+pub mod providers;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::Path;
@@ -18,12 +20,12 @@ pub struct Properties(BTreeMap<String, String>);
 impl Properties {
     /// Reads the file; `pairs` take precedence. A pair without `=` has an empty value.
     pub fn read(file: Option<&Path>, pairs: &[String]) -> Result<Properties> {
-        let mut properties = file.map(read_properties).transpose()?.unwrap_or_default();
+        let mut properties = file.map(read_unresolved).transpose()?.unwrap_or_default();
         for pair in pairs {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             properties.insert(key.to_owned(), value.to_owned());
         }
-        Ok(Properties(properties))
+        providers::resolve(properties).map(Properties)
     }
 
     /// Overrides a property with the value of an option, if that is given.
@@ -93,16 +95,27 @@ impl Properties {
     }
 }
 
-/// Reads a file without validating its settings.
+/// Reads a file and resolves its placeholders, without validating its settings.
+///
+/// # Errors
+/// As [`read_unresolved`] and [`providers::resolve`].
+pub fn read_properties(file: &Path) -> Result<config::Properties> {
+    providers::resolve(read_unresolved(file)?).with_context(|| file.display().to_string())
+}
+
+/// Reads a file as it is.
 ///
 /// # Errors
 /// The file cannot be read, or is not a properties file.
-pub fn read_properties(file: &Path) -> Result<config::Properties> {
+pub fn read_unresolved(file: &Path) -> Result<config::Properties> {
+    config::parse_properties(&read_text(file)?).map_err(|error| faults(file, &error))
+}
+
+fn read_text(file: &Path) -> Result<String> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    // Java's own encoding for these files is ISO 8859-1.
-    let text = String::from_utf8(bytes)
-        .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect());
-    config::parse_properties(&text).map_err(|error| faults(file, &error))
+    // Java's own encoding for properties files is ISO 8859-1.
+    Ok(String::from_utf8(bytes)
+        .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect()))
 }
 
 /// The faults of a file, one on each line.

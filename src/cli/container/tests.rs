@@ -1,5 +1,6 @@
 //! Tests of how a container's variables and files become settings.
 
+use config::Profile;
 use tempfile::TempDir;
 
 use super::*;

@@ -1,0 +1,118 @@
+//! Resolves placeholders such as `${file:/run/secrets:password}` with Kafka's three providers
+//! (KIP-297, KIP-421, KIP-993). Errors never show what a provider has read.
+//!
+//! This is only for the files and options of whoever runs the program. Nodes do not depend on this
+//! crate, so a placeholder in a request cannot read their files or their environment.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use config::Properties;
+use config::schema::split_list;
+use mirror::patterns::PatternSet;
+
+const PROVIDERS: &str = "config.providers";
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+
+/// A provider, with what it may read if that is limited.
+enum Provider {
+    File(Option<Vec<String>>),
+    Directory(Option<Vec<String>>),
+    Environment(Option<PatternSet>),
+}
+
+/// Replaces the placeholders of the declared providers, and removes the declarations.
+///
+/// # Errors
+/// A provider is not supported, or has no value for a placeholder. Kafka would keep the
+/// placeholder, which may then serve as a password.
+pub fn resolve(mut settings: Properties) -> Result<Properties> {
+    let Some(names) = settings.remove(PROVIDERS) else { return Ok(settings) };
+    let mut providers = BTreeMap::new();
+    for name in split_list(&names) {
+        providers.insert(name.clone(), Provider::take(&name, &mut settings)?);
+    }
+    for (name, value) in &mut settings {
+        *value =
+            substitute(value, &providers).with_context(|| format!("cannot resolve '{name}'"))?;
+    }
+    Ok(settings)
+}
+
+/// What a provider returns is not searched for further placeholders.
+fn substitute(mut rest: &str, providers: &BTreeMap<String, Provider>) -> Result<String> {
+    let mut resolved = String::new();
+    while let Some((before, after)) = rest.split_once("${")
+        && let Some((inside, after)) = after.split_once('}')
+    {
+        let found = inside.split_once(':').and_then(|(name, at)| Some((providers.get(name)?, at)));
+        let value = match found {
+            Some((provider, place)) => provider.read(place)?,
+            None => format!("${{{inside}}}"),
+        };
+        resolved.extend([before, &value]);
+        rest = after;
+    }
+    Ok(resolved + rest)
+}
+
+impl Provider {
+    fn take(name: &str, settings: &mut Properties) -> Result<Provider> {
+        let prefix = format!("{PROVIDERS}.{name}.");
+        let mut take = |key: &str| settings.remove(&format!("{prefix}{key}"));
+        let paths =
+            |list: Option<String>| list.map(|it| split_list(&it)).filter(|it| !it.is_empty());
+        let provider = match take("class").unwrap_or_default().trim().strip_prefix(PACKAGE) {
+            Some("FileConfigProvider") => Provider::File(paths(take("param.allowed.paths"))),
+            Some("DirectoryConfigProvider") => {
+                Provider::Directory(paths(take("param.allowed.paths")))
+            }
+            Some("EnvVarConfigProvider") => {
+                let allowed = take("param.allowlist.pattern").map(|it| PatternSet::new(&[it]));
+                Provider::Environment(allowed.transpose()?)
+            }
+            _ => bail!(
+                "'{prefix}class' must be {PACKAGE}FileConfigProvider, or DirectoryConfigProvider \
+                 or EnvVarConfigProvider of that package: other Java classes cannot run here"
+            ),
+        };
+        // It may be a misspelt restriction.
+        if let Some(key) = settings.keys().find(|key| key.starts_with(&prefix)) {
+            bail!("'{key}' is not a setting of that provider: correct or remove it");
+        }
+        Ok(provider)
+    }
+
+    /// `place` is `path:key`, or a key alone.
+    fn read(&self, place: &str) -> Result<String> {
+        let (path, key) = place.split_once(':').unwrap_or(("", place));
+        match self {
+            Provider::Environment(allowed) => {
+                ensure!(path.is_empty(), "a variable has no path: remove '{path}:'");
+                let is_allowed = allowed.as_ref().is_none_or(|it| it.matches(key));
+                ensure!(is_allowed, "{key} does not match the provider's allowlist.pattern");
+                std::env::var(key).map_err(|_| anyhow!("{key} is not set, or is not valid UTF-8"))
+            }
+            _ if path.is_empty() => bail!("its placeholder needs the form ${{provider:path:key}}"),
+            Provider::File(allowed) => {
+                let file = admit(Path::new(path), allowed.as_deref())?;
+                let value = super::read_unresolved(&file)?.remove(key);
+                value.with_context(|| format!("{path} has no key '{key}'"))
+            }
+            Provider::Directory(allowed) => {
+                ensure!(!key.contains('/'), "'{key}' is not the name of a file in {path}");
+                super::read_text(&admit(&Path::new(path).join(key), allowed.as_deref())?)
+            }
+        }
+    }
+}
+
+/// The file's real path, if that is below an allowed one.
+fn admit(file: &Path, allowed: Option<&[String]>) -> Result<PathBuf> {
+    let real = file.canonicalize().with_context(|| format!("cannot read {}", file.display()))?;
+    let covers = |path: &String| std::fs::canonicalize(path).is_ok_and(|it| real.starts_with(it));
+    let is_allowed = allowed.is_none_or(|paths| paths.iter().any(covers));
+    ensure!(is_allowed, "{} is outside of the provider's allowed.paths", file.display());
+    Ok(real)
+}
