@@ -37,7 +37,7 @@ pub use broker::network::NetworkConfig;
 pub use broker::quorum::{QuorumDiscovery, Roles, Voter};
 pub use broker::quotas::{AddressLimits, QuotaWindows};
 pub use broker::sasl::{
-    EnabledMechanism, JwksLocation, JwtConfig, LoginCheck, SaslListenerConfig,
+    EnabledMechanism, JwksLocation, JwtConfig, LoginCheck, SaslListenerConfig, missing_node_logins,
 };
 pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
 pub use broker::timing::{Profile, Timing};
@@ -55,9 +55,10 @@ pub use mirror::{
 };
 pub use reference::settings_reference;
 pub use security::connection::{
-    Credentials, KeyStore, OAuthConfig, PLAIN_MODULE, SaslConfig, SourceSecurity, Store,
-    StoreFormat, TlsConfig, TlsVersion,
+    Credentials, KeyStore, OAuthConfig, SaslConfig, SourceSecurity, Store, StoreFormat, TlsConfig,
+    TlsVersion,
 };
+pub use security::jaas::file::{JaasFile, MissingLogin, PLAIN_MODULE};
 pub use security::principal_rules::PrincipalRules;
 pub use security::protocol::SecurityProtocol;
 pub use security::scram::{
@@ -65,8 +66,9 @@ pub use security::scram::{
     ScramMechanism,
 };
 pub use security::secret::Secret;
+pub use security::unsigned_token::UnsignedToken;
 pub use syntax::host_port::HostPort;
-pub use syntax::properties::{Properties, parse_properties};
+pub use syntax::properties::{Properties, format_properties, parse_properties};
 pub use syntax::throttled_replicas::ThrottledReplicas;
 pub use topic::{
     CleanupPolicy, CompressionType, MIRROR_NAME, MessageTimestampType, TopicConfig,

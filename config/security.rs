@@ -6,3 +6,4 @@ pub(crate) mod principal_rules;
 pub(crate) mod protocol;
 pub(crate) mod scram;
 pub(crate) mod secret;
+pub(crate) mod unsigned_token;

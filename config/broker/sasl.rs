@@ -6,24 +6,33 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::layers::Layers;
-use super::listeners::ListenerConfig;
+use super::listeners::{ListenerConfig, Listeners};
+use super::quorum;
+use super::timing::Profile;
 use crate::error::Fault;
 use crate::resolved::Resolved;
 use crate::schema::Kind::{Boolean, Class, Int, List, Long};
 use crate::schema::{Key, Kind, Valid};
-use crate::security::connection::{OAUTH_MODULE, PLAIN_MODULE, Store};
+use crate::security::connection::Store;
 use crate::security::jaas;
+use crate::security::jaas::file::{MissingLogin, OAUTH_MODULE, PLAIN_MODULE};
 use crate::security::scram::ScramMechanism;
 use crate::security::secret::Secret;
+use crate::syntax::properties::Properties;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const ALLOW_UNSIGNED: &str = "sasl.oauthbearer.unsafe.allow.unsigned.tokens";
 
 /// The package of Kafka's own classes for SASL.
 const PACKAGE: &str = "org.apache.kafka.common.security.";
 
+const UNSIGNED_HANDLER: &str =
+    "oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+
 /// The classes in that package whose behaviour is built in.
-const CLASSES: [&str; 6] = [
+const CLASSES: [&str; 7] = [
+    UNSIGNED_HANDLER,
     "plain.internals.PlainServerCallbackHandler",
     "scram.internals.ScramServerCallbackHandler",
     "oauthbearer.OAuthBearerValidatorCallbackHandler",
@@ -110,6 +119,12 @@ pub(super) const KEYS: &[Key] = &[
     )
     .valid(Valid::NotEmpty),
     Key::new(
+        ALLOW_UNSIGNED,
+        Boolean,
+        Some("false"),
+        "Whether a listener without a JWKS URL takes unsigned tokens: anyone can be any user.",
+    ),
+    Key::new(
         "sasl.server.callback.handler.class",
         Class,
         None,
@@ -133,6 +148,14 @@ pub struct SaslListenerConfig {
     pub frame_bytes_max: usize,
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay: Duration,
+}
+
+impl SaslListenerConfig {
+    /// Whether anyone can log in as any user.
+    pub fn accepts_unsigned_tokens(&self) -> bool {
+        let mut checks = self.mechanisms.iter().map(|mechanism| &mechanism.check);
+        checks.any(|check| matches!(check, LoginCheck::OAuthBearer(jwt) if jwt.jwks.is_none()))
+    }
 }
 
 /// One mechanism of a listener.
@@ -160,8 +183,8 @@ pub enum LoginCheck {
 /// Which tokens are valid (KIP-768): the settings `sasl.oauthbearer.*`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JwtConfig {
-    /// `jwks.endpoint.url`.
-    pub jwks: JwksLocation,
+    /// `jwks.endpoint.url`; `None` if tokens are unsigned.
+    pub jwks: Option<JwksLocation>,
     /// `jwks.endpoint.refresh.ms`.
     pub jwks_refresh: Duration,
     /// `expected.audience`; empty accepts any.
@@ -181,6 +204,25 @@ pub enum JwksLocation {
     File(PathBuf),
     /// At an `http` or `https` URL, with certificates to trust besides those of the system.
     Http(http::Uri, Option<Store>),
+}
+
+/// The login modules that Kafka would take from a JAAS file: for the mechanisms that a node
+/// accepts, and for its login to controllers.
+pub fn missing_node_logins(settings: &Properties) -> Vec<MissingLogin> {
+    let layers = Layers::fixed(settings.clone(), Profile::Server);
+    let values = layers.fixed_values();
+    // The faults are reported when the completed settings are validated.
+    let listeners = Listeners::read(&values, quorum::roles(&values), &mut Vec::new());
+    let mut missing = Vec::new();
+    for (name, _) in listeners.protocols.iter().filter(|(_, protocol)| protocol.has_sasl()) {
+        let values = layers.of_listener(name, None).fixed_values();
+        let used = match listeners.bound.iter().any(|bound| bound.name == *name) {
+            true => values.entries(MECHANISMS).to_vec(),
+            false => Vec::from_iter(values.text("sasl.mechanism.controller.protocol")),
+        };
+        missing.extend(used.iter().filter_map(|it| MissingLogin::find(settings, Some(name), it)));
+    }
+    missing
 }
 
 /// The settings of each listener with SASL, by its name.
@@ -261,8 +303,8 @@ fn plain_users(values: &Resolved, jaas_key: &str) -> Result<BTreeMap<String, Sec
         .collect();
     if users.is_empty() {
         let reason = format!(
-            "JAAS files are not read, so list the users there, as in {PLAIN_MODULE} required \
-             user_alice=\"secret\";"
+            "list the users there, as in {PLAIN_MODULE} required user_alice=\"secret\"; or in the \
+             section KafkaServer of a JAAS file that KAFKA_OPTS names"
         );
         return Err(Fault::missing(jaas_key, &reason));
     }
@@ -270,7 +312,13 @@ fn plain_users(values: &Resolved, jaas_key: &str) -> Result<BTreeMap<String, Sec
 }
 
 fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
-    let jwks = jwks_location(values, jaas_key)?;
+    let handler = text(values, "sasl.server.callback.handler.class");
+    let expects_keys = text(values, JWKS_URL).is_some()
+        || handler.is_some_and(|it| !it.ends_with(UNSIGNED_HANDLER));
+    if !expects_keys {
+        return unsigned_jwt(values, jaas_key);
+    }
+    let jwks = Some(jwks_location(values, jaas_key)?);
     let audiences = values.entries("sasl.oauthbearer.expected.audience").to_vec();
     let issuer = text(values, "sasl.oauthbearer.expected.issuer");
     for (claim, is_unset) in [("audience", audiences.is_empty()), ("issuer", issuer.is_none())] {
@@ -291,10 +339,38 @@ fn jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
     })
 }
 
+/// Kafka's default validator, which takes its settings from the login module.
+fn unsigned_jwt(values: &Resolved, jaas_key: &str) -> Result<JwtConfig, Fault> {
+    if !values.boolean(ALLOW_UNSIGNED) {
+        let reason = format!(
+            "OAUTHBEARER accepts only signed tokens. For a test, {ALLOW_UNSIGNED}=true lets \
+             anyone log in as any user"
+        );
+        return Err(Fault::missing(JWKS_URL, &reason));
+    }
+    let options = module_options(values, jaas_key, OAUTH_MODULE)?;
+    let option =
+        |name: &str| options.get(&format!("unsecuredValidator{name}")).map(Secret::reveal);
+    let invalid = |reason: &str| Fault::invalid(jaas_key, "[hidden]", reason);
+    if option("RequiredScope").is_some() {
+        return Err(invalid("scopes are not checked, so remove unsecuredValidatorRequiredScope"));
+    }
+    let skew_ms = option("AllowableClockSkewMs").map_or(Ok(0), str::parse::<u32>);
+    let skew_ms = skew_ms.map_err(|_| invalid("the allowable clock skew must be a number"))?;
+    Ok(JwtConfig {
+        jwks: None,
+        jwks_refresh: Duration::ZERO,
+        audiences: Vec::new(),
+        issuer: None,
+        user_claim: option("PrincipalClaimName").unwrap_or("sub").to_owned(),
+        clock_skew: Duration::from_millis(skew_ms.into()),
+    })
+}
+
 fn jwks_location(values: &Resolved, jaas_key: &str) -> Result<JwksLocation, Fault> {
     let mut options = module_options(values, jaas_key, OAUTH_MODULE)?;
     let url = text(values, JWKS_URL)
-        .ok_or_else(|| Fault::missing(JWKS_URL, "OAUTHBEARER accepts only signed tokens"))?;
+        .ok_or_else(|| Fault::missing(JWKS_URL, "this handler accepts only signed tokens"))?;
     if let Some(path) = url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
         return Ok(JwksLocation::File(PathBuf::from(path)));
     }
@@ -357,6 +433,7 @@ mod tests {
             ("OAUTHBEARER", "only signed tokens"),
             (&format!("OAUTHBEARER\n{JWKS_URL}=https://a:hunter2@host/"), "without a user"),
             (&oauth, "any audience"),
+            (&format!("{oauth}\n{ALLOW_UNSIGNED}=true"), "any audience"),
             (&format!("{oauth}\nsasl.oauthbearer.allow.unverified.audience=true"), "any issuer"),
         ] {
             let error = config(&format!("{MECHANISMS}={settings}")).unwrap_err().to_string();

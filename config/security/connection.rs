@@ -9,8 +9,10 @@ use std::collections::BTreeMap;
 use crate::error::Fault;
 use crate::mirror::keys::find;
 use crate::schema::split_list;
+use crate::security::jaas::file::{OAUTH_MODULE, PLAIN_MODULE, SCRAM_MODULE};
 use crate::security::jaas::{self, LoginModule};
 use crate::security::secret::Secret;
+use crate::security::unsigned_token::UnsignedToken;
 
 /// The security of connections to a source, or of a tool's. By default there is none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -103,6 +105,8 @@ pub enum SaslConfig {
     ScramSha512(Credentials),
     /// OAUTHBEARER with client credentials.
     OAuthBearer(OAuthConfig),
+    /// OAUTHBEARER with tokens that the client makes itself.
+    UnsignedToken(UnsignedToken),
 }
 
 /// A user and the password.
@@ -347,7 +351,15 @@ impl Given<'_> {
 
     fn sasl(&self, mechanism: &str) -> Result<SaslConfig, Fault> {
         match mechanism {
-            "OAUTHBEARER" => self.oauth().map(SaslConfig::OAuthBearer),
+            "OAUTHBEARER" => match self.login_module(OAUTH_MODULE)? {
+                Some(module)
+                    if self.text("sasl.oauthbearer.token.endpoint.url").is_none()
+                        && module.options.keys().any(|it| it.starts_with("unsecuredLogin")) =>
+                {
+                    UnsignedToken::read(&module).map(SaslConfig::UnsignedToken).map_err(jaas_fault)
+                }
+                _ => self.oauth().map(SaslConfig::OAuthBearer),
+            },
             "SCRAM-SHA-256" => self.credentials(SCRAM_MODULE).map(SaslConfig::ScramSha256),
             "SCRAM-SHA-512" => self.credentials(SCRAM_MODULE).map(SaslConfig::ScramSha512),
             _ => self.credentials(PLAIN_MODULE).map(SaslConfig::Plain),
@@ -416,18 +428,14 @@ impl Given<'_> {
         };
         let mut module = jaas::parse(text).map_err(jaas_fault)?;
         module.options.retain(|name, _| !(self.has_users && name.starts_with("user_")));
+        // Many examples have this option, which only Kerberos reads.
+        module.options.remove("serviceName");
         if module.class != class {
             return Err(jaas_fault(format!("the mechanism needs the login module {class}")));
         }
         Ok(Some(module))
     }
 }
-
-/// The class name of Kafka's login module for PLAIN.
-pub const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
-const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
-pub(crate) const OAUTH_MODULE: &str =
-    "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 
 /// The names of Kafka's handler for client credentials, now and before Kafka 4.
 const OAUTH_HANDLERS: [&str; 2] = [

@@ -1,6 +1,8 @@
 //! Parses `sasl.jaas.config` into a login module and its options, without interpreting them.
 //! Errors never quote the text, because it holds secrets.
 
+pub(crate) mod file;
+
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
@@ -22,12 +24,22 @@ enum Token {
     Quoted(String),
     Equals,
     Semicolon,
+    Open,
+    Close,
 }
 
 /// Parses `class flag name="value" …;`. An error says what to correct.
 pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
+    let mut tokens = tokens(text, false)?.into_iter();
+    let module = module(&mut tokens)?;
+    if tokens.next().is_some() {
+        return Err("nothing may follow the semicolon: only one login module is possible");
+    }
+    Ok(module)
+}
+
+fn module(tokens: &mut impl Iterator<Item = Token>) -> Result<LoginModule, &'static str> {
     const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
-    let mut tokens = tokens(text)?.into_iter();
     let Some(Token::Word(class)) = tokens.next() else {
         return Err("it must begin with the class name of a login module");
     };
@@ -40,8 +52,8 @@ pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
         let name = match tokens.next() {
             Some(Token::Word(name)) => name,
             Some(Token::Semicolon) => break,
-            None => return Err("it must end with a semicolon"),
-            Some(Token::Quoted(_) | Token::Equals) => {
+            None | Some(Token::Close) => return Err("it must end with a semicolon"),
+            Some(Token::Quoted(_) | Token::Equals | Token::Open) => {
                 return Err("after the word 'required' come options, name=\"value\" each");
             }
         };
@@ -53,24 +65,29 @@ pub(crate) fn parse(text: &str) -> Result<LoginModule, &'static str> {
             return Err("an option is given twice");
         }
     }
-    if tokens.next().is_some() {
-        return Err("nothing may follow the semicolon: only one login module is possible");
-    }
     Ok(LoginModule { class, options })
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
+/// Only a file has braces and comments.
+fn tokens(text: &str, is_file: bool) -> Result<Vec<Token>, &'static str> {
     let mut tokens = Vec::new();
     let mut chars = text.chars().peekable();
     while let Some(first) = chars.next() {
         tokens.push(match first {
             c if c.is_whitespace() => continue,
+            '{' if is_file => Token::Open,
+            '}' if is_file => Token::Close,
+            '/' if is_file => {
+                skip_comment(&mut chars);
+                continue;
+            }
             '=' => Token::Equals,
             ';' => Token::Semicolon,
             '"' | '\'' => Token::Quoted(quoted(first, &mut chars)?),
             first => {
                 let mut word = String::from(first);
-                let inside = |c: &char| !c.is_whitespace() && !"=;\"'".contains(*c);
+                let ends = if is_file { "=;\"'{}/" } else { "=;\"'" };
+                let inside = |c: &char| !c.is_whitespace() && !ends.contains(*c);
                 while let Some(next) = chars.next_if(inside) {
                     word.push(next);
                 }
@@ -79,6 +96,15 @@ fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
         });
     }
     Ok(tokens)
+}
+
+/// Skips what follows a slash: a block comment, or the rest of the line.
+fn skip_comment(chars: &mut Peekable<Chars<'_>>) {
+    if chars.next_if_eq(&'*').is_some() {
+        while chars.any(|c| c == '*') && chars.next_if_eq(&'/').is_none() {}
+    } else {
+        while chars.next_if(|c| *c != '\n').is_some() {}
+    }
 }
 
 /// The text up to the closing quote, with Java's escapes resolved.

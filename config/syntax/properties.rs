@@ -31,6 +31,24 @@ pub fn parse_properties(text: &str) -> Result<Properties, Error> {
     Error::from_faults(faults).map(|()| properties)
 }
 
+/// The text that [`parse_properties`] reads back as these properties.
+pub fn format_properties(properties: &Properties) -> String {
+    let escape = |text: &str, special: &str| -> String {
+        let escaped = text.char_indices().map(|(at, c)| {
+            let is_at_edge = at == 0 || at + c.len_utf8() == text.len();
+            match c.is_control() || special.contains(c) || (c.is_whitespace() && is_at_edge) {
+                true => format!("\\u{:04x}", u32::from(c)),
+                false => c.to_string(),
+            }
+        });
+        escaped.collect()
+    };
+    let lines = properties
+        .iter()
+        .map(|(key, value)| escape(key, "\\=:#! ") + "=" + &escape(value, "\\") + "\n");
+    lines.collect()
+}
+
 /// Joins lines that end in an odd number of backslashes; drops blank lines and comments.
 fn logical_lines(text: &str) -> Vec<(usize, String)> {
     let mut lines = Vec::new();
@@ -98,6 +116,13 @@ fn unescape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn formatted_properties_parse_back() {
+        let pairs = [("#a b=c", " =x\\n\r\ny=ä "), ("empty", ""), ("end", "\\")];
+        let properties = Properties::from(pairs.map(|(key, value)| (key.into(), value.into())));
+        assert_eq!(parse_properties(&format_properties(&properties)), Ok(properties));
+    }
 
     #[test]
     fn properties_parse_as_in_kafka() {

@@ -113,10 +113,11 @@ add_writable_files() {
     "$writable"/{etc/kafka/{docker,secrets},mnt/shared/config,opt/kafka/config} "$confluent"
   install "$here/run.sh" "$writable/etc/kafka/docker/run"
   install "$here/configure.sh" "$confluent/configure"
-  ln -s /etc/kafka/docker/run "$confluent/launch"
-  printf '#!/bin/sh\n/etc/confluent/docker/configure && exec /etc/kafka/docker/run\n' \
-    >"$confluent/run"
-  chmod +x "$confluent/run"
+  install "$here/launch.sh" "$confluent/launch"
+  echo '#!/bin/bash' >"$confluent/ensure"
+  printf '%s\n' '#!/bin/bash' 'set -e' /etc/confluent/docker/{configure,ensure} \
+    'exec /etc/confluent/docker/launch' >"$confluent/run"
+  chmod +x "$confluent"/{ensure,run}
   touch "$confluent/bash-config"
   chmod -R g+w "$writable"
 }

@@ -1,10 +1,6 @@
 #!/usr/bin/env bash
-# Testcontainers' modules for Confluent's image append a command to this file that formats the
-# storage. The server does that itself, so the script ends before that command.
+# Writes the settings where Confluent's image has them. Testcontainers and compose files append a
+# command to this file, which formats the storage with those settings to add SCRAM users.
 set -eu
 
-if grep -q '^kafka-storage .*--add-scram' "$0"; then
-  echo 'configure: --add-scram is not supported here: add the user with kafka-configs' >&2
-  exit 1
-fi
-exit 0
+heliograph server --container --write-settings /etc/kafka/kafka.properties

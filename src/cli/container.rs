@@ -4,11 +4,15 @@
 //! Values may be secrets, so messages show only the names of variables.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail};
 use config::schema::split_list;
 use config::{BrokerConfig, Properties};
+use tools::properties::jaas;
 
 /// Stands for a file's name in messages.
 pub const SOURCE: &str = "configuration";
@@ -86,11 +90,26 @@ type Variables = BTreeMap<String, String>;
 /// # Errors
 /// A file cannot be read, or the settings have faults: one line for each.
 pub fn read(overrides: &Properties) -> Result<BrokerConfig> {
+    crate::node_settings::resolve(Path::new(SOURCE), own_settings(overrides)?)
+}
+
+/// Writes the container's settings to a properties file, with their placeholders unresolved.
+///
+/// # Errors
+/// A file cannot be read or written.
+pub fn write(file: &Path, overrides: &Properties) -> Result<()> {
+    let text = config::format_properties(&own_settings(overrides)?);
+    let opened = File::options().write(true).create(true).truncate(true).mode(0o600).open(file);
+    let written = opened.and_then(|mut opened| opened.write_all(text.as_bytes()));
+    written.with_context(|| format!("cannot write {}", file.display()))
+}
+
+fn own_settings(overrides: &Properties) -> Result<Properties> {
     let (settings, ignored) = settings(Path::new("/"), &kafka_variables()?, overrides)?;
     if !ignored.is_empty() {
         tracing::warn!("these variables have no effect and are ignored: {}", ignored.join(", "));
     }
-    crate::node_settings::resolve(Path::new(SOURCE), settings)
+    Ok(settings)
 }
 
 fn kafka_variables() -> Result<Variables> {
@@ -124,6 +143,7 @@ fn settings(
         }
         match setting_name(name, variables) {
             Some(key) => settings.extend([(key, setting_value(name, value)?)]),
+            None if name == "KAFKA_OPTS" && value.contains(jaas::FILE_PROPERTY) => {}
             None => ignored.push(name.clone()),
         }
     }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use config::{BrokerConfig, Profile, Properties};
-use tools::properties::{faults, providers, read_unresolved};
+use tools::properties::{faults, jaas, providers, read_unresolved};
 
 /// Reads and validates a file, with `overrides` on top.
 ///
@@ -21,7 +21,8 @@ pub fn read(file: &Path, overrides: &Properties) -> Result<BrokerConfig> {
 /// # Errors
 /// A secret cannot be read, or the settings have faults: one line for each.
 pub fn resolve(file: &Path, settings: Properties) -> Result<BrokerConfig> {
-    let settings = providers::resolve(settings).with_context(|| file.display().to_string())?;
+    let mut settings = providers::resolve(settings).with_context(|| file.display().to_string())?;
+    jaas::complete(&mut settings, config::missing_node_logins)?;
     BrokerConfig::from_settings(settings, Profile::Server).map_err(|error| faults(file, &error))
 }
 

@@ -35,6 +35,7 @@ run. 'heliograph guide cluster' shows how to run a cluster on three machines.
 Environment:
   CLUSTER_ID  the id of a new cluster, the same on every node; default: random
   KAFKA_*     settings, with --container: see 'heliograph guide container'
+  KAFKA_OPTS  -Djava.security.auth.login.config=FILE names a JAAS file
   RUST_LOG    what to log to standard error; default: info
 
 Exit codes:
@@ -49,9 +50,13 @@ pub struct Arguments {
     /// One file for each node that this process hosts
     #[arg(value_name = "FILE", required_unless_present = "container")]
     files: Vec<PathBuf>,
-    /// Run one node as the container image does, with settings from KAFKA_* variables
-    #[arg(long, conflicts_with = "files")]
+    /// Run as the container image does. Without FILE, the settings come from KAFKA_* variables
+    #[arg(long)]
     container: bool,
+    /// Write the settings from those variables to a properties file, and exit
+    #[arg(long, value_name = "FILE", requires = "container")]
+    #[arg(conflicts_with_all = ["files", "check"])]
+    write_settings: Option<PathBuf>,
     /// Setting that overrides those of every file; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE", value_parser = key_and_value)]
     overrides: Vec<(String, String)>,
@@ -77,7 +82,7 @@ pub struct Arguments {
 impl Arguments {
     /// Where each node's settings come from.
     fn sources(&self) -> Vec<&Path> {
-        let container = self.container.then_some(Path::new(container::SOURCE));
+        let container = self.files.is_empty().then_some(Path::new(container::SOURCE));
         self.files.iter().map(PathBuf::as_path).chain(container).collect()
     }
 }
@@ -94,6 +99,9 @@ pub fn run(arguments: &Arguments, started: Instant) -> ExitCode {
 }
 
 fn check_and_serve(arguments: &Arguments, started: Instant) -> Result<()> {
+    if let Some(file) = &arguments.write_settings {
+        return container::write(file, &arguments.overrides.iter().cloned().collect());
+    }
     if !arguments.check {
         ready_file::remove(arguments.ready_file.as_deref())?;
     }
@@ -173,6 +181,12 @@ fn warn_of_open_listeners(config: &BrokerConfig) {
             );
         }
     }
+    for (name, _) in config.sasl.iter().filter(|(_, sasl)| sasl.accepts_unsigned_tokens()) {
+        tracing::warn!(
+            node = config.node_id,
+            "listener {name} accepts unsigned tokens: anyone can log in as any user"
+        );
+    }
     let tokens =
         [("chaos.token", config.chaos.token.is_some()), ("console.token", config.console.enable)];
     for (token, is_set) in tokens {
@@ -216,7 +230,7 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
     let overrides: Properties = arguments.overrides.iter().cloned().collect();
     let (mut configs, mut faults) = (Vec::<(&Path, BrokerConfig)>::new(), Vec::new());
     for file in arguments.sources() {
-        let read = match arguments.container {
+        let read = match arguments.files.is_empty() {
             true => container::read(&overrides),
             false => node_settings::read(file, &overrides),
         };

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::{Credentials, SaslConfig, ScramMechanism};
+use config::{Credentials, SaslConfig, ScramMechanism, UnsignedToken};
 use protocol::error_code::ErrorCode;
 use protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -44,6 +44,7 @@ enum Login {
     Plain(Credentials),
     Scram(ScramMechanism, Credentials),
     OAuthBearer(Box<TokenSource>),
+    UnsignedToken(UnsignedToken),
 }
 
 impl Sasl {
@@ -54,6 +55,7 @@ impl Sasl {
             SaslConfig::ScramSha256(user) => ("SCRAM-SHA-256", &user.username),
             SaslConfig::ScramSha512(user) => ("SCRAM-SHA-512", &user.username),
             SaslConfig::OAuthBearer(client) => ("OAUTHBEARER", &client.client_id),
+            SaslConfig::UnsignedToken(token) => ("OAUTHBEARER", &token.user),
         };
         let user = user.clone();
         let login = match config {
@@ -67,6 +69,7 @@ impl Sasl {
             SaslConfig::OAuthBearer(client) => {
                 Login::OAuthBearer(Box::new(TokenSource::new(client, connector)))
             }
+            SaslConfig::UnsignedToken(token) => Login::UnsignedToken(token),
         };
         Sasl { mechanism, user, login }
     }
@@ -140,7 +143,7 @@ struct Exchange<'a> {
 enum Ready<'a> {
     Plain(&'a Credentials),
     Scram(ScramMechanism, &'a Credentials),
-    Token(&'a TokenSource, String),
+    Token(String),
 }
 
 impl<'a> Exchange<'a> {
@@ -152,9 +155,12 @@ impl<'a> Exchange<'a> {
                 return Ok(Ready::Scram(*mechanism, credentials));
             }
             Login::OAuthBearer(tokens) => tokens,
+            Login::UnsignedToken(token) => {
+                return Ok(Ready::Token(oauth::unsigned_message(token)));
+            }
         };
         match self.in_time(tokens.first_message()).await? {
-            Ok(message) => Ok(Ready::Token(tokens, message)),
+            Ok(message) => Ok(Ready::Token(message)),
             Err(fault @ oauth::Fault::Refused { .. }) => Err(self.fault(fault)),
             Err(fault @ oauth::Fault::Unavailable { .. }) => {
                 let peer = self.connection.peer().to_owned();
@@ -190,7 +196,7 @@ impl<'a> Exchange<'a> {
                 proof.signature.verify(&last.auth_bytes).map_err(|e| self.fault(e))?;
                 Ok(last)
             }
-            Ready::Token(tokens, message) => self.present_token(tokens, message).await,
+            Ready::Token(message) => self.present_token(message).await,
         }
     }
 
@@ -213,11 +219,7 @@ impl<'a> Exchange<'a> {
         }))
     }
 
-    async fn present_token(
-        &self,
-        tokens: &TokenSource,
-        message: String,
-    ) -> Result<SaslAuthenticateResponse, Error> {
+    async fn present_token(&self, message: String) -> Result<SaslAuthenticateResponse, Error> {
         let refused = match self.step(message).await {
             // The peer says first what is wrong, and refuses the token after the next message.
             Ok(response) if !response.auth_bytes.is_empty() => {
@@ -228,7 +230,9 @@ impl<'a> Exchange<'a> {
             Err(error) => error,
         };
         // It may have been revoked.
-        tokens.forget().await;
+        if let Login::OAuthBearer(tokens) = &self.sasl.login {
+            tokens.forget().await;
+        }
         Err(refused)
     }
 

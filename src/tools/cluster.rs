@@ -18,7 +18,7 @@ use protocol::api::{Request, Response};
 
 use crate::layout::paragraph;
 use crate::progress::with_spinner;
-use crate::properties::{Properties, read_properties};
+use crate::properties::{Properties, jaas, read_properties};
 use crate::terminal_width;
 
 /// The options of a tool that works with brokers.
@@ -119,6 +119,7 @@ fn parse_settings(mut settings: BTreeMap<String, String>, tool: &str) -> Result<
     if let Some(key) = settings.keys().find(|key| key.starts_with("mirror.")) {
         bail!("'{key}' is a setting of mirrors, not of clients");
     }
+    jaas::complete(&mut settings, |it| Vec::from_iter(config::MissingLogin::of_client(it)))?;
     let security = config::client_security(&settings)?;
     if let Some(note) = config::ignored_keys_note(settings.keys()) {
         eprint!("{}", paragraph(&note, terminal_width()));

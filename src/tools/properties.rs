@@ -1,6 +1,7 @@
 //! Properties from a file and from `KEY=VALUE` options. A tool takes those that it understands, so
 //! that the rest can be refused or named.
 
+pub mod jaas;
 pub mod providers;
 
 use std::collections::BTreeMap;

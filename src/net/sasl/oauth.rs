@@ -3,12 +3,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use config::OAuthConfig;
+use config::{OAuthConfig, UnsignedToken};
 use http_body_util::Full;
 use hyper::{Method, StatusCode, header};
 use serde_json::Value;
@@ -128,6 +128,17 @@ impl TokenSource {
     fn unavailable(&self, reason: String) -> Fault {
         Fault::Unavailable { endpoint: self.endpoint(), reason }
     }
+}
+
+/// The message that presents a new unsigned token.
+pub(super) fn unsigned_message(token: &UnsignedToken) -> String {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut claims = Value::from_iter(token.claims.clone());
+    claims["iat"] = now.into();
+    claims["exp"] = (now + u64::from(token.lifetime_seconds)).into();
+    let [header, claims] =
+        [r#"{"alg":"none"}"#, &claims.to_string()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
+    format!("n,,\u{1}auth=Bearer {header}.{claims}.\u{1}\u{1}")
 }
 
 /// How long a new token is valid: as the response says, or the token itself if it is a JWT. A

@@ -171,7 +171,7 @@ TESTCONTAINERS_VARIABLES = {
 }
 CONFLUENT = "/etc/confluent/docker"
 APPEND_FORMAT = (f"sed -i /ZOOKEEPER/d {CONFLUENT}/configure\n"
-                 "echo kafka-storage format -t id -c /etc/kafka/kafka.properties {} "
+                 "echo kafka-storage format -t id -c /etc/kafka/kafka.properties "
                  f">>{CONFLUENT}/configure\necho >{CONFLUENT}/ensure\n")
 RUNNING, STARTED = "Transitioning from RECOVERY to RUNNING", "Kafka Server started"
 
@@ -191,7 +191,7 @@ def start_like_testcontainers(engine, commands):
 @pytest.mark.parametrize("commands, ready_line", [
     ("/etc/kafka/docker/run", RUNNING),
     (f"{CONFLUENT}/run", RUNNING),
-    (f". {CONFLUENT}/bash-config\n{APPEND_FORMAT.format('')}"
+    (f". {CONFLUENT}/bash-config\n{APPEND_FORMAT}"
      f"{CONFLUENT}/configure\n{CONFLUENT}/launch", STARTED),
 ], ids=["apache", "confluent-run", "confluent-launch"])
 def test_testcontainers_start_script_leads_to_its_ready_line(engine, commands, ready_line):
@@ -200,10 +200,22 @@ def test_testcontainers_start_script_leads_to_its_ready_line(engine, commands, r
     use(at(32768))
 
 
-def test_scram_user_from_testcontainers_is_refused(engine):
-    commands = APPEND_FORMAT.format("--add-scram user") + f"{CONFLUENT}/run"
-    kafka = start_like_testcontainers(engine, commands)
-    assert kafka.wait() == 1 and "kafka-configs" in kafka.logs()
+@pytest.mark.parametrize("script", ["configure", "ensure"])
+def test_script_adds_a_scram_user_with_the_written_settings(engine, script):
+    variables = {"KAFKA_ADVERTISED_LISTENERS":
+                     "PLAINTEXT://kafka:9092,SASL_PLAINTEXT://localhost:9094",
+                 "KAFKA_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512"}
+    command = ("echo kafka-storage format -g -t id -c /etc/kafka/kafka.properties --add-scram "
+               f"SCRAM-SHA-512=[name=ada,password=x] >>{CONFLUENT}/{script}; exec {CONFLUENT}/run")
+    kafka = engine.run("kafka", variables, ["sh", "-c", command], ports={9094: 9094})
+    kafka.wait_healthy()
+    assert kafka.output("stat", "-c", "%a", "/etc/kafka/kafka.properties") == "600\n"
+    login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512",
+             "sasl.username": "ada", "sasl.password": "x"}
+    written = produce(at(9094), "orders", 5, **login)
+    kafka.stop(signal.SIGKILL)
+    kafka.start().wait_healthy()
+    assert read(at(9094), "orders", 5, **login) == written
 
 
 def test_tls_works_from_the_secrets_directory_and_a_mounted_file(engine, tmp_path):

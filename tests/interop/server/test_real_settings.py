@@ -10,6 +10,7 @@ from harness import servers
 from harness.certificates import STORE_PASSWORD, Issuer
 from harness.confluent import write_read_and_commit
 from harness.real_settings import BROKERS, CLIENTS, TOPICS, WITH_JAAS_FILE
+from harness.users import PLAIN
 
 pytestmark = pytest.mark.mirroring
 
@@ -27,15 +28,22 @@ def properties_file(entry, directory):
     return path
 
 
-@pytest.mark.parametrize("entry", [entry for entry in BROKERS if entry not in WITH_JAAS_FILE])
+@pytest.mark.parametrize("entry", BROKERS)
 def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
     environment = {"CLUSTER_ID": entry["cluster_id"]} if "cluster_id" in entry else {}
+    if entry in WITH_JAAS_FILE:
+        (tmp_path / "jaas").write_text(f'KafkaServer {{ {PLAIN} user_a="x"; }};')
+    # Without SASL, the file need not exist.
+    environment["KAFKA_OPTS"] = f"-Djava.security.auth.login.config={tmp_path}/jaas"
     server = servers.Server([properties_file(entry, tmp_path)], tmp_path / "run", environment)
     try:
         ready = server.wait_ready()
-        if environment:
+        if "cluster_id" in entry:
             assert ready["cluster_id"] == entry["cluster_id"]
         cluster = SimpleNamespace(bootstrap=ready["bootstrap"], replication=1)
+        if entry in WITH_JAAS_FILE:
+            text = (tmp_path / "server.properties").read_text()
+            cluster.bootstrap = re.search(r"PLAIN://([\d.:]+)", text)[1]
         write_read_and_commit(cluster, harness.create_topic(cluster, "orders", 1))
         for name in {"max.request.size", "num.io.threads"} & set(entry["settings"]):
             assert server.logged().count(name) == 1, server.logged()
@@ -44,9 +52,9 @@ def test_broker_starts_takes_a_write_and_commits_an_offset(entry, tmp_path):
 
 
 @pytest.mark.parametrize("entry", WITH_JAAS_FILE)
-def test_broker_whose_users_are_in_a_jaas_file_is_refused(entry, tmp_path):
+def test_broker_without_its_jaas_file_is_refused(entry, tmp_path):
     done = servers.run("server", properties_file(entry, tmp_path), "--format")
-    assert done.returncode == 1 and "JAAS files are not read" in done.stderr, done
+    assert done.returncode == 1 and "KAFKA_OPTS" in done.stderr, done
     assert not (tmp_path / "data").exists()
 
 

@@ -15,12 +15,14 @@ const HEADER_BYTES_MAX: usize = 16 * 1024;
 #[derive(Debug)]
 pub(super) struct TokenValidator {
     config: JwtConfig,
-    keys: KeySet,
+    /// `None` if tokens are unsigned.
+    keys: Option<KeySet>,
 }
 
 impl TokenValidator {
     pub(super) fn new(config: JwtConfig) -> TokenValidator {
-        TokenValidator { keys: KeySet::new(config.jwks.clone(), config.jwks_refresh), config }
+        let keys = config.jwks.clone().map(|at| KeySet::new(at, config.jwks_refresh));
+        TokenValidator { keys, config }
     }
 
     /// The token's user, and how long the token remains valid.
@@ -50,12 +52,18 @@ impl TokenValidator {
         if !header["crit"].is_null() {
             return Err(invalid("its header has critical extensions"));
         }
+        let Some(keys) = &self.keys else {
+            let is_unsigned = header["alg"] == "none" && signature.is_empty();
+            return is_unsigned
+                .then_some(())
+                .ok_or_else(|| invalid("no keys are set to check it"));
+        };
         let algorithm = header["alg"].as_str().filter(|name| *name != "none");
         let (algorithm, signature) = algorithm
             .zip(signatures::decode(signature))
             .ok_or_else(|| invalid("it is not a signed JWT"))?;
         // A token without a key id may be signed with any of the keys.
-        let keys = self.keys.find(algorithm, header["kid"].as_str()).await?;
+        let keys = keys.find(algorithm, header["kid"].as_str()).await?;
         match keys.iter().any(|key| key.has_signed(signed.as_bytes(), &signature)) {
             true => Ok(()),
             false => Err(invalid("no key of the issuer has signed it")),

@@ -52,7 +52,7 @@ fn unsigned(header: &Value, changes: &Value) -> String {
 
 fn server(file: &NamedTempFile) -> SaslServer {
     SaslServer::new(LoginCheck::OAuthBearer(Box::new(JwtConfig {
-        jwks: JwksLocation::File(file.path().to_owned()),
+        jwks: Some(JwksLocation::File(file.path().to_owned())),
         jwks_refresh: HOUR,
         audiences: vec!["kafka".to_owned()],
         issuer: Some("us".to_owned()),
