@@ -35,6 +35,7 @@ fi
 
 work=$(mktemp -d)
 system=$work/context/system
+scripts=$work/context/scripts
 writable=$work/context/writable
 
 # With storage of its own, it leaves nothing among the user's images.
@@ -76,13 +77,13 @@ add_programs() {
 
 # add_script NAME SUBCOMMAND: a script rather than a link, because some users run it with `sh`.
 add_script() {
-  printf '#!/bin/sh\nexec /usr/bin/heliograph %s "$@"\n' "$2" >"$system/opt/kafka/bin/$1.sh"
-  chmod +x "$system/opt/kafka/bin/$1.sh"
+  printf '#!/bin/sh\nexec /usr/bin/heliograph %s "$@"\n' "$2" >"$scripts/$1.sh"
+  chmod +x "$scripts/$1.sh"
 }
 
 add_tools() {
   local tool
-  mkdir -p "$system/opt/kafka/bin"
+  mkdir -p "$scripts"
   for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }'); do
     ln -s heliograph "$system/usr/bin/$tool"
     add_script "$tool" "$tool"
@@ -92,7 +93,7 @@ add_tools() {
 
 add_system_files() {
   local package notice
-  mkdir -p "$system"/{dev,mnt,proc,sys,var/lib,etc/ssl/certs,usr/share/doc/heliograph}
+  mkdir -p "$system"/{dev,mnt,opt,proc,sys,var/lib,etc/ssl/certs,usr/share/doc/heliograph}
   install -d -m 1777 "$system/tmp"
   printf '%s\n' root:x:0:0::/:/bin/bash appuser:x:1000:1000::/tmp:/bin/bash >"$system/etc/passwd"
   printf '%s\n' root:x:0: appuser:x:1000: >"$system/etc/group"

@@ -85,6 +85,7 @@ def test_default_container_runs_as_non_root_and_keeps_its_data(engine):
     assert re.search(r"Name:\theliograph\n(?s:.*)Uid:(\t1000){4}\n", status), status
     for directory in ("/", "/etc", "/usr/bin", "/opt/kafka/bin"):
         assert "Permission denied" in first.exec("touch", f"{directory}/new").stderr, directory
+    first.output("touch", "/opt/kafka/testcontainers_start.sh")
     written = produce(at(9092), "orders", 20)
     assert "ignored" not in first.logs()
 
