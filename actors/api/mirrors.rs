@@ -87,9 +87,10 @@ pub async fn create(
     let ignored = config::ignored_keys_note(request.config.iter().map(|entry| &entry.name));
     let mut response: CreateMirrorResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
-        response.error_message =
-            ignored.into_iter().chain(problem).reduce(|a, b| format!("{a} {b}"));
         admin::wait_until_seen(&context.broker.host, |image| image.mirror_exists(&name)).await;
+        let groups = super::authorization::mirror_rights::groups_note(&context.access(), &name);
+        response.error_message =
+            ignored.into_iter().chain(groups).chain(problem).reduce(|a, b| format!("{a} {b}"));
     }
     response
 }

@@ -157,11 +157,22 @@ impl Access<'_> {
 
     /// Whether an operation is allowed on every resource of a type, existing or not.
     pub fn allows_on_all(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        let allows = |name: &str| self.allows(operation, resource_type, name);
+        self.allows_on_prefix(operation, resource_type, "")
+    }
+
+    /// The same for every resource whose name begins with `prefix`.
+    pub(crate) fn allows_on_prefix(
+        &self,
+        operation: Operation,
+        of: ResourceType,
+        prefix: &str,
+    ) -> bool {
+        let allows = |name: &str| self.allows(operation, of, name);
         let image = self.image();
-        let mut acls = image.acls.iter().filter(|acl| acl.resource_type == resource_type);
+        let acls = image.acls.iter().filter(|acl| acl.resource_type == of);
+        let names = acls.map(|acl| &*acl.name).filter(|name| name.starts_with(prefix));
         // The longer name stands for those that only a prefix matches.
-        allows("") && acls.all(|acl| allows(&acl.name) && allows(&format!("{}\0", acl.name)))
+        [prefix].into_iter().chain(names).all(|name| allows(name) && allows(&format!("{name}\0")))
     }
 
     /// Checks a right that the request needs.

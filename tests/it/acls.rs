@@ -316,8 +316,12 @@ async fn a_mirror_needs_no_acls_of_its_own() {
     let only_admin = [("super.users", "User:admin")];
     let fixture = secured("acl-standby", 1, LinkMode::Local, &only_admin).await;
     let rights = [(ClusterMirror, Create), (ClusterMirror, Alter), (Topic, AlterConfigs)];
-    let rights = rights.into_iter().chain([(Group, Describe), (Topic, Describe)]);
+    let rights = rights.into_iter().chain([(Topic, Write)]);
     let mut creations = Vec::from_iter(rights.map(|right| allow("ANONYMOUS", right)));
+    let mut all_groups = allow("ANONYMOUS", (Group, Read));
+    all_groups.resource_name = "*".to_owned();
+    all_groups.resource_pattern_type = PatternType::Literal.code();
+    creations.push(all_groups);
     creations.push(allow("node", (Cluster, ClusterAction)));
     call(&caller(fixture.any(), ADMIN, false), 3, CreateAclsRequest { creations }.into()).await;
     fixture.create_mirror_named(MIRROR, &crate::fixture::address(source.any()).to_string()).await;

@@ -8,6 +8,7 @@ use config::BOOTSTRAP_PORT;
 use config::schema::{Key, split_list};
 use mirror::patterns::PatternSet;
 use protocol::api::Request;
+use protocol::messages::create_mirror_request::CreatableMirrorConfig;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
 };
@@ -22,6 +23,7 @@ use raft::{ExplicitSettings, Listing, ResourceKind, TopicImage};
 
 use super::Divided;
 use crate::api::configs::DELETE;
+use crate::limits::log_limit::Shortened;
 use crate::request::access::Access;
 
 const TOPICS_INCLUDE: &str = "mirror.topics.include";
@@ -32,29 +34,56 @@ const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 /// The settings that decide which records and settings a mirror writes to its topics.
 const CONTENT_KEYS: [&str; 2] = ["bootstrap.servers", "mirror.topic.properties.exclude"];
 
+/// The settings that decide which offsets a mirror commits.
+const OFFSET_KEYS: [&str; 3] = ["bootstrap.servers", GROUPS_INCLUDE, GROUPS_EXCLUDE];
+
 /// Why a command is not passed on.
 struct Refusal {
     code: i16,
     message: String,
 }
 
-/// Checks the settings of a new mirror.
-pub(crate) fn create(access: &Access<'_>, request: CreateMirrorRequest) -> Divided {
+/// Checks the settings of a new mirror. It copies no offsets unless the caller could commit them.
+pub(crate) fn create(access: &Access<'_>, mut request: CreateMirrorRequest) -> Divided {
     let given = request.config.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
-    let (before, after) = (&ExplicitSettings::new(), &ExplicitSettings::from_iter(given));
+    let mut after = ExplicitSettings::from_iter(given);
+    if !may_commit_offsets(access, &after) {
+        after.insert(GROUPS_INCLUDE.to_owned(), String::new());
+    }
+    // One entry, so that the controller cannot read repeated ones differently.
+    request.config.retain(|entry| entry.name != GROUPS_INCLUDE);
+    request.config.extend(after.get(GROUPS_INCLUDE).map(|value| CreatableMirrorConfig {
+        name: GROUPS_INCLUDE.to_owned(),
+        value: Some(value.clone()),
+    }));
+    let (before, after) = (&ExplicitSettings::new(), &after);
     let named = after.keys().map(String::as_str).collect();
     let checked = Change { access, mirror: &request.mirror_name, before, after, named }.check();
     all_or_nothing(request.into(), checked)
 }
 
-/// Checks the patterns of a start. The controller checks each topic that they match now, by its
-/// name.
+/// A note for the creator of a mirror that copies no offsets, if missing rights may be why.
+pub(crate) fn groups_note(access: &Access<'_>, mirror: &str) -> Option<String> {
+    let image = access.image();
+    let is_empty =
+        list(image.configs.settings(ResourceKind::Mirror, mirror), GROUPS_INCLUDE).is_empty();
+    (is_empty && !may_commit_offsets(access, &ExplicitSettings::new())).then(|| {
+        format!(
+            "'{GROUPS_INCLUDE}' is empty, so no offsets of groups are copied. To set it, you need \
+             READ on all groups that it can match, or ALTER on the cluster."
+        )
+    })
+}
+
+/// Checks the topics and patterns of a start. The controller checks each topic that the patterns
+/// match now, by its name.
 pub(crate) fn start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> Divided {
     let (image, mirror) = (access.image(), &request.mirror_name);
     let before = image.configs.settings(ResourceKind::Mirror, mirror);
     let after = &image.with_patterns(mirror, &request.include_patterns, &request.exclude_patterns);
     let checked = Change { access, mirror, before, after, named: BTreeSet::new() }.check();
     let checked = checked.and_then(|()| check_redirect(access, mirror, request.redirect_clients));
+    let checked = checked.and_then(|()| check_writes(access, &request));
     all_or_nothing(request.into(), checked)
 }
 
@@ -187,34 +216,40 @@ impl Change<'_> {
                 key.name
             ));
         }
-        if self.may_include_more(GROUPS_INCLUDE, GROUPS_EXCLUDE) {
-            return Some("The patterns could overwrite the offsets of any group.".to_owned());
+        // Unchanged values count too: another change may reach the controller first.
+        if OFFSET_KEYS.iter().any(|key| self.named.contains(key))
+            && !may_commit_offsets(self.access, self.after)
+        {
+            return Some(format!(
+                "READ on all groups that '{GROUPS_INCLUDE}' can match is enough too, because the \
+                 source sets their offsets. Or make that setting empty in the same change."
+            ));
         }
         let is_changed = |key: &&str| self.before.get(*key) != self.after.get(*key);
         if let Some(key) = CONTENT_KEYS.into_iter().find(is_changed)
             && !self.may_alter_its_topics()
         {
             return Some(format!(
-                "ALTER_CONFIGS on the mirror's topics (with patterns, on all topics) is enough \
-                 too: '{key}' decides what is copied to them."
+                "ALTER_CONFIGS and WRITE on the mirror's topics (with patterns, on all topics) \
+                 are enough too: '{key}' decides what is copied to them."
             ));
         }
-        let reason =
-            "ALTER_CONFIGS on all topics is enough too: patterns also start future topics.";
-        (self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE)
-            && !self.access.allows_on_all(Operation::AlterConfigs, ResourceType::Topic))
-        .then(|| reason.to_owned())
+        let reason = "ALTER_CONFIGS and WRITE on all topics are enough too: patterns also start \
+                      future topics.";
+        (self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE) && !self.may_alter_its_topics())
+            .then(|| reason.to_owned())
     }
 
     /// Whether the caller could start each topic that the mirror copies or may discover.
     fn may_alter_its_topics(&self) -> bool {
-        let (operation, of) = (Operation::AlterConfigs, ResourceType::Topic);
-        if is_set(self.after, TOPICS_INCLUDE) {
-            return self.access.allows_on_all(operation, of);
-        }
         let image = self.access.image();
-        let mut copied = image.mirror_topics(self.mirror).filter(|topic| topic.is_read_only());
-        copied.all(|topic| self.access.allows(operation, of, &topic.name))
+        [Operation::AlterConfigs, Operation::Write].into_iter().all(|operation| {
+            if is_set(self.after, TOPICS_INCLUDE) {
+                return self.access.allows_on_all(operation, ResourceType::Topic);
+            }
+            let mut copied = image.mirror_topics(self.mirror).filter(|topic| topic.is_read_only());
+            copied.all(|topic| self.access.allows(operation, ResourceType::Topic, &topic.name))
+        })
     }
 
     /// Whether an include pattern is added, or an exclude pattern is removed that limited one.
@@ -236,6 +271,39 @@ impl Change<'_> {
     fn unnamed_keys(&self) -> impl Iterator<Item = &'static Key> {
         config::mirror_keys().iter().filter(|key| !self.named.contains(key.name))
     }
+}
+
+/// Whoever starts a topic may own its source, and so decides which records it gets.
+fn check_writes(access: &Access<'_>, request: &StartMirrorTopicsRequest) -> Result<(), Refusal> {
+    if access.allows_on_cluster(Operation::Alter) {
+        return Ok(());
+    }
+    request.topics.iter().try_for_each(|topic| {
+        let name = &topic.topic_name;
+        access.check(Operation::Write, ResourceType::Topic, name).map_err(|denial| Refusal {
+            code: denial.code().code(),
+            message: format!("{denial} The mirror would write to {:?}.", Shortened(name)),
+        })
+    })
+}
+
+/// Whether the caller could commit offsets for each group that the settings may include. A pattern
+/// counts as all groups unless it is a name, or a prefix and `.*`.
+fn may_commit_offsets(access: &Access<'_>, settings: &ExplicitSettings) -> bool {
+    let (operation, of) = (Operation::Read, ResourceType::Group);
+    let literal = |text: &str| {
+        let is_plain = |c: char| c.is_alphanumeric() || "-_".contains(c);
+        text.replace("\\.", "").chars().all(is_plain).then(|| text.replace("\\.", "."))
+    };
+    let is_allowed = |pattern: &String| match pattern.strip_suffix(".*") {
+        Some(prefix) => {
+            literal(prefix).is_some_and(|it| access.allows_on_prefix(operation, of, &it))
+        }
+        None => literal(pattern).is_some_and(|name| access.allows(operation, of, &name)),
+    };
+    access.allows_on_cluster(Operation::Alter)
+        || access.allows_on_all(operation, of)
+        || list(settings, GROUPS_INCLUDE).iter().all(is_allowed)
 }
 
 /// Checks ALTER on the cluster, which is needed for this reason.

@@ -24,11 +24,12 @@ class User:
             text=True, capture_output=True, timeout=60)
         text = done.stdout + done.stderr
         assert done.returncode == bool(refusal) and all(part in text for part in refusal), text
+        return text
 
     def create(self, mirror, settings, *refusal):
         file = self.cluster.directory / "mirror.properties"
         file.write_text("\n".join(settings))
-        self.run(f"mirrors --create --mirror {mirror} --mirror-config {file}", *refusal)
+        return self.run(f"mirrors --create --mirror {mirror} --mirror-config {file}", *refusal)
 
     def set(self, mirror, settings, *refusal, option="--add-config"):
         self.run(f"configs --entity-type mirrors --entity-name {mirror} --alter {option} "

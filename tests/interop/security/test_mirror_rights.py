@@ -9,6 +9,8 @@ from harness.users import User, login
 pytestmark = pytest.mark.mirroring
 
 CLUSTER, TOPIC = "CLUSTER_AUTHORIZATION_FAILED", "TOPIC_AUTHORIZATION_FAILED"
+ALLOW = "acls --add --allow-principal User:op --operation"
+DENY = ALLOW.replace("allow", "deny")
 
 
 @pytest.fixture
@@ -28,11 +30,10 @@ def test_files_endpoints_and_patterns_need_alter_on_the_cluster(users):
     operator.create("m", [nowhere, "security.protocol=SSL"])
     for setting in ("ssl.truststore.location=/none", "ssl.keystore.location=/none",
                     "sasl.oauthbearer.token.endpoint.url=http://127.0.0.1:1/",
-                    "mirror.topics.include=own-.*", "mirror.groups.include=g"):
+                    "mirror.topics.include=own-.*"):
         operator.create("other", [nowhere, "security.protocol=SSL", setting], CLUSTER)
         operator.set("m", setting, CLUSTER)
-    operator.set("m", "mirror.groups.exclude=g")
-    operator.set("m", "mirror.groups.exclude", CLUSTER, option="--delete-config")
+    operator.set("m", "mirror.groups.include=g", CLUSTER)
     admin.run("acls --add --allow-principal User:op --cluster --operation Alter")
     operator.set("m", "mirror.topics.include=own-.*,mirror.groups.include=g")
     operator.set("m", "ssl.truststore.location=/none", "INVALID_CONFIG")
@@ -40,6 +41,7 @@ def test_files_endpoints_and_patterns_need_alter_on_the_cluster(users):
 
 def test_a_stored_password_is_not_sent_elsewhere(users):
     admin, operator = users
+    admin.run(f"{ALLOW} Read --group *")
     admin.create("m", ["bootstrap.servers=127.0.0.1:1", "security.protocol=SASL_SSL", login("a")])
     for change in ("bootstrap.servers=127.0.0.1:2", "security.protocol=SASL_PLAINTEXT",
                    "ssl.endpoint.identification.algorithm="):
@@ -88,6 +90,8 @@ def test_patterns_start_and_stop_only_authorized_topics(users, single, unique):
     operator.run(f"{stop} own-.*")
 
     admin.run("acls --add --allow-principal User:op --topic * --operation AlterConfigs")
+    operator.set("m", "mirror.topics.include=new-.*", CLUSTER, "WRITE")
+    admin.run(f"{ALLOW} Write --topic *")
     operator.set("m", "mirror.topics.include=new-.*")
     admin.run("acls --add --deny-principal User:op --topic x --resource-pattern-type prefixed")
     operator.set("m", "mirror.topics.include=newer-.*", CLUSTER)
@@ -97,11 +101,45 @@ def test_changing_the_source_requires_rights_on_all_topics_of_the_mirror(users, 
     admin, operator = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
     elsewhere = "bootstrap.servers=127.0.0.1:1"
-    admin.create("m", [f"bootstrap.servers={single.bootstrap}"])
+    admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.groups.include="])
     admin.run(f"mirrors --start --mirror m --topics {own},{foreign}")
     for change in (elsewhere, "mirror.topic.properties.exclude=x"):
         operator.set("m", change, CLUSTER, "the mirror's topics")
     admin.run(f"acls --add --allow-principal User:op --topic {foreign} --operation AlterConfigs")
+    operator.set("m", elsewhere, CLUSTER, "WRITE")
+    admin.run(f"{ALLOW} Write --topic {foreign}")
     operator.set("m", elsewhere)
     admin.set("m", "mirror.topics.include=new-.*")
     operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, "all topics")
+
+
+def test_starting_a_topic_needs_write_on_it(users, single, unique):
+    admin, operator = users
+    topic = create_topic(single, unique("own-a"), 1)
+    admin.run(f"{DENY} Write --topic {topic}")
+    operator.create("m", [f"bootstrap.servers={single.bootstrap}"])
+    operator.run(f"mirrors --start --mirror m --topics {topic}", TOPIC, "WRITE", topic)
+    admin.run(f"{ALLOW} Alter --cluster")
+    operator.run(f"mirrors --start --mirror m --topics {topic}")
+
+
+def test_copying_offsets_needs_read_on_every_group_that_may_match(users):
+    admin, operator = users
+    nowhere, include = "bootstrap.servers=127.0.0.1:1", "mirror.groups.include"
+    admin.run(f"{ALLOW} Read --group own- --group eu. --resource-pattern-type prefixed")
+    admin.run(f"{ALLOW} Read --group one")
+    admin.run(f"{DENY} Read --group own-secret")
+    for mirror, given, stored in [("a", [], ""), ("b", [f"{include}=other"], ""),
+                                  ("c", [f"{include}=one"], "one")]:
+        assert (include in operator.create(mirror, [nowhere, *given])) == (not stored)
+        shown = admin.run(f"configs --entity-type mirrors --entity-name {mirror} --describe")
+        assert f" {include}={stored} " in shown
+    for pattern in ("one", "own-a.*", r"eu\..*"):
+        operator.set("a", f"{include}={pattern}")
+    for pattern in ("one.*", "own-.*", "one|x", "own-a|.*", r"eu\.*", "[one,x]", "*"):
+        operator.set("a", f"{include}={pattern}", CLUSTER, "READ")
+    operator.set("a", include, CLUSTER, option="--delete-config")
+
+    admin.create("m", [nowhere])
+    operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, include)
+    operator.set("m", f"bootstrap.servers=127.0.0.1:2,{include}=")

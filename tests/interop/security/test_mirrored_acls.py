@@ -61,7 +61,7 @@ def move(bootstrap, destination):
                        login("mirror"), "mirror.acl.include=*;*;*;*;User:(shop|mirror)"])
     allow = "acls --add --allow-principal User:oncall --operation"
     admin.run(f"{allow} Alter --cluster-mirror m")
-    admin.run(f"{allow} AlterConfigs --topic " + " --topic ".join(TOPICS))
+    admin.run(f"{allow} AlterConfigs --operation Write --topic " + " --topic ".join(TOPICS))
     oncall.run(f"mirrors --start --mirror m --topics {','.join(TOPICS)} --wait")
     oncall.run(f"mirrors --stop --mirror m --topics {','.join(TOPICS)} --wait")
     harness.eventually(lambda: rights_of_shop(destination.bootstrap) == EXPECTED,

@@ -414,7 +414,7 @@ fn mirrors(_: &Inputs) -> Vec<Case> {
         case(&describe, named()),
         case(&[(ClusterMirror, Create)], create),
         case(&[(ClusterMirror, Alter)], DeleteMirrorRequest { mirror_name: name() }),
-        case(&change, commands::start(&name(), TOPIC)),
+        case(&[change[0], change[1], (Topic, Write)], commands::start(&name(), TOPIC)),
         case(&change, commands::stop(&name(), TOPIC)),
         case(&change, pause),
         case(&change, resume),
