@@ -6,9 +6,11 @@ use std::future::Future;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use mirror::patterns::SLOW_WORK_HOOK;
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
-use tokio::task::JoinHandle;
+use tokio::sync::Semaphore;
+use tokio::task::{JoinError, JoinHandle, block_in_place};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Handles to the runtimes of a node, which [`NodeRuntimes`] owns.
@@ -21,12 +23,19 @@ pub struct RuntimeHandles {
     /// One for each worker thread that a freeze holds; dropping it releases the thread. `None` if
     /// the runtimes are not the node's own.
     parked: Option<Arc<Mutex<Vec<mpsc::SyncSender<Infallible>>>>>,
+    /// One permit, for [`RuntimeHandles::run_pattern_search`].
+    searches: Arc<Semaphore>,
 }
 
 impl RuntimeHandles {
     /// Uses the current runtime for both roles: a simulation has only one thread.
     pub(crate) fn shared_current() -> RuntimeHandles {
-        RuntimeHandles { control: Handle::current(), data: Handle::current(), parked: None }
+        RuntimeHandles {
+            control: Handle::current(),
+            data: Handle::current(),
+            parked: None,
+            searches: Arc::new(Semaphore::new(1)),
+        }
     }
 
     /// Blocks every worker thread until [`RuntimeHandles::thaw`]. That holds actors, Raft, timers
@@ -59,6 +68,20 @@ impl RuntimeHandles {
         self.parked.as_ref().is_some_and(|parked| !parked.lock().is_empty())
     }
 
+    /// Like [`run_blocking`], for a search with a client's pattern. Searches take turns, so that
+    /// they occupy at most one core, and leave the other threads to the disk.
+    pub(crate) async fn run_pattern_search<T: Send + 'static>(
+        &self,
+        search: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, JoinError> {
+        let permit = Arc::clone(&self.searches).acquire_owned().await;
+        run_blocking(move || {
+            let _permit = permit;
+            search()
+        })
+        .await
+    }
+
     /// Runs `work` on the control runtime.
     pub(crate) fn spawn_control<T: Send + 'static>(
         &self,
@@ -83,7 +106,7 @@ impl RuntimeHandles {
 /// The work panicked, or the runtime is shutting down.
 pub async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, tokio::task::JoinError> {
+) -> Result<T, JoinError> {
     if Handle::current().runtime_flavor() == tokio::runtime::RuntimeFlavor::CurrentThread {
         return Ok(work());
     }
@@ -113,6 +136,7 @@ impl NodeRuntimes {
                 .max_blocking_threads(blocking_threads_max)
                 .thread_name(format!("{name}-{role}"))
                 .thread_keep_alive(Duration::from_secs(2))
+                .on_thread_start(|| SLOW_WORK_HOOK.set(|work| block_in_place(work)))
                 .enable_all()
                 .build()
         };
@@ -121,6 +145,7 @@ impl NodeRuntimes {
             control: control.handle().clone(),
             data: data.handle().clone(),
             parked: Some(Arc::default()),
+            searches: Arc::new(Semaphore::new(1)),
         };
         Ok(NodeRuntimes { handles, owned: Mutex::new(Some((control, data))) })
     }
@@ -148,5 +173,23 @@ impl NodeRuntimes {
 impl Drop for NodeRuntimes {
     fn drop(&mut self) {
         self.shutdown_background();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn other_control_tasks_run_during_slow_pattern_work() {
+        let runtimes = NodeRuntimes::start("patterns", 1).unwrap();
+        let slow = runtimes.handles().spawn_control(async {
+            let (done, other_task) = mpsc::sync_channel(1);
+            tokio::spawn(async move { done.send(()) });
+            SLOW_WORK_HOOK.get()(&mut || {
+                other_task.recv_timeout(Duration::from_secs(60)).unwrap()
+            });
+        });
+        slow.await.unwrap();
     }
 }

@@ -40,10 +40,11 @@ fn escape(rest: &mut &str) -> String {
     let Some(letter) = take_char(rest) else { return "\\".to_owned() };
     let not = if letter.is_uppercase() { "^" } else { "" };
     match letter {
-        'Q' => regex::escape(take_until(rest, "\\E")),
+        'Q' => regex_syntax::escape(take_until(rest, "\\E")),
         // ASCII as in Java. With all of Unicode, `\w{32}` would be too large to compile.
         'w' | 'W' => format!("[[:{not}word:]]"),
         'd' | 'D' => format!("[[:{not}digit:]]"),
+        's' | 'S' => format!("[[:{not}space:]]"),
         'h' | 'H' => format!("[[:{not}blank:]]"),
         'Z' => "\\z".to_owned(),
         '<' | '>' => letter.to_string(),

@@ -1,11 +1,36 @@
-//! Compiles a mirror's patterns and matches topic names against them.
+//! Compiles the patterns of mirrors, consumers and tools, and matches names against them. Any user
+//! can send one, so each step has a limit that applies before its work is done.
 
-use regex::{Regex, RegexBuilder};
+mod cache;
+mod simplify;
+
+use std::cell::Cell;
+
+use regex_automata::meta::Regex;
+use regex_automata::nfa::thompson::WhichCaptures;
+use regex_syntax::ast::{self, ErrorKind};
+use regex_syntax::hir::translate::Translator;
+use regex_syntax::hir::{Hir, Look};
 
 use crate::{java_regex, names};
+use cache::Cache;
 
-/// Maximum size of a compiled pattern set, which bounds the cost of a hostile one.
+/// Limits on a set of patterns: for its text, its character classes, and its compiled form.
+const TEXT_BYTES_MAX: usize = 64 << 10;
+const CLASS_COST_MAX: usize = 4096;
 const COMPILED_SIZE_MAX: usize = 1 << 20;
+
+/// A match may be slow if the compiled size times the name's length is above this.
+const QUICK_MATCH_MAX: usize = 1 << 20;
+
+/// Calls a function that may take long, once and on the same thread.
+pub type SlowWorkHook = fn(&mut dyn FnMut());
+
+thread_local! {
+    /// Wraps each compilation and each slow match on this thread. An async runtime sets it, to
+    /// move its other tasks away first: pure code deep inside a task cannot await a thread pool.
+    pub static SLOW_WORK_HOOK: Cell<SlowWorkHook> = const { Cell::new(|work| work()) };
+}
 
 /// Why patterns are refused (INVALID_CONFIG, 40).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,29 +74,32 @@ impl PatternSet {
     /// # Errors
     /// If a pattern is not a regular expression, or the patterns are too complex together.
     pub fn new<S: AsRef<str>>(patterns: &[S]) -> Result<PatternSet, Error> {
-        let patterns: Vec<String> = patterns
-            .iter()
-            .map(|pattern| pattern.as_ref().trim().to_owned())
-            .filter(|pattern| !pattern.is_empty())
-            .collect();
-        // Each on its own, so that none can close a group that another one opened.
-        patterns.iter().try_for_each(|pattern| check_syntax(pattern))?;
+        let trimmed = patterns.iter().map(|pattern| pattern.as_ref().trim());
+        let patterns = Vec::from_iter(trimmed.filter(|pattern| !pattern.is_empty()));
         if patterns.is_empty() {
             return Ok(PatternSet { regex: None });
         }
-        let groups = patterns.iter().map(|pattern| format!("(?:{})", expression(pattern)));
-        let alternation = groups.collect::<Vec<_>>().join("|");
-        let regex = RegexBuilder::new(&format!("^(?:{alternation})$"))
-            .size_limit(COMPILED_SIZE_MAX)
-            .build()
-            .map_err(|error| Error::TooComplex { reason: last_line(&error.to_string()) })?;
+        if patterns.iter().map(|pattern| pattern.len()).sum::<usize>() > TEXT_BYTES_MAX {
+            return Err(Error::TooComplex {
+                reason: format!("the size limit is {TEXT_BYTES_MAX} bytes of text"),
+            });
+        }
+        if let Some(regex) = Cache::lock().get(&patterns) {
+            return Ok(PatternSet { regex: Some(regex) });
+        }
+        let regex = run_slow(|| compile(&patterns))?;
+        Cache::lock().insert(&patterns, &regex);
         Ok(PatternSet { regex: Some(regex) })
     }
 
     /// Whether one of the patterns matches the whole of `name`.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
-        self.regex.as_ref().is_some_and(|regex| regex.is_match(name))
+        let Some(regex) = &self.regex else { return false };
+        match regex.memory_usage().saturating_mul(name.len()) <= QUICK_MATCH_MAX {
+            true => regex.is_match(name),
+            false => run_slow(|| regex.is_match(name)),
+        }
     }
 
     /// Whether the set holds no pattern.
@@ -124,29 +152,44 @@ pub fn ends_discovery(stopped: &[String], included: &str) -> bool {
     stopped.iter().any(|pattern| [included, ".*", "*"].contains(&pattern.trim()))
 }
 
-/// The regular expression that a pattern stands for.
-fn expression(pattern: &str) -> String {
-    java_regex::translate(if pattern == "*" { ".*" } else { pattern })
+fn run_slow<T>(work: impl Fn() -> T) -> T {
+    let mut result = None;
+    SLOW_WORK_HOOK.get()(&mut || result = Some(work()));
+    result.expect("the hook calls its argument")
 }
 
-/// Checks a pattern's syntax only: the size limit of 0 stops the compiler right after parsing.
-fn check_syntax(pattern: &str) -> Result<(), Error> {
-    match RegexBuilder::new(&expression(pattern)).size_limit(0).build() {
-        Err(regex::Error::Syntax(text)) => {
-            let (pattern, reason) = (pattern.to_owned(), last_line(&text));
-            if reason.starts_with("look-around") || reason.starts_with("backreferences") {
-                return Err(Error::Unsupported { pattern });
-            }
-            Err(Error::Invalid { pattern, reason })
+fn compile(patterns: &[&str]) -> Result<Regex, Error> {
+    let mut class_cost = 0;
+    // Each on its own, so that none can close a group that another one opened.
+    let parsed = patterns.iter().map(|pattern| parse(pattern, &mut class_cost));
+    let any = Hir::alternation(parsed.collect::<Result<_, _>>()?);
+    let whole = Hir::concat(vec![Hir::look(Look::Start), any, Hir::look(Look::End)]);
+    let config = Regex::config()
+        .nfa_size_limit(Some(COMPILED_SIZE_MAX))
+        .which_captures(WhichCaptures::Implicit)
+        .onepass(false);
+    Regex::builder().configure(config).build_from_hir(&whole).map_err(|error| {
+        let limit = error.size_limit().map(|it| format!("the size limit is {it} compiled bytes"));
+        Error::TooComplex { reason: limit.unwrap_or_else(|| error.to_string()) }
+    })
+}
+
+fn parse(pattern: &str, class_cost: &mut usize) -> Result<Hir, Error> {
+    let invalid = |reason| Error::Invalid { pattern: pattern.to_owned(), reason };
+    let text = java_regex::translate(if pattern == "*" { ".*" } else { pattern });
+    let mut ast = ast::parse::Parser::new().parse(&text).map_err(|error| {
+        let kind = error.kind();
+        if matches!(kind, ErrorKind::UnsupportedLookAround | ErrorKind::UnsupportedBackreference) {
+            return Error::Unsupported { pattern: pattern.to_owned() };
         }
-        Ok(_) | Err(_) => Ok(()),
+        invalid(kind.to_string())
+    })?;
+    *class_cost += simplify::simplify(&mut ast, &mut false);
+    if *class_cost > CLASS_COST_MAX {
+        let reason = "the character classes exceed the size limit".to_owned();
+        return Err(Error::TooComplex { reason });
     }
-}
-
-/// The message at the end of a regex error, below the excerpt of the pattern.
-fn last_line(text: &str) -> String {
-    let last = text.lines().last().unwrap_or_default();
-    last.trim_start_matches("error: ").trim().to_owned()
+    Translator::new().translate(&text, &ast).map_err(|error| invalid(error.kind().to_string()))
 }
 
 #[cfg(test)]
@@ -191,6 +234,13 @@ mod tests {
             (r"a?+\d{2}+", "a12", "aa1234"),
             (r"(?>eu|us)[*+]\++", "eu+++", "eu"),
             (r"(?i)^(?<region>eu)\_x$", "EU_x", "us_x"),
+            ("(?i)äk", "äK", "Äk"),
+            ("(?i)[X-c][^k]", "x\u{212a}", "CK"),
+            (r"(?i)\p{Lower}[a-z&&[^b]]", "AC", "AB"),
+            ("(a(?i)b)c", "aBc", "aBC"),
+            ("(?i:a)(?i)b(?-i)c", "ABc", "ABC"),
+            ("(?i)a|b", "B", "Z"),
+            (r"a\S", "a\u{a0}", "a "),
         ] {
             let set = PatternSet::new(&[pattern, "z"]).unwrap();
             assert!(set.matches(matching) && !set.matches(other), "{pattern}");
@@ -206,6 +256,18 @@ mod tests {
             let error = PatternSet::new(&[pattern]).unwrap_err().to_string();
             assert!(error.contains("--exclude") && error.contains(pattern), "{error}");
         }
+    }
+
+    #[test]
+    fn only_the_first_compilation_and_slow_matches_pass_the_hook() {
+        thread_local!(static CALLS: Cell<usize> = const { Cell::new(0) });
+        SLOW_WORK_HOOK.set(|work| {
+            CALLS.set(CALLS.get() + 1);
+            work();
+        });
+        let [_, set] = [(); 2].map(|()| PatternSet::new(&["hook.*"]).unwrap());
+        assert_eq!((set.matches("hooked"), CALLS.get()), (true, 1));
+        assert_eq!((set.matches(&"hook".repeat(8000)), CALLS.get()), (true, 2));
     }
 
     #[test]

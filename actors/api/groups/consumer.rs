@@ -64,7 +64,10 @@ async fn try_heartbeat(
     let mut heartbeat = ConsumerHeartbeat { request, client, fresh_id, matches: None };
     let mut response = send(context, heartbeat.clone()).await?;
     if let GroupResponse::ResolveRegex(regex) = response {
-        heartbeat.matches = Some(resolve(context, regex)?);
+        let caller = context.clone();
+        let search =
+            context.broker.host.runtimes.run_pattern_search(move || resolve(&caller, regex));
+        heartbeat.matches = Some(search.await.map_err(|_| ErrorCode::UnknownServerError)??);
         response = send(context, heartbeat).await?;
     }
     match response {
@@ -101,7 +104,7 @@ fn resolve(context: &RequestContext, regex: String) -> Result<RegexMatches, Grou
     let version = host.image_version().cast_signed();
     let (image, access) = (host.image(), context.access());
     let names = image.topics.names().filter(|name| {
-        pattern.matches(name) && access.allows(Operation::Describe, ResourceType::Topic, name)
+        access.allows(Operation::Describe, ResourceType::Topic, name) && pattern.matches(name)
     });
     Ok(RegexMatches { regex, version, topics: names.map(ToString::to_string).collect() })
 }

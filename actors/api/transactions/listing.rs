@@ -71,8 +71,6 @@ async fn list_all(
     context: &RequestContext,
     request: &ListTransactionsRequest,
 ) -> Result<Vec<list_transactions_response::TransactionState>, ErrorCode> {
-    let pattern = PatternSet::new(request.transactional_id_pattern.as_slice());
-    let pattern = pattern.map_err(|_| ErrorCode::InvalidRegularExpression)?;
     let shards = locate::all_shards::<TransactionMachine>(&context.broker.shards);
     let mut all = Vec::new();
     for shard in shards.map_err(|refusal| refusal.code())? {
@@ -85,10 +83,14 @@ async fn list_all(
         }
     }
     let access = context.access();
-    all.retain(|it| {
-        (pattern.is_empty() || pattern.matches(&it.transactional_id))
-            && access.allows(Describe, TransactionalId, &it.transactional_id)
-    });
+    all.retain(|it| access.allows(Describe, TransactionalId, &it.transactional_id));
     all.sort_by(|left, right| left.transactional_id.cmp(&right.transactional_id));
-    Ok(all)
+    let Some(pattern) = request.transactional_id_pattern.clone() else { return Ok(all) };
+    let search = context.broker.host.runtimes.run_pattern_search(move || {
+        let pattern =
+            PatternSet::new(&[pattern]).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+        all.retain(|it| pattern.is_empty() || pattern.matches(&it.transactional_id));
+        Ok(all)
+    });
+    search.await.map_err(|_| ErrorCode::UnknownServerError)?
 }
