@@ -8,7 +8,7 @@ import java.util.Properties;
 import java.util.concurrent.ExecutionException;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
-import org.apache.kafka.common.errors.SaslAuthenticationException;
+import org.apache.kafka.common.errors.AuthenticationException;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 public class LoginRound {
@@ -34,7 +34,7 @@ public class LoginRound {
             }
             return "never-renewed";
         } catch (ExecutionException error) {
-            if (error.getCause() instanceof SaslAuthenticationException) return "refused";
+            if (error.getCause() instanceof AuthenticationException) return "refused";
             throw error;
         }
     }

@@ -261,7 +261,7 @@ def test_token_is_accepted_only_with_the_issuers_signature(tmp_path, algorithm, 
         with wire.Connection(address) as connection:
             connection.call(SASL_HANDSHAKE, 1, b"\0\x0bOAUTHBEARER", flexible=False)
             message = wire.compact_string(f"n,,\1auth=Bearer {token}\1\1")
-            response = connection.call(SASL_AUTHENTICATE, 2, message + wire.TAGS)
+            response, _ = connection.call(SASL_AUTHENTICATE, 2, message + wire.TAGS)
         return not any([response.int16(), response.compact_string(), response.compact_string()])
     settings = {
         "listener.security.protocol.map":

@@ -19,5 +19,5 @@ LIST_TRANSACTIONS, INVALID_REGULAR_EXPRESSION = 66, 128
 def test_costly_pattern_is_answered(single, pattern, code):
     body = wire.compact_array([]) * 2 + struct.pack(">q", -1) + wire.compact_string(pattern)
     with wire.Connection(single.bootstrap) as connection:
-        response = connection.call(LIST_TRANSACTIONS, 2, body + wire.TAGS)
+        response, _ = connection.call(LIST_TRANSACTIONS, 2, body + wire.TAGS)
     assert (response.int32(), response.int16()) == (0, code)
