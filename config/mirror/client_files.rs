@@ -83,6 +83,8 @@ const LIBRDKAFKA_KEYS: [(&str, &str); 15] = [
 /// Whether this is a key of Kafka's clients that is accepted, but neither used nor stored.
 pub fn is_ignored_client_key(name: &str) -> bool {
     CLIENT_KEYS.split_ascii_whitespace().any(|key| key == name)
+        // Only brokers read it, but Apache's own example of a client file has it.
+        || name == "ssl.client.auth"
         || PLUGIN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 

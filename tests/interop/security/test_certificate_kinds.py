@@ -178,7 +178,7 @@ def client_file(stores, name, address, version):
         f"bootstrap.servers={address}\nsecurity.protocol=SSL\nssl.enabled.protocols={version}\n"
         f"ssl.truststore.type=PEM\nssl.truststore.location={stores / 'trusted'}\n"
         f"ssl.keystore.location={stores / (name if name in VALID else 'ordinary')}\n"
-        "ssl.keystore.type=PEM\nenable.idempotence=false\n")
+        "ssl.keystore.type=PEM\nenable.idempotence=false\nssl.client.auth=required\n")
     return file
 
 
