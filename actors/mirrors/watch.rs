@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::protection::{Protection, ProtectionState};
+use mirror::push_back::PushPhase;
 use mirror::readiness::Readiness;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::{
@@ -79,12 +80,23 @@ impl Watcher {
         self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none()
     }
 
+    /// The source then grows by design, and the tool notices other writers.
+    fn is_pushing_back(&self) -> bool {
+        self.host.image().mirror_topics(&self.shared.name).any(|topic| {
+            let mut roles = topic.partitions.values().map(|it| topic.mirror_role(it));
+            roles.any(|role| role.push_phase().is_some_and(|it| it != PushPhase::Finished))
+        })
+    }
+
     /// Finds the mirror's state, and brings its timeline up to date.
     async fn observe(&mut self) -> Option<Protection> {
         let described = self.describe(DescribeMirrorsRequest::default()).await?.mirrors.pop()?;
         let protection: Protection = serde_json::from_slice(&described.protection).ok()?;
         let ends = std::mem::take(&mut self.source_ends);
-        if protection.state == ProtectionState::FailedOver && self.is_source_usable() {
+        if protection.state == ProtectionState::FailedOver
+            && self.is_source_usable()
+            && !self.is_pushing_back()
+        {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
         let has_grown = ends.iter().any(|(at, end)| self.source_ends.get(at) > Some(end));

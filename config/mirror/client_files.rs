@@ -52,8 +52,7 @@ const PLUGIN_PREFIXES: [&str; 12] = [
 ];
 
 /// Prefixes of Java's keys that a login would depend on, and that are not supported.
-const UNSUPPORTED_PREFIXES: [&str; 7] = [
-    "config.providers",
+const UNSUPPORTED_PREFIXES: [&str; 6] = [
     "sasl.kerberos.",
     "sasl.oauthbearer.assertion.",
     "sasl.oauthbearer.header.",
@@ -84,6 +83,8 @@ const LIBRDKAFKA_KEYS: [(&str, &str); 15] = [
 /// Whether this is a key of Kafka's clients that is accepted, but neither used nor stored.
 pub fn is_ignored_client_key(name: &str) -> bool {
     CLIENT_KEYS.split_ascii_whitespace().any(|key| key == name)
+        // Only brokers read it, but Apache's own example of a client file has it.
+        || name == "ssl.client.auth"
         || PLUGIN_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
@@ -99,6 +100,11 @@ pub fn ignored_keys_note<'a>(names: impl Iterator<Item = &'a String>) -> Option<
 pub(crate) fn refusal(name: &str, known: impl Iterator<Item = &'static str>) -> Fault {
     if let Some(&(name, java)) = LIBRDKAFKA_KEYS.iter().find(|(key, _)| *key == name) {
         Fault::LibrdkafkaKey { name, java }
+    } else if name.starts_with("config.providers") {
+        Fault::conflict(format!(
+            "'{name}' works only in a file that Heliograph's tools read, for the providers that \
+             it lists: brokers resolve no placeholders in requests"
+        ))
     } else if UNSUPPORTED_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
         Fault::NotBuilt { name: name.to_owned(), default: None }
     } else {
@@ -151,7 +157,7 @@ mod tests {
         for (key, expected) in [
             ("sesion.timeout.ms", "Did you mean 'session.timeout.ms'?"),
             ("sasl.password", "use 'sasl.jaas.config'"),
-            ("config.providers", "is not built"),
+            ("config.providers", "resolve no placeholders"),
             ("sasl.oauthbearer.assertion.file", "is not built"),
         ] {
             let error = config(&format!("{key}=hunter2")).unwrap_err();

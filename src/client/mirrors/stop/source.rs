@@ -56,7 +56,8 @@ impl Observation {
         for row in rows.iter().filter(|row| !running.contains(row.topic.as_str())) {
             let end = ends.get(&(row.topic.as_str(), row.partition)).copied().unwrap_or(-1);
             moved.extend((end != row.last_mirrored_offset + 1).then_some(row.topic.as_str()));
-            grown.extend((end > row.last_mirrored_offset + 1).then_some(row.topic.as_str()));
+            let has_grown = end > row.last_mirrored_offset + 1 && row.push_back.is_none();
+            grown.extend(has_grown.then_some(row.topic.as_str()));
         }
         self.status.partitions.retain(|partition| !moved.contains(partition.topic_name.as_str()));
         self.growing.retain(|topic| !moved.contains(topic.as_str()));
