@@ -17,6 +17,7 @@ use client::mirrors::{check, pause, problems, resume, stop};
 use client::text::aligned;
 use mirror::MirroringState;
 use mirror::patterns::PatternSet;
+use mirror::push_back::PushPhase;
 use raft::MetadataImage;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -50,6 +51,10 @@ struct ListedMirror {
     protection: Option<MirrorProtection>,
     /// Where its bootstrap port leads, if it has one: `source`, `here` or `nowhere`.
     port_leads_to: Option<&'static str>,
+    /// Null before a push-back; then `writable`, `read-only` once a partition is, and `finished`
+    /// once all are.
+    #[schema(value_type = Option<String>)]
+    push_back: Option<PushPhase>,
     /// With the stopped ones.
     topics: usize,
     partitions: usize,
@@ -310,6 +315,7 @@ fn summary(
         source_cluster_id: Some(listed.source_cluster_id).filter(|id| !id.is_empty()),
         protection,
         port_leads_to: description.ports.get(&listed.mirror).map(|port| port.leads_to.name()),
+        push_back: push_phase(&description.rows),
         topics: topics.len(),
         partitions: topics.values().sum(),
         states,
@@ -322,6 +328,15 @@ fn summary(
         syncs: syncs.collect(),
         problems: abridged(current_problems(description)),
         name: listed.mirror,
+    }
+}
+
+fn push_phase(rows: &[PartitionRow]) -> Option<PushPhase> {
+    let phases = || rows.iter().filter_map(|row| row.push_back);
+    let is_finished = rows.iter().all(|row| row.push_back == Some(PushPhase::Finished));
+    match phases().any(PushPhase::is_read_only) && !is_finished {
+        true => Some(PushPhase::ReadOnly),
+        false => phases().next(),
     }
 }
 

@@ -3,12 +3,12 @@
 import { h } from "./dom.js";
 import { UNKNOWN, ago, compact, count, delay, plural } from "./format.js";
 import { pastOf } from "./history.js";
-import { hasFailedOver, hasLostSource, stateOf } from "./protection.js";
+import { hasFailedOver, hasLostSource, isReturning, stateOf } from "./protection.js";
 import { badge, icon, name } from "./widgets.js";
 
 export function diagram(mirror, cluster) {
   const { cause } = mirror.protection ?? {};
-  const isOver = hasFailedOver(mirror);
+  const isOver = hasFailedOver(mirror) && !isReturning(mirror);
   const isLost = hasLostSource(mirror);
   const clients = (side) =>
     mirror.port_leads_to === side && badge("Clients are sent here", "info");
@@ -36,7 +36,9 @@ function site(title, addresses, detail, look, ...badges) {
     badges.some(Boolean) && h("div.actions", badges));
 }
 
-function access({ protection, states, partitions }) {
+function access(mirror) {
+  const { protection, states, partitions } = mirror;
+  if (isReturning(mirror)) return badge("Read-only for a push-back");
   if (!protection || partitions === 0) return null;
   if (states.STOPPED === partitions) return badge("Writable", "good");
   return states.STOPPED ? badge(`${count(states.STOPPED)} writable`, "warn") : badge("Read-only");

@@ -5,7 +5,9 @@ import { announce, closeDialog, openDialog } from "./dialog.js";
 import { h, redraw } from "./dom.js";
 import { ago, plural } from "./format.js";
 import { now } from "./history.js";
-import { banner, checkAge, findings, hasFailedOver, watchMirrors } from "./protection.js";
+import {
+  banner, checkAge, findings, hasFailedOver, isReturning, watchMirrors,
+} from "./protection.js";
 import { lossDetails, lossFigures } from "./report.js";
 import { address, button, card, checkbox, loading, notice } from "./widgets.js";
 
@@ -48,9 +50,9 @@ export function openRedirect(mirror) {
     const { ok, notes, errors } = await send(mirror, "failover", ALL_TOPICS, true);
     announce(ok ? "good" : "bad", [...errors, ...notes].join("\n"));
   };
-  // The command is a stop, so it must not reach a mirror that was started again meanwhile.
-  const isStopped = () =>
-    watchMirrors().data?.mirrors.some((it) => it.name === mirror && hasFailedOver(it));
+  // The command is a stop, which would undo a start or a push-back that came in the meantime.
+  const isStopped = () => watchMirrors().data?.mirrors
+    .some((it) => it.name === mirror && hasFailedOver(it) && !isReturning(it));
   openDialog(() => ({
     title: `Redirect the clients of ${mirror}`,
     body: h("p", "The bootstrap port will lead to this cluster. A source that is still alive " +

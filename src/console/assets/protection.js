@@ -14,6 +14,12 @@ const NAMES_SHOWN = 8;
 // These follow from a command, and not from a fault.
 const DELIBERATE_CAUSES = ["no-topics", "stopping", "paused", "partly-stopped", "catching-up"];
 
+const PUSH_PHASES = {
+  writable: "The topics are writable here, and a push-back has begun.",
+  "read-only": "Topics are read-only here, for a push-back that is not complete.",
+  finished: "The topics have been pushed back to the source, and are read-only here.",
+};
+
 const SEVERITIES = {
   blocker: { label: "Blocker", tone: "bad", symbol: "close" },
   unknown: { label: "Not checked", tone: "warn", symbol: "question" },
@@ -36,8 +42,14 @@ export function hasFailedOver(mirror) {
   return mirror.protection?.state === "failed-over";
 }
 
+/** Whether a push-back has made topics read-only again. */
+export function isReturning({ push_back }) {
+  return push_back === "read-only" || push_back === "finished";
+}
+
 /** `{label, when, text, tone, symbol}` for a mirror. */
-export function stateOf({ protection, lag }) {
+export function stateOf(mirror) {
+  const { protection, lag, push_back } = mirror;
   if (!protection) {
     const text = "No broker has described this mirror in time.";
     return { label: "State unknown", text, tone: "warn", symbol: "question" };
@@ -51,8 +63,11 @@ export function stateOf({ protection, lag }) {
     return { label: "Protected", text, tone: "good", symbol: "shield" };
   }
   if (state === "failed-over") {
-    const text = sentence(`The topics are writable here${reason ? `. ${sentence(reason)}` : ""}`);
-    const look = cause ? { tone: "warn", symbol: "alert" } : { tone: "good", symbol: "check" };
+    const text = [PUSH_PHASES[push_back] ?? "The topics are writable here.",
+      reason && ` ${sentence(reason)}`];
+    const look = cause || isReturning(mirror)
+      ? { tone: "warn", symbol: "alert" }
+      : { tone: "good", symbol: "check" };
     return { label: "Failed over", when: when("at"), text, ...look };
   }
   const tone = DELIBERATE_CAUSES.includes(cause) ? "warn" : "bad";

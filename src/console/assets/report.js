@@ -5,7 +5,7 @@ import { announce } from "./dialog.js";
 import { h } from "./dom.js";
 import { ago, clock, count, plural } from "./format.js";
 import { now } from "./history.js";
-import { finding, hasFailedOver } from "./protection.js";
+import { finding, hasFailedOver, isReturning } from "./protection.js";
 import { loaded, table } from "./table.js";
 import { button, card, figures, icon, name } from "./widgets.js";
 
@@ -75,6 +75,13 @@ function copyable(text, label) {
 }
 
 function clients(mirror, { bootstrap_port, listeners }, redirect) {
+  if (mirror.push_back === "finished" && mirror.port_leads_to !== "here") {
+    return [h("p", "Restart the applications on the source:"),
+      copyable(mirror.source, "the address")];
+  }
+  if (isReturning(mirror)) {
+    return h("p", "Restart the applications of the read-only topics only after the next step.");
+  }
   if (mirror.port_leads_to === "here" && bootstrap_port) {
     return [
       h("p", "The bootstrap port now leads to this cluster. Clients that use it keep their ",
@@ -95,13 +102,25 @@ function clients(mirror, { bootstrap_port, listeners }, redirect) {
   ];
 }
 
-function nextStep(mirror, { source_can_mirror, listeners: [listener] }) {
+function nextStep(mirror, { report, source_can_mirror, listeners: [listener] }) {
   const server = listener.servers.split(",")[0];
   const login = listener.protocol === "PLAINTEXT" ? "" : " --command-config LOGIN";
+  const command = (action, rest) => copyable("heliograph kafka-mirrors --bootstrap-server " +
+    `${server}${login} ${action} --mirror ${mirror.name} ${rest}`, "the command");
+  if (mirror.push_back === "finished") {
+    const names = report.topics.map((topic) => topic.name);
+    const topics = names.length === report.total ? names.join(",") : "TOPICS";
+    const redirect = mirror.port_leads_to === "here" ? " --redirect-clients" : "";
+    return [h("p", "Make this cluster the standby again:"),
+      command("--start", `--topics ${topics} --wait${redirect}`)];
+  }
+  if (mirror.push_back) {
+    return [h("p", "Stop the applications here, and complete the push-back:"),
+      command("--push-back --drain", "--mirror-config FILE")];
+  }
   const pushBack = (opening) => [
     h("p", `${opening}, push back what was written here:`),
-    copyable(`heliograph kafka-mirrors --bootstrap-server ${server}${login} --push-back ` +
-      `--mirror ${mirror.name} --mirror-config FILE`, "the command"),
+    command("--push-back", "--mirror-config FILE"),
     h("p.note", "FILE has Kafka's address and login", login && ", and LOGIN your login here",
       ". All steps: ", h("code", "heliograph guide standby")),
   ];

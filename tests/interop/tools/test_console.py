@@ -10,7 +10,7 @@ import harness
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from harness import browser, load
+from harness import browser, load, servers
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.mirroring
@@ -211,17 +211,24 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
     assert_fits(page)
 
 
+@pytest.mark.long
 def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls(cluster, page):
     tokens = {"chaos.token": TOKEN, "console.readonly.token": "auditor"}
     harness.create_topic(cluster, "audited", 1)
-    assert produce(cluster, "audited", {"value": "secret"}) == []
+    # The stop aborts this transaction, so its records count as left behind.
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "open",
+                         "transaction.timeout.ms": 600_000, "log_level": 0})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    for _ in range(4):
+        producer.produce("audited", "secret")
+    assert producer.flush(30) == 0
     with harness.Heliograph(nodes=1, overrides=tokens,
                             arguments=["--http-port", *harness.free_ports(1)]) as standby, \
             closing(page):
         mirrors = standby.mirrors()
         mirrors.create("main", cluster.bootstrap, **{"mirror.bootstrap.port": 0})
         mirrors.must("--start", "--mirror=main", "--topics=audited", "--wait")
-        mirrors.must("--pause", "--mirror=main", "--topics=audited")
         page.goto(f"{standby.http}/#token=auditor")
         link(page, "Topics").click()
         link(page, "audited").click()
@@ -231,9 +238,7 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
         expect(card(page, "Node 1")).to_contain_text("log-manager")
         expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
         page.goto(f"{standby.http}/#/mirrors/main")
-        expect(row(page, "audited")).to_contain_text("Paused")
-        assert produce(cluster, "audited", *[{"value": "late"}] * 4) == []
-        expect(page.get_by_role("group", name="Link")).to_contain_text("4 records behind")
+        expect(page.get_by_role("group", name="Link")).to_have_text("0 records/s0 records behind")
         expect(page.get_by_role("main").get_by_role("button")).to_have_count(0)
 
         mirrors.stop("main", "audited")
@@ -256,17 +261,31 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
 
 
 @pytest.mark.long
-def test_next_step_after_a_failover_from_apache_kafka_is_the_push_back(source, unique, page):
+def test_next_steps_lead_back_to_apache_kafka_and_to_protection(source, unique, page, tmp_path):
+    def run_next_step(action):
+        command = card(page, "Next step").locator("pre")
+        expect(command).to_contain_text(f"{action} --mirror kafka")
+        done = servers.run(*command.text_content().replace("FILE", str(login)).split()[1:])
+        assert done.returncode == 0, done
+
+    login = tmp_path / "kafka.properties"
+    login.write_text(f"bootstrap.servers={source.bootstrap}\n")
     topic = harness.create_topic(source, unique("home"), 1)
+    assert produce(source, topic, {"value": "there"}) == []
     with harness.Heliograph(nodes=1) as standby, closing(page):
         standby.mirrors().create("kafka", source.bootstrap)
         standby.mirrors().start("kafka", topic)
         page.goto(f"{standby.http}/#/mirrors/kafka")
         expect(card(page, "Could we fail over now?")).to_contain_text("Compared with the source")
+        expect(card(page, "Overview")).to_contain_text("Protected")
         standby.mirrors().stop("kafka", topic)
-        expect(card(page, "Next step").locator("pre")).to_have_text(
-            f"heliograph kafka-mirrors --bootstrap-server {standby.bootstrap} --push-back "
-            "--mirror kafka --mirror-config FILE")
+        assert produce(standby, topic, {"value": "here"}) == []
+        run_next_step("--push-back")
+        run_next_step("--push-back --drain")
+        expect(card(page, "Address for clients").locator("pre")).to_have_text(source.bootstrap)
+        expect(card(page, "Overview")).not_to_contain_text("writable", ignore_case=True)
+        run_next_step("--start")
+        expect(card(page, "Overview")).to_contain_text("Protected")
 
 
 def test_records_are_paged_from_an_offset_and_from_a_local_time(cluster, page):
