@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
-# of their target as SHORT, and exits with 1 if one is below half of it. Takes 45 minutes; the
+# of their target as SHORT, and exits with 1 if one is below half of it. Takes 50 minutes; the
 # arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-# security, transactions, groups, scale.
+# mirrormaker, security, transactions, groups, scale.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

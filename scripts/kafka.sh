@@ -6,6 +6,7 @@
 #                                     own tests, whose class path is in .kafka/tests
 #   scripts/kafka.sh old VERSION      downloads a Kafka that runs with ZooKeeper, for long tests
 #   scripts/kafka.sh flink|debezium   downloads it to .kafka/libs/<name>, for long tests
+#   scripts/kafka.sh mirrormaker      the same for MirrorMaker 2, for benchmarks
 #   scripts/kafka.sh run CLASS ARGS   runs a class, e.g. org.apache.kafka.tools.TopicCommand
 #
 # Nothing here starts a broker: tests/interop/harness/ does, and owns the processes it starts.
@@ -60,6 +61,11 @@ flink() {
 debezium() {
   artifact org.apache.kafka connect-runtime "$connect"
   artifact io.debezium debezium-connector-mysql 3.7.1.Final
+  artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
+}
+
+mirrormaker() {
+  artifact org.apache.kafka connect-mirror "$connect"
   artifact org.apache.logging.log4j log4j-slf4j-impl "$log4j"
 }
 
@@ -159,7 +165,7 @@ case "${1:-}" in
     is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;
-  flink | debezium)
+  flink | debezium | mirrormaker)
     is_complete "$1" "$root/.kafka/libs/$1" || resolve "$1"
     copy "$1" "$root/.kafka/libs/$1"
     ;;
@@ -169,7 +175,7 @@ case "${1:-}" in
     exec java -Xmx256m -cp "$libs/*" "$@"
     ;;
   *)
-    sed -n '2,12s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
+    sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2
     exit 1
     ;;
 esac

@@ -39,6 +39,8 @@ enum Guide {
     Check,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
+    /// Keep a standby for Apache Kafka: check, drill, fail over, and push back.
+    Standby,
     /// Fail over to a standby cluster, and back.
     Failover,
     /// Rehearse a failover without touching the standby.
@@ -85,6 +87,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Mirror => include_str!("../guides/mirror.md"),
         Guide::Check => include_str!("../guides/check.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
+        Guide::Standby => include_str!("../guides/standby.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Drill => include_str!("../guides/drill.md"),
         Guide::Clients => include_str!("../guides/clients.md"),

@@ -3,8 +3,8 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-security, transactions, groups, scale. scripts/bench.sh runs this, with tests/interop on the module
-path.
+mirrormaker, security, transactions, groups, scale. scripts/bench.sh runs this, with tests/interop
+on the module path.
 """
 
 import os
@@ -16,6 +16,7 @@ from pathlib import Path
 import bench_chaos
 import bench_coordinators
 import bench_mirroring
+import bench_mirrormaker
 import bench_processes
 import bench_scale
 import bench_security
@@ -189,7 +190,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
-         "security": bench_security.measure,
+         "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "transactions": bench_coordinators.measure_transactions,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
 

@@ -178,6 +178,12 @@ def tool(name, *arguments, **options):
     return java(TOOLS + name, *arguments, **options)
 
 
+def download(*what):
+    """Runs scripts/kafka.sh, as in download("old", "3.9.1"), and returns the jars' directory."""
+    subprocess.run([ROOT / "scripts" / "kafka.sh", *what], check=True, timeout=600)
+    return LIBS.parent / what[-1]
+
+
 def compile_java():
     """Compiles tests/interop/java once per change into .kafka/classes."""
     sources = sorted(JAVA_SOURCES.glob("*.java"))
@@ -254,6 +260,7 @@ class Kafka:
     """A stock Apache Kafka cluster (KRaft, each node both controller and broker)."""
 
     name = "kafka"
+    libs = LIBS
 
     def __init__(self, nodes=1, overrides=None, directory=None, java_options=(), host="127.0.0.1"):
         self.host = host
@@ -316,7 +323,7 @@ class Kafka:
             (directory / "server.properties").write_text(self._settings(node))
         formats = [subprocess.Popen(
             java_command("kafka.tools.StorageTool", "format", "-t", self.cluster_id, "-c",
-                         self.directory / f"node-{node}" / "server.properties"),
+                         self.directory / f"node-{node}" / "server.properties", libs=self.libs),
             stdout=subprocess.DEVNULL) for node in range(1, self.nodes + 1)]
         try:
             for process in formats:
@@ -333,7 +340,7 @@ class Kafka:
     def start_node(self, node, wait=True):
         directory = self.directory / f"node-{node}"
         command = java_command(*self.java_options, "kafka.Kafka", directory / "server.properties",
-                               heap="512m", level="INFO")
+                               heap="512m", level="INFO", libs=self.libs)
         self.processes[node] = Process(command, directory / "server.log")
         if wait:
             self.wait_ready()
