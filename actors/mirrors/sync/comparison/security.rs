@@ -28,7 +28,7 @@ fn login(sasl: &SaslConfig) -> (&'static str, Option<&str>) {
         SaslConfig::Plain(it) => ("PLAIN", Some(&it.username)),
         SaslConfig::ScramSha256(it) => (ScramMechanism::Sha256.name(), Some(&it.username)),
         SaslConfig::ScramSha512(it) => (ScramMechanism::Sha512.name(), Some(&it.username)),
-        SaslConfig::OAuthBearer(_) => ("OAUTHBEARER", None),
+        SaslConfig::OAuthBearer(_) | SaslConfig::UnsignedToken(_) => ("OAUTHBEARER", None),
     }
 }
 
