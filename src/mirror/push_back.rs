@@ -47,6 +47,17 @@ pub struct PushedRange {
 }
 
 impl PushedRange {
+    /// The source's log start as an offset here, or a later one: shifted records lie closer
+    /// together at the source.
+    #[must_use]
+    pub fn translate_start(self, source_start: Offset) -> Offset {
+        if source_start <= self.start {
+            return source_start;
+        }
+        let kept = self.source_end.0.saturating_sub(source_start.0);
+        Offset(self.end.0.saturating_sub(kept)).max(source_start)
+    }
+
     /// The offset from which a truncation to `to` loses records. Pushed ones count as lost if the
     /// source has lost any since: their epoch then has an earlier `source_end`.
     #[must_use]

@@ -61,7 +61,7 @@ pub struct RetentionConfig {
 pub struct CompactionConfig {
     /// `delete.retention.ms`: how long tombstones stay after the first compaction.
     pub delete_retention_ms: i64,
-    /// Tombstones from this offset on do not begin to expire.
+    /// Tombstones from this offset on do not expire.
     pub tombstones_kept_from: Option<protocol::ids::Offset>,
     /// `min.compaction.lag.ms`: newer records are not compacted.
     pub lag_min_ms: i64,

@@ -31,10 +31,14 @@ const TOPICS_EXCLUDE: &str = "mirror.topics.exclude";
 const GROUPS_INCLUDE: &str = "mirror.groups.include";
 const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 
-/// The settings that decide which records and settings a mirror writes to its topics.
-const CONTENT_KEYS: [&str; 4] = [
+/// The settings that decide which records and settings a mirror writes to its topics, or keeps.
+const CONTENT_KEYS: [&str; 8] = [
     "bootstrap.servers",
+    "mirror.deletion.delay.ms",
+    "mirror.follow.truncation",
+    "mirror.keep.tombstones",
     "mirror.local.retention",
+    "mirror.replication.factor",
     "mirror.start.position",
     "mirror.topic.properties.exclude",
 ];
@@ -253,14 +257,15 @@ impl Change<'_> {
             .then(|| reason.to_owned())
     }
 
-    /// Whether the caller could start each topic that the mirror copies or may discover.
+    /// Whether the caller could start each topic that the mirror has or may discover. Stopped
+    /// ones count, since the next start copies from whatever source is set by then.
     fn may_alter_its_topics(&self) -> bool {
         let image = self.access.image();
         [Operation::AlterConfigs, Operation::Write].into_iter().all(|operation| {
             if is_set(self.after, TOPICS_INCLUDE) {
                 return self.access.allows_on_all(operation, ResourceType::Topic);
             }
-            let mut copied = image.mirror_topics(self.mirror).filter(|topic| topic.is_read_only());
+            let mut copied = image.mirror_topics(self.mirror);
             copied.all(|topic| self.access.allows(operation, ResourceType::Topic, &topic.name))
         })
     }

@@ -266,6 +266,7 @@ fn truncate_to(
     let follows_deletions = context.row.has_diverged;
     let pushed = context.lead.record.pushed.filter(|_| was_writable);
     let local_from = pushed.map_or(to, |it| it.first_unsaved(to, compared.source_end));
+    let source_start = pushed.map_or(source_start, |it| it.translate_start(source_start));
     let plan = StartPlan { to, local_from, source_start, discards, follows_deletions };
     let log_end = log.end;
     let step = if context.keeps_records() && may_lose_records {

@@ -35,7 +35,7 @@ pub(super) struct Rules<'a> {
     now: TimestampMs,
     /// `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
-    /// Tombstones from this offset on get no delete horizon.
+    /// Tombstones from this offset on do not expire.
     pub(super) tombstones_kept_from: Option<Offset>,
 }
 
@@ -104,7 +104,9 @@ impl<'a> Rules<'a> {
         if !is_aborted && header.base_offset >= self.latest.end() {
             return Ok(Some(batch.clone()));
         }
-        let keeps_tombstones = header.delete_horizon().is_none_or(|horizon| horizon > self.now);
+        let expires = self.tombstones_kept_from.is_none_or(|from| header.last_offset() < from);
+        let keeps_tombstones =
+            !expires || header.delete_horizon().is_none_or(|horizon| horizon > self.now);
         let kept = batch.filtered(|record| {
             if is_aborted || record.offset >= self.latest.end() {
                 return !is_aborted;
@@ -119,7 +121,6 @@ impl<'a> Rules<'a> {
                 self.remembered.contains(&(header.producer_id, header.last_offset()));
             return Ok(may_come_again.then(|| batch.emptied()));
         }
-        let expires = self.tombstones_kept_from.is_none_or(|from| header.last_offset() < from);
         let horizon = (expires && header.delete_horizon().is_none() && kept.has_tombstone())
             .then(|| self.delete_horizon());
         kept.build(horizon).map(Some).map_err(Error::corrupt)

@@ -308,6 +308,10 @@ impl<'a> PushBack<'a> {
         let counting = concurrently(self.partitions.iter_mut().map(async |it| {
             let read = survey::read_source(it, ends[&it.id], None).await;
             let (checkpoint, foreign) = read.with_context(|| it.id.to_string())?;
+            // An interrupted run has not verified its last batches.
+            if it.checkpoint.records > 0 {
+                survey::verify(it).await.with_context(|| it.id.to_string())?;
+            }
             it.totals.stranded = survey::stranded(it, None).await?;
             it.totals.only_at_source = foreign;
             let exported_end = if foreign > 0 { ends[&it.id] } else { checkpoint.exported_end };

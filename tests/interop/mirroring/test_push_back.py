@@ -12,6 +12,7 @@ import time
 
 import harness
 import pytest
+from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AclOperation, NewPartitions, ResourceType
 from harness import confluent, load, segments, servers
 from harness.certificates import Issuer
@@ -589,3 +590,51 @@ def test_mirrored_records_that_kafka_lost_in_a_power_cut_are_pushed_too(rough, s
     assert total(rough.push(*DRAIN), "records") == 10
     rough.assert_equal()
     rough.assert_standby_again()
+
+
+@pytest.mark.long
+def test_pushed_records_that_kafka_lost_and_overwrote_are_not_discarded_here(rough, standby):
+    rough.fail_over()
+    (directory,) = segments.directories(rough.kafka.data(), rough.topic, 0)
+    (segment,) = directory.glob("*.log")
+    flushed = segment.read_bytes()
+    rough.write(standby, 5)
+    rough.push()
+    rough.kafka.kill()
+    segment.write_bytes(flushed)
+    rough.kafka.restart()
+    rough.write(rough.kafka, 20)
+    assert_cannot_become_standby(rough)
+    assert "has lost records" in str(rough.push("--export", rough.file, code=1)["errors"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("keeps", [True, False])
+def test_tombstone_outlives_its_retention_or_the_tool_warns(trip, standby, keeps):
+    trip.fail_over(settings={"mirror.keep.tombstones": keeps}, **{"cleanup.policy": "compact"})
+    client = confluent.producer(standby)
+    client.produce(trip.topic, None, "3")
+    assert client.flush(30) == 0
+    alter(standby, trip.topic, segment_ms="100", min_cleanable_dirty_ratio="0",
+          delete_retention_ms="0")
+
+    def is_compacted(key):
+        trip.write(standby, 1)
+        return sum(it.key == key for it in trip.read(standby)) == 1
+    for key in (b"first", b"second", b"third"):
+        trip.write(standby, 2, key=key)
+        harness.eventually(lambda key=key: is_compacted(key), 60, "a compaction")
+    assert ("mirror.keep.tombstones" in str(trip.push()["notes"])) != keeps
+    assert ([it.value for it in trip.read(trip.kafka) if it.key == b"3"][-1] is None) == keeps
+
+
+@pytest.mark.long
+def test_drain_waits_while_a_consumer_that_is_no_member_commits(trip, standby):
+    trip.fail_over()
+    trip.place_groups([0])
+    run = trip.spawn("--drain", "--quiet-period", "4s", "--timeout", "8s")
+    with contextlib.closing(confluent.consumer(standby, *trip.groups)) as client:
+        while run.alive():
+            position = TopicPartition(trip.topic, 0, random.randrange(10))
+            client.commit(offsets=[position], asynchronous=False)
+    assert_ends(run, 1, "without a new record or commit")

@@ -103,7 +103,9 @@ def test_changing_the_source_requires_rights_on_all_topics_of_the_mirror(users, 
     elsewhere = "bootstrap.servers=127.0.0.1:1"
     admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.groups.include="])
     admin.run(f"mirrors --start --mirror m --topics {own},{foreign}")
-    for change in (elsewhere, "mirror.topic.properties.exclude=x", "mirror.local.retention=true"):
+    admin.run(f"mirrors --stop --mirror m --topics {foreign}")
+    for change in (elsewhere, "mirror.topic.properties.exclude=x", "mirror.local.retention=true",
+                   "mirror.follow.truncation=true"):
         operator.set("m", change, CLUSTER, "the mirror's topics")
     admin.run(f"acls --add --allow-principal User:op --topic {foreign} --operation AlterConfigs")
     operator.set("m", elsewhere, CLUSTER, "WRITE")

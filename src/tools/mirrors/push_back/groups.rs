@@ -45,8 +45,8 @@ pub struct Group {
     pub moved: Commits,
     /// Whether it may read records again.
     pub is_inexact: bool,
-    /// Whether the source had later offsets.
-    pub is_rewound: bool,
+    /// The later offsets that it had at the source.
+    pub replaced: Commits,
     /// Whether it resumes in front of records that only the source has.
     pub reads_exported: bool,
 }
@@ -121,7 +121,8 @@ impl PushBack<'_> {
         for (id, ours) in &group.commits {
             let (exported_end, translated) = &translations[id];
             let Translation { offset, is_exact } = translated[&ours.offset];
-            group.is_rewound |= theirs.get(id).is_some_and(|it| it.offset > offset);
+            let later = theirs.get(id).filter(|it| it.offset > offset);
+            group.replaced.extend(later.map(|it| (id.clone(), *it)));
             group.reads_exported |= offset < *exported_end;
             group.is_inexact |= !is_exact;
             // Our leader epochs are higher than any that the source knows.

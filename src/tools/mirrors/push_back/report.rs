@@ -159,17 +159,18 @@ impl PushBack<'_> {
         let texts = self.groups.iter().flat_map(|group| {
             let cases = [
                 (group.is_inexact, "may read records again, because of compaction since the push"),
-                (
-                    group.is_rewound,
-                    "had later offsets at the source, and now have those from here",
-                ),
                 (group.reads_exported, "are behind, and so will also read exported records"),
             ];
             cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, group.id.clone()))
         });
         let moved = grouped(texts).map(|(text, names)| format!("These groups {text}: {names}."));
         let blocked = blocked_groups(&self.groups).map(|it| format!("Not moved are the {it}."));
-        moved.chain(blocked).collect()
+        let rewound = self.groups.iter().filter(|it| !it.replaced.is_empty()).map(|group| {
+            let offsets = group.replaced.iter().map(|(id, it)| format!("{id}: {}", it.offset));
+            let (id, offsets) = (&group.id, Vec::from_iter(offsets).join(", "));
+            format!("Group {id} was further at the source ({offsets}), and has been set back.")
+        });
+        moved.chain(rewound).chain(blocked).collect()
     }
 }
 
