@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes console.png and mirror.png in src/guides/ from `heliograph demo --console`. Takes three
-# minutes after the build. HELIOGRAPH_BIN names a binary to use instead of building one. The text is
-# set in the font Inter if it is installed, and otherwise in the system's.
+# minutes after the build. HELIOGRAPH_BIN names a binary to use instead of building one. The text
+# is set in the font Inter if it is installed, and otherwise in the system's.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
