@@ -139,11 +139,7 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     if arguments.exclude.is_some() && !arguments.start {
         return refuse("--exclude is only valid with --start");
     }
-    if arguments.json
-        && !arguments.check
-        && !(arguments.describe || arguments.verify || arguments.stop || arguments.dry_run)
-        && !matches!(name, ActionName::PushBack | ActionName::Export)
-    {
+    if arguments.json && !(name.has_json() || arguments.dry_run) {
         return refuse(
             "--json is only supported for describing mirrors, --check, --verify, --stop and \
              --dry-run",
@@ -248,9 +244,25 @@ enum ActionName {
 }
 
 impl ActionName {
+    fn has_json(self) -> bool {
+        matches!(
+            self,
+            Self::Describe
+                | Self::Check
+                | Self::Verify
+                | Self::Stop
+                | Self::PushBack
+                | Self::Export
+        )
+    }
+
     /// Such as `--create`.
     fn option(self) -> String {
-        format!("--{self:?}").replace("Back", "-back").to_lowercase()
+        if self == Self::PushBack {
+            "--push-back".into()
+        } else {
+            format!("--{self:?}").to_lowercase()
+        }
     }
 }
 

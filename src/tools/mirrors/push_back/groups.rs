@@ -134,7 +134,7 @@ impl PushBack<'_> {
     }
 }
 
-/// The offsets to move. Consumers that are no members, such as Flink's, show only by changing them.
+/// The offsets to move. Consumers without membership, such as Flink's, show only in these.
 pub fn commits(groups: &[Group]) -> Vec<Commits> {
     let included = groups.iter().filter(|it| it.obstacle != Some(Obstacle::Excluded));
     included.map(|it| it.commits.clone()).collect()
