@@ -564,7 +564,8 @@ fn source(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     finish(script, decision, |_| vec!["= known".to_owned()])
 }
 
-/// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE] [offset=NAME:START…] [as=mirror]`.
+/// `start MIRROR NAME[:ID[:PARTITIONS]]… [config=NAME:KEY:VALUE] [offset=NAME:START…]
+/// [as=mirror]`.
 fn start(script: &mut Script, args: &Arguments<'_>) -> Vec<String> {
     let topics = args.words[1..].iter().map(|word| {
         let mut parts = word.split(':');

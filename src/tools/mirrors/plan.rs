@@ -141,8 +141,8 @@ pub fn plan(arguments: &Arguments) -> Result<Plan, UsageError> {
     }
     if arguments.json && !(name.has_json() || arguments.dry_run) {
         return refuse(
-            "--json is only supported for describing mirrors, --check, --verify, --stop and \
-             --dry-run",
+            "--json is only supported for describing mirrors, --check, --verify, --stop, \
+             --push-back, --export and --dry-run",
         );
     }
     check_unused(name, arguments)?;
@@ -457,7 +457,7 @@ mod tests {
         let exclude = "--exclude is only valid with --start";
         assert_eq!(with("--stop --mirror m --topics t --exclude x"), exclude);
         let json = "--json is only supported for describing mirrors, --check, --verify, \
-             --stop and --dry-run";
+             --stop, --push-back, --export and --dry-run";
         assert_eq!(with("--list --json"), json);
         let topics = "--topics is only valid with --start, --stop, --pause, --resume, --recover, \
                       --describe, --verify, --push-back and --export";
