@@ -40,7 +40,7 @@ SETTINGS = {
     "to.producer.linger.ms": 0,
     # As often as a mirror. By default it is every minute.
     "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": 1,
-    "emit.checkpoints.interval.seconds": 1, "offset.flush.interval.ms": 1000,
+    "emit.checkpoints.interval.seconds": 1, "to.offset.flush.interval.ms": 1000,
 }
 SAME_NAMES = {
     "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"}

@@ -198,7 +198,8 @@ class RoundTrip:
     def position(self, group):
         with contextlib.closing(confluent.consumer(self.kafka, group)) as client:
             client.list_topics(self.topic, timeout=20)
-            return client.committed([TopicPartition(self.topic, 0)], 30)[0]
+            partitions = [TopicPartition(self.topic, 0)]
+            return harness.eventually(lambda: client.committed(partitions, 30))[0]
 
     def assert_groups_resume(self):
         """Each group has the same records left to read on Kafka as on the standby."""
