@@ -89,9 +89,10 @@ pub async fn create(
     let ignored = config::ignored_keys_note(request.config.iter().map(|entry| &entry.name));
     let mut response: CreateMirrorResponse = admin::forward(context, request).await;
     if response.error_code == 0 {
-        response.error_message =
-            ignored.into_iter().chain(problem).reduce(|a, b| format!("{a} {b}"));
         admin::wait_until_seen(&context.broker.host, |image| image.mirror_exists(&name)).await;
+        let groups = super::authorization::mirror_rights::groups_note(&context.access(), &name);
+        response.error_message =
+            ignored.into_iter().chain(groups).chain(problem).reduce(|a, b| format!("{a} {b}"));
     }
     response
 }
@@ -210,6 +211,9 @@ pub async fn stop(
     context: &RequestContext,
     request: StopMirrorTopicsRequest,
 ) -> StopMirrorTopicsResponse {
+    if request.is_push_back {
+        return admin::forward(context, request).await;
+    }
     if request.drain_lease_ms >= 0 {
         return Box::pin(drain_lease::everywhere(&context.broker.host, &request)).await;
     }
@@ -221,6 +225,11 @@ pub async fn stop(
     for result in &mut response.topics {
         let topic = before.topics.by_name(&result.name);
         result.was_stopped = topic.is_some_and(|topic| is_writable(topic));
+        if result.was_stopped && topic.is_some_and(|topic| topic.is_opened_by_stop()) {
+            let note = "a stop ends the push-back, and allows writes here. Make sure that no \
+                        application runs on the source.";
+            result.error_message.get_or_insert_with(|| note.to_owned());
+        }
     }
     if validate_only {
         add_missing(context, &mut response).await;

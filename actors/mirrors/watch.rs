@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mirror::protection::{Protection, ProtectionState};
+use mirror::push_back::PushPhase;
+use mirror::readiness::Readiness;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::{
     DescribeMirrorsRequest, DescribeMirrorsResponse, RecordMirrorStatusRequest,
@@ -59,12 +61,9 @@ pub(super) async fn run(host: Arc<Host>, shared: Arc<MirrorShared>) {
         }
         let Some(protection) = watcher.observe().await else { continue };
         let is_standby = protection.topics > 0 && protection.state != ProtectionState::FailedOver;
-        if is_standby && watcher.is_source_usable() && Instant::now() >= check_at {
+        let is_due = is_standby && watcher.is_source_usable() && Instant::now() >= check_at;
+        if is_due && watcher.check().await.is_some_and(|it| it.source_error.is_none()) {
             check_at = Instant::now() + interval * SYNCS_PER_CHECK;
-            let check_timeout_ms = SOURCE_TIMEOUT_MS;
-            watcher
-                .describe(DescribeMirrorsRequest { check_timeout_ms, ..Default::default() })
-                .await;
         }
     }
 }
@@ -81,12 +80,23 @@ impl Watcher {
         self.shared.unreachable_since().is_none() && self.shared.refusal.load().is_none()
     }
 
+    /// The source then grows by design, and the tool notices other writers.
+    fn is_pushing_back(&self) -> bool {
+        self.host.image().mirror_topics(&self.shared.name).any(|topic| {
+            let mut roles = topic.partitions.values().map(|it| topic.mirror_role(it));
+            roles.any(|role| role.push_phase().is_some_and(|it| it != PushPhase::Finished))
+        })
+    }
+
     /// Finds the mirror's state, and brings its timeline up to date.
     async fn observe(&mut self) -> Option<Protection> {
         let described = self.describe(DescribeMirrorsRequest::default()).await?.mirrors.pop()?;
         let protection: Protection = serde_json::from_slice(&described.protection).ok()?;
         let ends = std::mem::take(&mut self.source_ends);
-        if protection.state == ProtectionState::FailedOver && self.is_source_usable() {
+        if protection.state == ProtectionState::FailedOver
+            && self.is_source_usable()
+            && !self.is_pushing_back()
+        {
             self.source_ends = self.query_ends().await.unwrap_or_default();
         }
         let has_grown = ends.iter().any(|(at, end)| self.source_ends.get(at) > Some(end));
@@ -103,6 +113,12 @@ impl Watcher {
             record(&self.host, status).await;
         }
         Some(protection)
+    }
+
+    async fn check(&self) -> Option<Readiness> {
+        let options =
+            DescribeMirrorsRequest { check_timeout_ms: SOURCE_TIMEOUT_MS, ..Default::default() };
+        serde_json::from_slice(&self.describe(options).await?.mirrors.pop()?.readiness).ok()
     }
 
     async fn query_ends(&self) -> Option<BTreeMap<(String, i32), i64>> {

@@ -53,9 +53,13 @@ pub(crate) const MIRROR: &[Key] = &[
          ports.",
     )
     .valid(Valid::Between(0, u16::MAX as i64)),
-    Key::new(CHECK_EXCLUDE, List, Some(""),
-        "Patterns of the users, topics, groups and other names that kafka-mirrors --check ignores.",
-    ).valid(Valid::Regex),
+    Key::new(
+        CHECK_EXCLUDE,
+        List,
+        Some(""),
+        "Patterns of users, topics, groups and other names that kafka-mirrors --check ignores.",
+    )
+    .valid(Valid::Regex),
     Key::new(
         "mirror.deletion.delay.ms",
         Long,
@@ -102,6 +106,13 @@ pub(crate) const MIRROR: &[Key] = &[
          than its source. The source's retention.ms and retention.bytes are then not copied.",
     ),
     Key::new(
+        "mirror.keep.tombstones",
+        Boolean,
+        Some("false"),
+        "Whether compaction keeps the tombstones that were written since a stop, until the topic \
+         is started again or the mirror is deleted. A push-back cannot delete keys without them.",
+    ),
+    Key::new(
         "mirror.replication.factor",
         Int,
         None,
@@ -113,8 +124,8 @@ pub(crate) const MIRROR: &[Key] = &[
         START_POSITION,
         String,
         Some("earliest"),
-        "Where the copy of a new topic begins: earliest, latest, a duration such as 1h, or a time \
-         such as 2026-12-23T21:00:00Z. Compacted topics, and topics and partitions that the \
+        "Where the copy of a new topic begins: earliest, latest, a duration such as 1h, or a \
+         time such as 2026-12-23T21:00:00Z. Compacted topics, and topics and partitions that the \
          source adds later, are copied whole.",
     ),
     Key::new(
@@ -134,9 +145,13 @@ pub(crate) const MIRROR: &[Key] = &[
          record at a partition's last offset need on-write.",
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
-    Key::new(QUOTAS_INCLUDE, List, Some(""),
+    Key::new(
+        QUOTAS_INCLUDE,
+        List,
+        Some(""),
         "Patterns of the users, client ids and addresses whose quotas are copied.",
-    ).valid(Valid::Regex),
+    )
+    .valid(Valid::Regex),
     Key::new(
         "mirror.topic.properties.exclude",
         List,

@@ -5,6 +5,7 @@
 mod bootstrap;
 mod history;
 pub(crate) mod patterns;
+mod push_back;
 mod start;
 mod status;
 mod stop;
@@ -19,7 +20,6 @@ use protocol::messages::{
 
 pub use history::MirrorEventKind;
 pub use start::StartArgs;
-pub use status::MirrorStatus;
 
 use crate::metadata::configs::config_changes;
 use crate::metadata::decision::Decision;

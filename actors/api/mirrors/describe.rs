@@ -161,6 +161,7 @@ async fn report(
     let lag = lag_of(broker, mirror.as_ref(), at, &role, &report);
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
+    described.push_back_phase = report.push_phase.map_or(0, |phase| phase.code());
     described.high_watermark = high_watermark.0;
     described.delayed_deletion = delayed_deletion;
     described.log_start_offset = partition.shared().view().map_or(-1, |view| view.log_start().0);
@@ -403,6 +404,7 @@ async fn complete(
             let reported = rows.get(&key);
             let mut row = stored_row(at, &role, stored.get(&at), reported);
             row.log_start_offset = reported.map_or(-1, |row| row.log_start_offset);
+            row.push_back_phase = reported.map_or(0, |row| row.push_back_phase);
             row.high_watermark = reported.map_or(-1, |row| row.high_watermark);
             row.source_heard_ms = reported.map_or(-1, |row| row.source_heard_ms);
             if !role.is_read_only() {

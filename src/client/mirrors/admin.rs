@@ -501,6 +501,7 @@ fn partition_row(
         source_offset_age_ms: partition.source_offset_age_ms,
         truncation_offset: partition.truncation_offset,
         copy_incomplete: partition.copy_incomplete,
+        push_back: mirror::push_back::PushPhase::from_code(partition.push_back_phase),
         write_gap_ms: partition.write_gap_ms,
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,
@@ -523,7 +524,7 @@ fn with_remedy(error: Error) -> Error {
     let code = ErrorCode::UnsupportedVersion.code();
     let remedy = if key.is_mirroring() {
         "--bootstrap-server must name the destination cluster, which does the mirroring. Apache \
-         Kafka cannot: to copy topics back to it, use MirrorMaker 2."
+         Kafka cannot: to copy topics back to it, run --push-back on its standby."
     } else {
         "The cluster is too old for this tool."
     };

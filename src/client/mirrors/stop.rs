@@ -122,6 +122,7 @@ async fn stop(
     let earlier: Vec<&str> = names.iter().copied().filter(|it| !running.contains(it)).collect();
     if !earlier.is_empty() {
         outcome.notes.push(format!("These topics were stopped already: {}", some_of(&earlier)));
+        outcome.notes.extend(super::start::notes(&outcomes));
     }
     let earlier = earlier.into_iter().map(str::to_owned).collect();
     let names = names.into_iter().collect();
@@ -186,6 +187,17 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
         Err(error) => outcome.notes.push(format!("Warning: logins were not checked: {error}")),
     }
     Ok(Stopped { outcome, earlier, report: Some(report), readiness: readiness.ok() })
+}
+
+/// The report on a mirror's stopped partitions, from what the cluster has recorded. It ignores the
+/// source and the syncs, whose present state says nothing about the stop.
+pub async fn review(admin: &MirrorAdmin, mirror: &str) -> Result<Report> {
+    let mut rows = admin.describe(Some(mirror)).await?;
+    rows.retain(|row| row.is(MirroringState::Stopped));
+    let topics = rows.iter().map(|row| row.topic.as_str()).collect();
+    let removals = Removals::count(admin, mirror, &topics, &BTreeSet::new()).await;
+    let description = Description { rows, ..Description::default() };
+    Ok(Report::new(description, source::Observation::default(), removals))
 }
 
 /// The topics that this request stops. For those stopped earlier, the source's end no longer says

@@ -420,7 +420,7 @@ def test_a_cluster_without_mirroring_is_recognised(source):
     done = run_as(harness.heliograph_binary(), "kafka-mirrors", "--bootstrap-server",
                   source.bootstrap, "--list")
     assert done.returncode == 1
-    assert "UNSUPPORTED_VERSION (35): " in done.stderr and "MirrorMaker 2" in done.stderr
+    assert "UNSUPPORTED_VERSION (35): " in done.stderr and "--push-back" in done.stderr
 
 
 def test_unreachable_server_is_an_error(tmp_path):

@@ -1,0 +1,58 @@
+//! What is recorded of a partition's stop, and of the push-back that may follow it.
+
+use mirror::push_back::{PushPhase, PushedRange};
+use protocol::ids::{LeaderEpoch, Offset};
+use serde::{Deserialize, Serialize};
+
+use crate::metadata::mirror_name::MirrorName;
+
+/// How the mirroring of a partition ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorStop {
+    /// The mirror it belonged to.
+    pub mirror: MirrorName,
+    /// The id of the cluster that it was copied from, if known.
+    pub source_cluster_id: Option<String>,
+    /// The leader epoch of the leader that reported it; [`LeaderEpoch::NONE`] for a partition that
+    /// was added to a stopped topic and counts as stopped without ever having been mirrored.
+    pub leader_epoch: LeaderEpoch,
+    /// The epoch of the last mirrored batch; [`LeaderEpoch::NONE`] if nothing was ever
+    /// mirrored.
+    pub last_mirror_epoch: LeaderEpoch,
+    /// The offset of the last mirrored record; −1 for none, [`mirror::NEVER_COMPARED`] if the log
+    /// was never compared.
+    pub last_mirrored_offset: Offset,
+    /// Where the source's log ended, as far as was known then; [`Offset::NONE`] if it was not.
+    pub source_end: Offset,
+    /// Where the log started; [`Offset::NONE`] for a partition that was never mirrored.
+    pub log_start: Offset,
+    /// Where the log ended after the stop's control records. Everything below was committed;
+    /// [`Offset::NONE`] for a partition that was never mirrored.
+    pub log_end: Offset,
+    /// Whether the log is known to have had all of the source's records.
+    pub is_complete: bool,
+    /// What has been pushed back to the source since.
+    pub push_back: Option<Box<PushBack>>,
+}
+
+impl MirrorStop {
+    /// Whether the partition was really mirrored: it was not just added to a stopped topic, and
+    /// its log was compared with the source's.
+    pub fn was_mirrored(&self) -> bool {
+        self.leader_epoch != LeaderEpoch::NONE
+            && self.last_mirrored_offset != mirror::NEVER_COMPARED
+    }
+}
+
+/// The push-back of one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PushBack {
+    /// Counts the updates, from 1.
+    pub version: i32,
+    /// Whether clients may still write.
+    pub phase: PushPhase,
+    /// The records that a start may discard without consent.
+    pub pushed: PushedRange,
+    /// What else the tool needs to continue.
+    pub checkpoint: String,
+}
