@@ -1,7 +1,7 @@
 """Compares a mirror and a push-back with MirrorMaker 2, whose figures are in the second column.
 
-Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is tuned,
-and the time that it takes to start is not counted; that of our commands is.
+Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is
+tuned. Its start is not counted, but its JVM warms up during the copy. Our commands count in full.
 """
 
 import contextlib

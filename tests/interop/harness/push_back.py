@@ -212,8 +212,8 @@ class RoundTrip:
             assert (moved.leader_epoch, moved.metadata) == (None, "a note"), group
             assert left(there, moved.offset) == left(here, offset), group
 
-    def assert_standby_again(self):
-        self.must("--start", "--wait")
+    def assert_standby_again(self, *options):
+        self.must("--start", "--wait", *options)
         self.write(self.kafka, 2)
         self.wait_copied()
         harness.eventually(lambda: self.assert_equal() is None, what="equal records")

@@ -2,7 +2,6 @@
 leader epochs; 2.8, which compares them; and 3.9, the last with ZooKeeper."""
 
 import shutil
-import subprocess
 
 import harness
 import pytest
@@ -42,8 +41,7 @@ class OldKafka(harness.Kafka):
         return "".join(f"{key}={value}\n" for key, value in settings.items())
 
     def start(self):
-        subprocess.run([harness.ROOT / "scripts" / "kafka.sh", "old", self.version],
-                       check=True, timeout=300)
+        harness.download("old", self.version)
         settings = self.directory / "zookeeper.properties"
         settings.write_text(f"dataDir={self.directory / 'zookeeper'}\n"
                             f"clientPort={self.controllers[0]}\n"

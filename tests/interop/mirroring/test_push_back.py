@@ -231,7 +231,9 @@ def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, ga
     assert trip.push(*DRAIN)["partitions"] == [row]
     (trip.assert_equal if is_equal else trip.assert_shifted)()
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    # Compaction may have removed history in favour of pushed records, so all is copied again.
+    assert "must be emptied" in trip.cli.run(*trip.selection(), "--start").stderr
+    trip.assert_standby_again("--discard-local-records")
 
 
 @pytest.mark.long

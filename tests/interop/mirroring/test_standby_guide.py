@@ -194,7 +194,7 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     kafka.kill()
     chaos(command="undo-all")
 
-    operator.next("Stopped mirroring for 2 topic", "last heard at")
+    operator.next("Stopped mirroring for 2 topic", "last heard")
     kafka.start_node(1, wait=False)
     with Billing(standby, ordered) as billing:
         billing.order(300)
