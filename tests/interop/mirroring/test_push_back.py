@@ -385,7 +385,11 @@ def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
     old.child.send_signal(signal.SIGCONT)
     assert_ends(new, 0)
     assert_ends(old, 1, "another run")
-    trip.assert_equal()
+    # A marker that was frozen on its way can precede the new run's first, which would fence it.
+    if wakes == "during" and "offsets shift" in new.tail():
+        trip.assert_shifted()
+    else:
+        trip.assert_equal()
 
 
 @pytest.mark.long
