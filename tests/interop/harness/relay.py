@@ -32,8 +32,8 @@ class Relay(socketserver.ThreadingTCPServer):
         self.key, self.countdown, self.hang_up = key, number, threading.Event()
 
     def precede(self, key, frame):
-        """Delivers a request just before the next one with this API key."""
-        self.late[key] = frame
+        """Delivers a request just before its retry: the next one with this API key and size."""
+        self.late[key, len(frame)] = frame
 
     def deliver(self, frame):
         with socket.create_connection(("127.0.0.1", self.target), 30) as broker:
@@ -46,8 +46,8 @@ class Relay(socketserver.ThreadingTCPServer):
             requests, responses = client.makefile("rb"), broker.makefile("rb")
             while frame := read_frame(requests):
                 (key,) = struct.unpack_from(">h", frame, 4)
-                if key in self.late:
-                    self.deliver(self.late.pop(key))
+                if late := self.late.pop((key, len(frame)), None):
+                    self.deliver(late)
                 if key == self.key:
                     self.countdown -= 1
                     if self.countdown == 0:

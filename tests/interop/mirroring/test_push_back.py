@@ -545,7 +545,8 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
     rough.transact(15)
     rough.place_groups([12, 20, 70])
     rough.connect(relay.address)
-    relay.hold(key, 2)
+    # The third has several markers, so it differs in size from the one that tests the right.
+    relay.hold(key, 3)
     run = rough.spawn(*DRAIN)
     request, hang_up = relay.held.get(timeout=60), relay.hang_up
     if arrives == "at-once":
@@ -557,6 +558,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
         run = rough.spawn(*DRAIN)
     hang_up.set()
     assert_ends(run, 0)
+    assert not relay.late
     if arrives == "after-the-end":
         relay.deliver(request)
     if (key, arrives) == (WRITE_TXN_MARKERS, "before-the-retry"):

@@ -198,14 +198,15 @@ def test_each_order_is_billed_once_apart_from_the_exported_records(kafka, operat
     kafka.start_node(1, wait=False)
     with Billing(standby, ordered) as billing:
         billing.order(300)
-        billing.bill(210)
+        for _ in range(7):
+            billing.bill(30)
         kafka.wait_ready()
         operator.next(r"orders 300 \d+ \d+ 50 ", r"invoices 210 \d+ \d+ 30 ")
         for _ in range(2):
-            before = ends(kafka, "invoices", PARTITIONS)
+            midway = sum(ends(kafka, "invoices", PARTITIONS)) + 150
             operator.begin_next()
-            harness.eventually(lambda: ends(kafka, "invoices", PARTITIONS) != before, 90,
-                               "a pushed invoice", interval=0.002)
+            harness.eventually(lambda: sum(ends(kafka, "invoices", PARTITIONS)) >= midway, 90,
+                               "pushed invoices", interval=0.002)
             operator.kill_tool()
             billing.order(100)
             billing.bill(100)

@@ -20,7 +20,16 @@ from harness.certificates import STORE_PASSWORD, Issuer
 from harness.configs_tool import must
 from harness.metrics import Scrape
 from harness.mirrors import wait_equal
-from harness.secured_kafka import MODULES, NOWHERE, RIGHTS, SECRET, SESSION_SECONDS, SecuredKafka, login, user_without
+from harness.secured_kafka import (
+    MODULES,
+    NOWHERE,
+    RIGHTS,
+    SECRET,
+    SESSION_SECONDS,
+    SecuredKafka,
+    login,
+    user_without,
+)
 from harness.token_endpoint import TokenEndpoint
 from harness.topics import create_topic, produce
 
