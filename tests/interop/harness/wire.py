@@ -197,7 +197,7 @@ def log_ends(connection, topic, partitions):
     reader, _ = connection.call(LIST_OFFSETS, 1, body, flexible=False)
     reader.int32(), reader.take(len(name)), reader.int32()
     rows = struct.iter_unpack(">ihqq", reader.take(22 * partitions))
-    return [-1 if error else offset for _, error, _, offset in rows]
+    return [-1 if error else offset for _, error, _, offset in sorted(rows)]
 
 
 def create_topic(connection, topic, partitions, replication, timeout_ms=10_000):
