@@ -1,7 +1,7 @@
 """Compares a mirror and a push-back with MirrorMaker 2, whose figures are in the second column.
 
-Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is tuned,
-and the time that it takes to start is not counted; that of our commands is.
+Each cluster has one node, and both copy the same topics from the same source. MirrorMaker is
+tuned. Its start is not counted, but its JVM warms up during the copy. Our commands count in full.
 """
 
 import contextlib
@@ -40,7 +40,7 @@ SETTINGS = {
     "to.producer.linger.ms": 0,
     # As often as a mirror. By default it is every minute.
     "sync.group.offsets.enabled": "true", "sync.group.offsets.interval.seconds": 1,
-    "emit.checkpoints.interval.seconds": 1, "offset.flush.interval.ms": 1000,
+    "emit.checkpoints.interval.seconds": 1, "to.offset.flush.interval.ms": 1000,
 }
 SAME_NAMES = {
     "replication.policy.class": "org.apache.kafka.connect.mirror.IdentityReplicationPolicy"}

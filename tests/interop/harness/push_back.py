@@ -198,7 +198,8 @@ class RoundTrip:
     def position(self, group):
         with contextlib.closing(confluent.consumer(self.kafka, group)) as client:
             client.list_topics(self.topic, timeout=20)
-            return client.committed([TopicPartition(self.topic, 0)], 30)[0]
+            partitions = [TopicPartition(self.topic, 0)]
+            return harness.eventually(lambda: client.committed(partitions, 30))[0]
 
     def assert_groups_resume(self):
         """Each group has the same records left to read on Kafka as on the standby."""
@@ -211,8 +212,8 @@ class RoundTrip:
             assert (moved.leader_epoch, moved.metadata) == (None, "a note"), group
             assert left(there, moved.offset) == left(here, offset), group
 
-    def assert_standby_again(self):
-        self.must("--start", "--wait")
+    def assert_standby_again(self, *options):
+        self.must("--start", "--wait", *options)
         self.write(self.kafka, 2)
         self.wait_copied()
         harness.eventually(lambda: self.assert_equal() is None, what="equal records")

@@ -231,7 +231,9 @@ def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, ga
     assert trip.push(*DRAIN)["partitions"] == [row]
     (trip.assert_equal if is_equal else trip.assert_shifted)()
     trip.assert_groups_resume()
-    trip.assert_standby_again()
+    # Compaction may have removed history in favour of pushed records, so all is copied again.
+    assert "must be emptied" in trip.cli.run(*trip.selection(), "--start").stderr
+    trip.assert_standby_again("--discard-local-records")
 
 
 @pytest.mark.long
@@ -383,7 +385,11 @@ def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
     old.child.send_signal(signal.SIGCONT)
     assert_ends(new, 0)
     assert_ends(old, 1, "another run")
-    trip.assert_equal()
+    # A marker that was frozen on its way can precede the new run's first, which would fence it.
+    if wakes == "during" and "offsets shift" in new.tail():
+        trip.assert_shifted()
+    else:
+        trip.assert_equal()
 
 
 @pytest.mark.long
@@ -539,7 +545,8 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
     rough.transact(15)
     rough.place_groups([12, 20, 70])
     rough.connect(relay.address)
-    relay.hold(key, 2)
+    # The third has several markers, so it differs in size from the one that tests the right.
+    relay.hold(key, 3)
     run = rough.spawn(*DRAIN)
     request, hang_up = relay.held.get(timeout=60), relay.hang_up
     if arrives == "at-once":
@@ -551,6 +558,7 @@ def test_request_without_a_response_is_stored_once(rough, relay, key, is_killed,
         run = rough.spawn(*DRAIN)
     hang_up.set()
     assert_ends(run, 0)
+    assert not relay.late
     if arrives == "after-the-end":
         relay.deliver(request)
     if (key, arrives) == (WRITE_TXN_MARKERS, "before-the-retry"):
