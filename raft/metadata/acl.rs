@@ -132,12 +132,17 @@ impl Acl {
     }
 }
 
-/// Whether the ACL concerns one of the topics. If a name or prefix matches any, it matches the
-/// first that does not sort before it.
+/// Whether the ACL concerns one of the topics.
 pub fn applies_to_any<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> bool {
+    first_match(acl, topics).is_some()
+}
+
+/// The first of the topics that the ACL concerns. If a name or prefix matches any, it matches the
+/// first that does not sort before it.
+pub fn first_match<'a>(acl: &'a Acl, topics: &BTreeSet<&'a str>) -> Option<&'a str> {
     let from = if acl.name == WILDCARD { "" } else { acl.name.as_str() };
-    acl.resource_type == ResourceType::Topic
-        && topics.range::<&str, _>(from..).next().is_some_and(|topic| acl.applies_to(topic))
+    let first = topics.range::<&str, _>(from..).next().copied();
+    first.filter(|topic| acl.resource_type == ResourceType::Topic && acl.applies_to(topic))
 }
 
 /// A mirror has copied an ACL, or no longer has a say in it.

@@ -15,6 +15,7 @@ use config::StartPosition;
 use embedded::cluster::{Cluster, main_runtime};
 use embedded::directory::remove_at_once;
 use embedded::temporary::{TemporaryDir, remove_abandoned};
+use tools::cluster::read_settings;
 use tools::interrupt::Interrupt;
 use tools::layout::paragraph;
 use tools::{say, terminal_width};
@@ -90,7 +91,7 @@ pub struct Arguments {
     #[arg(long, value_name = "PORT", requires = "keep")]
     port: Option<u16>,
     /// Add a user for PLAIN and SCRAM; can be repeated. Without one, anybody on this machine can
-    /// read the cluster of --keep
+    /// read the cluster of --keep. Required if --command-config has a login
     #[arg(long = "user", value_name = "NAME:PASSWORD", requires = "keep")]
     users: Vec<String>,
 }
@@ -109,6 +110,7 @@ pub fn run(arguments: &Arguments) -> Result<ExitCode> {
     if !arguments.dry_run {
         check_report_path(arguments.report.as_deref().unwrap_or(Path::new("drill.html")))?;
     }
+    check_users(arguments)?;
     let parent = arguments.temp_dir.clone().unwrap_or_else(std::env::temp_dir);
     remove_abandoned(&parent);
     let directory = TemporaryDir::create(&parent, "drill").with_context(|| {
@@ -147,6 +149,19 @@ fn check_report_path(page: &Path) -> Result<()> {
     ensure!(is_page, "--report names the HTML file, such as drill.html");
     let probe = tempfile::tempfile_in(Path::new(".").join(page).with_file_name(""));
     probe.map(drop).with_context(|| format!("cannot write {}: see --report", page.display()))
+}
+
+/// Whoever can use the temporary cluster during the copy can also use its mirror's login.
+fn check_users(arguments: &Arguments) -> Result<()> {
+    if arguments.keep && arguments.users.is_empty() {
+        let security = read_settings(arguments.command_config.as_deref(), "drill")?.security;
+        ensure!(
+            security.sasl.is_none() && security.tls.is_none_or(|tls| tls.keystore.is_none()),
+            "--keep would let anybody on this machine use your login to the standby: add --user \
+             NAME:PASSWORD"
+        );
+    }
+    Ok(())
 }
 
 fn start_cluster(arguments: &Arguments, directory: &Path) -> Result<Cluster> {

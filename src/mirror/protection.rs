@@ -90,8 +90,8 @@ pub struct Protection {
     pub reason: Option<String>,
     /// When protection ended, or the failover did.
     pub since_ms: Option<i64>,
-    /// While protected, no missing record has been at the source for longer than this. Otherwise
-    /// the time since protection ended, unless there is no complete copy.
+    /// No missing record has been at the source for longer than this. `None` if the copy has never
+    /// been complete.
     pub behind_ms: Option<i64>,
     /// How many offsets the source is ahead of a protected mirror.
     pub lag: Option<i64>,
@@ -102,7 +102,7 @@ pub struct Protection {
 /// What the controller remembers of a mirror's state, so that its times survive restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timeline {
-    /// A recent time at which the mirror was protected, if it ever was.
+    /// The copy has all that the source had at this time. It advances only while protected.
     pub protected_ms: Option<i64>,
     /// Since when it has not been.
     pub lapsed_ms: Option<i64>,
@@ -114,15 +114,20 @@ impl Timeline {
     /// The timeline after an observation. It changes rarely, because each change is a record.
     #[must_use]
     pub fn after(self, seen: &Protection, has_source_grown: bool, now_ms: i64) -> Timeline {
-        let renewed = |at: Option<i64>| at.filter(|at| now_ms - at < RENEWAL_MS).or(Some(now_ms));
+        let renewed = |at: Option<i64>, to: i64| at.filter(|at| to - at < RENEWAL_MS).or(Some(to));
         match seen.state {
             ProtectionState::Protected => {
-                Timeline { protected_ms: renewed(self.protected_ms), ..Timeline::default() }
+                let complete_ms = now_ms - seen.behind_ms.unwrap_or(0);
+                Timeline {
+                    protected_ms: renewed(self.protected_ms, complete_ms),
+                    ..Timeline::default()
+                }
             }
             ProtectionState::NotProtected => Timeline { lapsed_ms: seen.since_ms, ..self },
             ProtectionState::FailedOver => {
                 let before = self.source_written_ms;
-                let source_written_ms = if has_source_grown { renewed(before) } else { before };
+                let source_written_ms =
+                    if has_source_grown { renewed(before, now_ms) } else { before };
                 Timeline { lapsed_ms: self.lapsed_ms.or(seen.since_ms), source_written_ms, ..self }
             }
         }
@@ -228,9 +233,13 @@ pub fn assess(
         !it.row.copy_incomplete && (it.row.source_offset >= 0 || timeline.protected_ms.is_some())
     };
     let has_copy = faults.iter().all(|(_, it)| was_complete(it));
+    // A copy that was lagging also lacks records from before the trouble.
+    let mut rows = partitions.iter().filter(|it| !it.is_writable()).map(|it| it.row);
+    let may_lag = rows.any(|row| !(0..=row.destination_offset).contains(&row.source_offset));
+    let complete_ms = timeline.protected_ms.filter(|_| may_lag).unwrap_or(since_ms).min(since_ms);
     Protection {
         reason: Some(reason),
-        behind_ms: has_copy.then_some((now_ms - since_ms).max(0)),
+        behind_ms: has_copy.then_some((now_ms - complete_ms).max(0)),
         ..of(ProtectionState::NotProtected, Some(cause), Some(since_ms))
     }
 }
@@ -304,11 +313,26 @@ mod tests {
         let later = |timeline| at(&restarted, Some("down"), timeline, 900_000);
         assert_eq!(
             (later(lapsed).since_ms, later(lapsed).behind_ms),
-            (Some(90_000), Some(810_000))
+            (Some(90_000), Some(820_300))
         );
-        assert_eq!(later(protected).since_ms, Some(80_000), "both clusters went down together");
+        assert_eq!(later(protected).since_ms, Some(79_700), "both clusters went down together");
         assert_eq!(later(Timeline::default()).behind_ms, None, "nothing was ever copied");
         assert_eq!(lapsed.after(&healthy, false, NOW).lapsed_ms, None);
+    }
+
+    #[test]
+    fn lag_still_counts_after_protection_has_ended() {
+        let slow = Row { lag_ms: 60_000, ..row("MIRRORING") };
+        let seen = assess(&[facts(Active, &slow)], None, Timeline::default(), 90_000);
+        let timeline = Timeline::default().after(&seen, false, 90_000);
+        let behind_ms = |desired, source_offset| {
+            let row = Row { source_offset, lag: -1, lag_ms: -1, ..slow.clone() };
+            assess(&[facts(desired, &row)], Some("down"), timeline, NOW).behind_ms
+        };
+        for (desired, source_offset) in [(Active, 9), (Active, -1), (Paused, 9)] {
+            assert_eq!(behind_ms(desired, source_offset), Some(70_000));
+        }
+        assert_eq!(behind_ms(Active, 7), Some(10_000), "it caught up just in time");
     }
 
     #[test]

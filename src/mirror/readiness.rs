@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use protocol::messages::describe_mirrors_response::MirrorSync;
 use serde::{Deserialize, Serialize};
 
 use crate::protection::{Cause, Protection, ProtectionState};
@@ -21,6 +22,9 @@ const BEHIND_WARNING_MS: i64 = 5_000;
 
 /// One that is this far behind is not ready. The sample alert rules have the same limit.
 const BEHIND_MAX_MS: i64 = 300_000;
+
+/// A sync may fail this often while coordinators are loading.
+const SYNC_ERRORS_MAX: i64 = 5;
 
 /// What a finding is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -198,6 +202,15 @@ impl Readiness {
     }
 }
 
+/// A blocker if the sync of group offsets has been failing for as long as a copy may lag.
+#[must_use]
+pub fn of_offset_sync(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
+    let is_stale = sync.last_success_ms < 0 || now_ms - sync.last_success_ms >= BEHIND_MAX_MS;
+    let is_failing = sync.last_error.is_some() && sync.errors > SYNC_ERRORS_MAX;
+    let text = "the copy of offsets keeps failing, so groups would resume in the wrong place";
+    (is_stale && is_failing).then(|| Subject::Groups.finding(Severity::Blocker, text))
+}
+
 fn of_copy(protection: &Protection) -> Finding {
     let (severity, text) = match (protection.state, protection.lag.unwrap_or(0)) {
         (ProtectionState::FailedOver, _) => {
@@ -252,6 +265,16 @@ mod tests {
         assert!(!is_ready(BEHIND_MAX_MS, Some(Severity::Ok)));
         assert!(!is_ready(0, Some(Severity::Blocker)));
         assert!(!is_ready(0, None));
+    }
+
+    #[test]
+    fn offset_sync_blocks_only_if_it_keeps_failing() {
+        let blocks = |(last_success_ms, errors)| {
+            let last_error = Some("no coordinator".to_owned());
+            let sync = MirrorSync { last_success_ms, errors, last_error, ..Default::default() };
+            of_offset_sync(&sync, BEHIND_MAX_MS).is_some()
+        };
+        assert_eq!([(0, 9), (-1, 9), (1, 9), (-1, 1)].map(blocks), [true, true, false, false]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mirror::DesiredState;
 use mirror::protection::{PartitionFacts, Protection, ProtectionState, assess};
-use mirror::readiness::{Comparison, Finding, Readiness, Severity, Subject};
+use mirror::readiness::{Comparison, Finding, Readiness, Severity, Subject, of_offset_sync};
 use protocol::ids::PartitionIndex;
 use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::describe_mirrors_response::DescribedMirror;
@@ -21,6 +21,7 @@ use crate::host::Host;
 use crate::mirrors::handle::ITS_SOURCE;
 use crate::mirrors::sync::SyncContext;
 use crate::mirrors::sync::comparison::{self, security};
+use crate::mirrors::sync_status::Step;
 use crate::mirrors::{source, watch};
 use crate::request::access::Access;
 use crate::request::context::RequestContext;
@@ -96,6 +97,8 @@ pub fn readiness(
     // Otherwise most of these only repeat the reason.
     if protection.state == ProtectionState::Protected {
         findings.extend(problems(described));
+        let offsets = described.syncs.iter().find(|it| it.name == Step::Groups.name());
+        findings.extend(offsets.and_then(|it| of_offset_sync(it, host.clock.wall_time().0)));
         let text = "the source could not be checked now, so other findings may be out of date";
         findings.extend(error.as_ref().map(|_| Subject::Copy.finding(Severity::Unknown, text)));
     }

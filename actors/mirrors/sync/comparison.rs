@@ -11,7 +11,7 @@ use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::readiness::Severity::{self, Blocker, Unknown, Warning};
 use mirror::readiness::{Comparison, Finding, Subject};
 use net::Dialect;
-use raft::{MetadataImage, ResourceKind};
+use raft::{Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
 use super::{SOURCE_DEADLINE, SyncContext, explain, groups, join_errors, list_source, settings};
@@ -106,13 +106,24 @@ impl Comparer<'_> {
             PatternSet::new(&self.config.topics_exclude).map_err(|it| it.to_string())?;
         let ours = self.image.mirror_topics(self.context.mirror());
         let ours = BTreeMap::from_iter(ours.map(|topic| (&topic.name, topic.partition_count())));
-        let (mut left_out, mut short) = (Vec::new(), Vec::new());
+        let included =
+            PatternSet::new(&self.config.topics_include).map_err(|it| it.to_string())?;
+        let (mut left_out, mut missing, mut short) = (Vec::new(), Vec::new(), Vec::new());
         for (name, theirs) in &listing.topics {
+            // With the same id, one is a copy of the other, by another mirror.
+            let is_wanted = || {
+                included.matches(name)
+                    && self.image.mirrors.listing(self.context.mirror(), name)
+                        != Some(Listing::Excluded)
+                    && self.image.topics.by_name(name).is_none_or(|it| it.id != theirs.topic_id)
+            };
             match ours.get(name) {
                 _ if theirs.internal || self.ignored.matches(name) => {}
-                None if !excluded.matches(name) => left_out.push(name.as_str()),
+                None if excluded.matches(name) => {}
+                None if is_wanted() => missing.push(name.as_str()),
+                None => left_out.push(name.as_str()),
                 Some(count) if *count < theirs.partitions => short.push(name.as_str()),
-                None | Some(_) => {}
+                Some(_) => {}
             }
         }
         let of = Subject::Topics;
@@ -120,6 +131,9 @@ impl Comparer<'_> {
             of.finding(Warning, "topics of the source are not in this mirror")
                 .advise("Start them, or add them to mirror.topics.exclude.")
                 .about(left_out),
+            of.finding(Blocker, "topics match the mirror's patterns, but are not copied")
+                .advise("Unless they are new, kafka-mirrors --describe says why.")
+                .about(missing),
             of.finding(Blocker, "topics have more partitions at the source").about(short),
         ];
         Ok(or_ok(of, faults, "all that the mirror can see are mirrored or excluded"))

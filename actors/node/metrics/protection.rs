@@ -27,7 +27,7 @@ const SINCE: Definition = Definition {
 
 const BEHIND: Definition = Definition {
     name: "heliograph_mirror_behind_seconds",
-    help: "How far the copy is behind while it is protected; otherwise, the time since it was.",
+    help: "The time since the copy was last known to have all records of the source.",
     labels: &["mirror"],
 };
 

@@ -74,8 +74,9 @@ pub async fn start_topics(
         return Ok(continued_text(&watch, source, &known));
     }
     let (mut names, mut last_problem) = (Vec::new(), String::new());
+    let mut from = spec.from;
     loop {
-        let request = TopicRequest { from: spec.from, ..TopicRequest::new(MIRROR, &topics) };
+        let request = TopicRequest { from, ..TopicRequest::new(MIRROR, &topics) };
         let policy = LocalRecordsPolicy::Keep;
         let verdict = start::if_allowed(&admin, &request, policy).await;
         let problem = match verdict {
@@ -99,6 +100,8 @@ pub async fn start_topics(
                 }
                 let names = absent.join(", ");
                 topics = TopicSelector::names(absent);
+                // They have no history to leave out, and must not lose their first records.
+                from = Some(config::StartPosition::Earliest);
                 format!("the source has no topic {names}")
             }
             Err(error) if error.code() == Some(ErrorCode::BrokerNotAvailable) => {

@@ -9,7 +9,7 @@ import harness
 import pytest
 from confluent_kafka import Producer
 from harness.confluent import commit
-from harness.users import User
+from harness.users import User, login
 
 pytestmark = pytest.mark.mirroring
 
@@ -136,3 +136,21 @@ def test_check_finds_what_a_secured_kafka_has_and_outlives_it():
         assert "The last check against the source was " in preview.stderr
         admin.run(f"{USER} late {PASSWORD}")
         wait_for(admin, "blocker", copy=[])
+
+
+def test_check_names_topics_that_are_not_copied_or_closed_to_applications():
+    arguments, lenient = ["--acls", "--user=admin:x"], {"allow.everyone.if.no.acl.found": "true"}
+    with harness.Heliograph(1, lenient, arguments=arguments) as source, \
+            harness.Heliograph(1, arguments=arguments) as standby:
+        there, here = User(source, "admin"), User(standby, "admin")
+        for user, topic in (there, "a1"), (there, "a2"), (there, "b"), (there, "c"), (here, "c"):
+            user.run(f"topics --create --topic {topic}")
+        here.run("acls --add --allow-principal User:shop --operation Read --topic a "
+                 "--resource-pattern-type prefixed")
+        here.create("m", [f"bootstrap.servers={source.bootstrap}", "mirror.topics.include=.*",
+                          "security.protocol=SASL_PLAINTEXT", login("admin")])
+        wait_for(here, "blocker", topics=["c"])
+        findings = check(here)["findings"]
+        assert [it["names"] for it in findings if it["subject"] == "acls"] == [["b"]]
+        here.set("m", "mirror.topics.exclude=c")
+        wait_for(here, "blocker")

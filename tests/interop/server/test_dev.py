@@ -195,13 +195,15 @@ def test_mirror_from_waits_for_a_topic_missing_at_the_source(unique):
     here, later = unique("here"), unique("later")
     with harness.Heliograph(nodes=1) as source:
         create_topic(source, here, 1)
-        arguments = ["--mirror-from", source.bootstrap, "--topics", f"{here},{later}"]
+        arguments = ["--mirror-from", source.bootstrap, "--topics", f"{here},{later}",
+                     "--from", "latest"]
         with waiting(arguments, f"the source has no topic {later}; retrying") as cluster:
-            create_topic(source, later, 1)
+            produce(source, create_topic(source, later, 1), 3)
             harness.eventually((cluster.directory / "ready.json").exists)
             cluster.ready = json.loads((cluster.directory / "ready.json").read_text())
             for topic in (here, later):
                 cluster.mirrors().wait_state("source", topic, "MIRRORING", partitions=1)
+            harness.eventually(lambda: len(load.read_all(cluster.bootstrap, later, 1)) == 3)
             assert cluster.alive()
 
 

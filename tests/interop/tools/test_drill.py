@@ -43,9 +43,18 @@ def standby(main, tmp_path_factory):
         yield cluster
 
 
+@pytest.fixture
+def open_standby(main):
+    with harness.Heliograph(1) as cluster:
+        cluster.mirrors().create("main", main.bootstrap)
+        administer(cluster, "mirrors --start --mirror main --topics orders --wait")
+        yield cluster
+
+
 def connection(standby, user):
-    return ["--bootstrap-server", standby.bootstrap,
-            "--command-config", standby.ready["users"][user]["java"]]
+    users = standby.ready.get("users")
+    login = ["--command-config", users[user]["java"]] if users else []
+    return ["--bootstrap-server", standby.bootstrap, *login]
 
 
 def administer(standby, line):
@@ -108,8 +117,15 @@ def test_commands_of_the_guide_pass_under_load_and_write_a_report(main, standby,
         assert page.evaluate("document.documentElement.scrollWidth") == 400
 
 
-def test_kept_cluster_serves_applications_until_ctrl_c(standby, tmp_path):
-    with running(standby, tmp_path, "Ctrl-C deletes", "--keep", "--topics", "orders") as process:
+def test_cluster_that_holds_a_login_is_never_open(standby, tmp_path):
+    assert "add --user" in drill(standby, tmp_path, "--keep", code=1).stderr
+    arguments = ["--keep", "--user", "shop:x", "--from", "latest"]
+    with running(standby, tmp_path, "Ctrl-C deletes", *arguments) as process:
+        assert process.interrupt() == 0
+
+
+def test_kept_cluster_serves_applications_until_ctrl_c(open_standby, tmp_path):
+    with running(open_standby, tmp_path, "Ctrl-C deletes", "--keep") as process:
         kept = SimpleNamespace(**json.loads((tmp_path / "drill.json").read_text()))
         produce(kept, "orders", 1, first=1000)
         assert len(load.read_all(kept.bootstrap, "orders", 1)) == 1001

@@ -13,7 +13,7 @@ use protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
     ListTransactionsRequest, ListTransactionsResponse,
 };
-use raft::acl::{Acl, AclRules, Operation, Permission, ResourceType, applies_to_any};
+use raft::acl::{Acl, AclRules, Operation, Permission, ResourceType, applies_to_any, first_match};
 use raft::{MetadataImage, ResourceKind};
 
 use super::{Comparer, Findings, or_ok, patterns};
@@ -83,6 +83,20 @@ pub fn remove_created_users(host: &Host, image: &MetadataImage, findings: &mut V
     findings.retain(|it| it.text != MISSING_USERS || it.count > 0);
 }
 
+/// The topics on which none of the ACLs allows anything.
+fn without_permission<'a>(
+    topics: &BTreeSet<&'a str>,
+    acls: impl Iterator<Item = &'a Acl>,
+) -> Vec<String> {
+    let mut left = topics.clone();
+    for acl in acls.filter(|acl| acl.permission == Permission::Allow) {
+        while let Some(topic) = first_match(acl, &left) {
+            left.remove(topic);
+        }
+    }
+    left.into_iter().map(str::to_owned).collect()
+}
+
 impl Comparer<'_> {
     fn counts(&self, user: &str) -> bool {
         let own = self.config.security.sasl.as_ref().and_then(|sasl| login(sasl).1);
@@ -112,7 +126,7 @@ impl Comparer<'_> {
             "Passwords cannot be copied: create the users with kafka-configs and enable their \
              mechanism, or add them to {CHECK_EXCLUDE}."
         ));
-        let text = "no SCRAM user is missing; passwords are not compared";
+        let text = "no SCRAM user is missing; passwords and the mirror's user are not compared";
         Ok(or_ok(Subject::Logins, [fault.about(missing)], text))
     }
 
@@ -137,6 +151,9 @@ impl Comparer<'_> {
         let topics = self.image.mirror_topics(self.context.mirror());
         let topics = BTreeSet::from_iter(topics.map(|topic| topic.name.as_str()));
         let mut missing = Vec::from_iter(theirs.iter().filter_map(|it| Acl::try_from(it).ok()));
+        let mut closed = without_permission(&topics, missing.iter().chain(self.image.acls.iter()));
+        closed
+            .retain(|it| !authorizer.allow_everyone_if_no_acl_found && !self.ignored.matches(it));
         missing.retain(|acl| {
             !self.image.acls.contains(acl)
                 && self.counts(acl.principal.strip_prefix("User:").unwrap_or(&acl.principal))
@@ -156,6 +173,9 @@ impl Comparer<'_> {
         let faults = [
             fault(Permission::Allow, Blocker, "ACLs that allow access are missing here"),
             fault(Permission::Deny, Warning, "ACLs that deny access are missing here"),
+            of.finding(Warning, "topics have no ACL, so only super users can use them here")
+                .advise("Compare super.users and allow.everyone.if.no.acl.found with the source.")
+                .about(closed),
             (invalid > 0)
                 .then(|| of.finding(Warning, "some of the source's ACLs are invalid here")),
         ];
