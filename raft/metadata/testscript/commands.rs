@@ -21,12 +21,14 @@ use crate::metadata::mirrors::StartArgs;
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::topics::{Authority, CreationArgs, InternalTopic, TopicDefaults};
 
-const KEYS: [&str; 31] = [
+const KEYS: [&str; 33] = [
     "complete",
     "report",
     "incomplete_leader",
     "keep",
     "redirect",
+    "push-back",
+    "phase",
     "dir",
     "incarnation",
     "epoch",

@@ -228,9 +228,9 @@ fn local_records(preview: &TopicPreview) -> Option<String> {
 fn ways_out() -> Vec<String> {
     [
         "Nothing was started, because that would discard them. The ways out:",
+        "  --push-back                            write those since a stop to the source",
         "  --discard-local-records                start, and discard them",
         "  --discard-local-records --export FILE  first save those that the source lacks",
-        "  --push-back                            write them to the source, after a stop",
         "  --stop                                 write here again if a topic is FAILED",
     ]
     .map(str::to_owned)

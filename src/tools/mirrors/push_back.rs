@@ -357,7 +357,7 @@ impl<'a> PushBack<'a> {
         ];
         let denied = denied.into_iter().filter(|(_, names)| !names.is_empty());
         let line = |(right, names): (_, Vec<_>)| {
-            format!("The login at the source may not {right} {}.", names.join(", "))
+            format!("Error: the login at the source may not {right} {}.", names.join(", "))
         };
         Ok(denied.map(line).collect())
     }

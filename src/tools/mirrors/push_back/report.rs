@@ -36,6 +36,10 @@ impl PushBack<'_> {
             };
             output += "\nThe push-back is complete, and the topics are read-only here.\n";
             output += &format!("{text}\n  {command}\n");
+            if topics::of(&self.partitions).any(|it| it.is_compacted) {
+                output += "If that refuses only because compacted logs must be copied again, add\n\
+                           --discard-local-records.\n";
+            }
         } else if is_read_only {
             let text = "The topics are read-only here, and the push-back is not complete. Repeat \
                         it with --drain, or make them writable again:";
@@ -104,7 +108,7 @@ impl PushBack<'_> {
 
     fn record_notes(&self) -> Vec<String> {
         let mut texts = Vec::new();
-        for Partition { id, checkpoint, totals, stop, .. } in &self.partitions {
+        for Partition { id, topic, checkpoint, totals, stop, .. } in &self.partitions {
             let shift = checkpoint.shift.map(Shift::reason).unwrap_or_default();
             let shift = format!(
                 "offsets shift, because {shift}. Those of groups are translated, but not those \
@@ -125,6 +129,11 @@ impl PushBack<'_> {
                     totals.stranded > 0,
                     "the source has lost the end of a committed transaction. Its earlier records \
                      stay invisible there, so --export saves them too.",
+                ),
+                (
+                    totals.only_at_source > 0 && topic.is_compacted,
+                    "an application that restores its state from this compacted topic does read \
+                     the source's own records, and keeps those whose key was not written again.",
                 ),
                 (totals.expired > 0, "some offsets were deleted here before they were pushed."),
             ];
