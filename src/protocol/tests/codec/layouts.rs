@@ -88,7 +88,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 11] = [
+const OUR_FIELDS: [(&str, &str); 12] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -98,6 +98,7 @@ const OUR_FIELDS: [(&str, &str); 11] = [
     ("FetchResponse", "MirrorLeaderEpoch"),
     ("FetchResponse", "CompactionReaches"),
     ("FetchResponse", "NewerEpochs"),
+    ("FetchResponse", "IsCopyStart"),
     ("OffsetCommitValue", "truncation"),
     ("TransactionLogValue", "MirrorTruncations"),
 ];
