@@ -97,9 +97,6 @@ pub enum Error {
     /// The consumer has to find its coordinator again, probably in another cluster.
     #[error("its topics have become mirror topics")]
     Displaced,
-    /// Too many clients of the listener have not logged in.
-    #[error("evicted before its login")]
-    Evicted,
     /// The client does not read its response.
     #[error("the client read no byte of a response for {for_ms} ms")]
     NotRead {

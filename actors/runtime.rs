@@ -6,6 +6,7 @@ pub(crate) mod counter;
 pub mod crash_point;
 pub mod entropy;
 pub mod log_levels;
+pub(crate) mod login_threads;
 pub(crate) mod mailbox;
 pub(crate) mod retries;
 pub(crate) mod runtimes;

@@ -21,6 +21,7 @@ use crate::request::login::{Login, LoginFailure, Stage};
 use crate::request::session::Session;
 use crate::request::started::{Reply, StartedRequest};
 use crate::request::throttle::Throttle;
+use crate::runtime::login_threads;
 
 /// How long a client has for its first login.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
@@ -29,7 +30,7 @@ const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
 pub(super) const BARE_VERSION: i16 = -1;
 
 /// Requires a login of a new connection, if its listener uses SASL. The returned future completes
-/// only if the login is overdue, or has to make room for others.
+/// only if the login is overdue.
 pub(super) fn require_login<R: AsyncRead + Unpin>(
     context: &mut RequestContext,
     frames: &mut FrameReader<R>,
@@ -38,16 +39,12 @@ pub(super) fn require_login<R: AsyncRead + Unpin>(
         frames.set_limits(listener.config.frame_bytes_max, listener.budget.clone());
         context.login = Some(Arc::new(Login::new(Arc::clone(listener))));
     }
-    let (login, broker) = (context.login.clone(), Arc::clone(&context.broker));
-    let (listener, address) = (Arc::clone(&context.listener_name), context.session.address);
+    let login = context.login.clone();
     async move {
         if let Some(login) = login {
-            let evicted =
-                broker.pending_logins.until_evicted(&listener, address, &broker.host.clock);
             tokio::select! {
                 biased;
                 () = login.succeeded.notified() => {}
-                () = evicted => return Error::Evicted,
                 () = tokio::time::sleep(LOGIN_DEADLINE) => {
                     return Error::NoLogin { for_ms: LOGIN_DEADLINE.as_millis() };
                 }
@@ -98,6 +95,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         context.session = Arc::new(Session::of_user(user, context.session.address));
         let budget = request_budget(context).clone();
         frames.set_limits(context.broker.host.config.network.request_max_bytes, budget);
+        login_threads::leave().await;
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };
     Ok(queue.send(Box::new(response)).await.map_or(ControlFlow::Break(()), |()| flow))

@@ -14,7 +14,7 @@ use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
 use config::{BrokerConfig, HostPort};
-use net::{AcceptLimits, Accepted, BoundSocket};
+use net::{AcceptLimits, Accepted, BoundSocket, Stream, TlsContext};
 use protocol::ids::NodeId;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use utoipa::openapi::OpenApi;
@@ -23,10 +23,17 @@ use crate::host::security::http_tls;
 use crate::node::StopScope;
 use crate::process::chaos::Chaos;
 use crate::process::cluster;
+use crate::request::pending_logins::PendingLogins;
+use crate::runtime::clock::Clock;
+use crate::runtime::login_threads::{self, LoginThreads};
+use access::Caller;
 pub use api::Refusal;
 
 /// Connections per port at a time; further ones wait.
-const CONNECTIONS_MAX: usize = 256;
+const CONNECTIONS_MAX: usize = 384;
+
+/// Those of them that have passed no access check; a further one displaces an older one.
+const PENDING_MAX: usize = 256;
 
 /// Clients that send nothing must not keep others out for long.
 const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(2);
@@ -106,21 +113,55 @@ async fn open_port(
     let router = LazyLock::new(move || routes(chaos, console, config));
     let closed = CancellationToken::new();
     let guard = closed.clone().drop_guard();
+    let port =
+        Arc::new(Port { tls, threads: Arc::default(), pending: PendingLogins::new(PENDING_MAX) });
     listener.serve(AcceptLimits::new(CONNECTIONS_MAX), closed.clone(), move |accepted| {
-        let (Accepted { stream, permit, .. }, router, tls) =
-            (accepted, router.clone(), tls.clone());
-        tokio::spawn(closed.clone().run_until_cancelled_owned(async move {
-            match tls {
-                None => net::serve_http(stream, router).await,
-                Some(tls) => match tls.accept(stream, HANDSHAKE_DEADLINE).await {
-                    Ok((stream, _)) => net::serve_http(stream, router).await,
-                    Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),
-                },
-            }
-            drop(permit);
-        }));
+        let serving = Arc::clone(&port).serve(accepted, router.clone());
+        tokio::spawn(closed.clone().run_until_cancelled_owned(serving));
     });
     Ok(guard)
+}
+
+/// What the connections of a port share.
+struct Port {
+    tls: Option<TlsContext>,
+    threads: Arc<LoginThreads>,
+    pending: PendingLogins,
+}
+
+impl Port {
+    /// Until a connection has passed an access check, it may be closed to make room for others.
+    async fn serve(self: Arc<Self>, accepted: Accepted, router: Router) {
+        let Accepted { stream, peer, permit: _permit } = accepted;
+        let (address, admitted) = (peer.ip().to_canonical(), CancellationToken::new());
+        let (name, clock) = (Arc::from("HTTP"), Clock::System);
+        let evicted = self.pending.until_evicted(&name, address, &clock);
+        let caller = Caller { address, admitted: admitted.clone() };
+        tokio::select! {
+            biased;
+            () = Box::pin(self.respond(stream, router, caller)) => {}
+            Some(()) = admitted.run_until_cancelled(evicted) => {}
+        }
+    }
+
+    async fn respond(&self, stream: impl Stream + 'static, router: Router, caller: Caller) {
+        let Some(tls) = self.tls.clone() else {
+            return net::serve_http(stream, router, caller).await;
+        };
+        let address = caller.address;
+        let connection = Box::pin(async move {
+            match Box::pin(tls.accept(stream, HANDSHAKE_DEADLINE)).await {
+                Ok((stream, _)) => {
+                    login_threads::leave().await;
+                    net::serve_http(stream, router, caller).await;
+                }
+                Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),
+            }
+        });
+        if let Some(rest) = Arc::clone(&self.threads).run(address, connection).await {
+            rest.await;
+        }
+    }
 }
 
 fn routes(chaos: Chaos, console: Option<BuildConsole>, config: Arc<BrokerConfig>) -> Router {

@@ -14,7 +14,7 @@ use super::displaced::DisplacedClients;
 use super::fetch_session_cache::FetchSessions;
 use super::listener_purpose::ListenerPurpose;
 use super::login::SaslListener;
-use super::pending_logins::PendingLogins;
+use super::pending_logins::{self, PendingLogins};
 use super::producer_ids::ProducerIdSupply;
 use super::totals::RequestTotals;
 use crate::controller::ControllerHandle;
@@ -99,7 +99,7 @@ impl Broker {
             long_work: LongWork::default(),
             long_lookups: LongWork::default(),
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
-            pending_logins: PendingLogins::default(),
+            pending_logins: PendingLogins::new(pending_logins::limit()),
             request_totals: RequestTotals::default(),
             coordinators_awaited: [ShardKind::Group, ShardKind::Transaction]
                 .map(|kind| (kind, OnceCell::new()))

@@ -24,9 +24,11 @@ pub(crate) fn limit() -> usize {
     (OpenFiles::of_process().limit() / 8).clamp(1, PENDING_MAX)
 }
 
-/// The connections of a node that have yet to authenticate.
-#[derive(Debug, Default)]
+/// The connections of a node or an HTTP port that have yet to authenticate.
+#[derive(Debug)]
 pub struct PendingLogins {
+    /// For each listener.
+    limit: usize,
     listeners: Mutex<BTreeMap<Arc<str>, Pending>>,
     evictions: LogLimit,
 }
@@ -49,29 +51,37 @@ struct Registration<'a> {
 }
 
 impl PendingLogins {
+    pub(crate) fn new(limit: usize) -> PendingLogins {
+        PendingLogins { limit, listeners: Mutex::default(), evictions: LogLimit::default() }
+    }
+
     /// Counts a connection as pending until this future is dropped. Completes if it has to close.
     pub async fn until_evicted(&self, listener: &Arc<str>, address: IpAddr, clock: &Clock) {
         let ((sender, evicted), address) = (oneshot::channel(), address.to_canonical());
-        let number =
-            self.listeners.lock().entry(Arc::clone(listener)).or_default().add(address, sender);
+        let number = self
+            .listeners
+            .lock()
+            .entry(Arc::clone(listener))
+            .or_default()
+            .add(address, sender, self.limit);
         let _registration = Registration { logins: self, listener, address, number };
         // Nothing is ever sent.
         let _ = evicted.await;
         self.evictions.admit(clock.now(), |suppressed| {
             tracing::warn!(
                 %address, %listener, suppressed,
-                "closing a connection: more than {} are waiting to authenticate", limit()
+                "closing a connection: more than {} are waiting to authenticate", self.limit
             );
         });
     }
 }
 
 impl Pending {
-    fn add(&mut self, address: IpAddr, sender: oneshot::Sender<()>) -> u64 {
+    fn add(&mut self, address: IpAddr, sender: oneshot::Sender<()>, limit: usize) -> u64 {
         self.arrivals += 1;
         self.count += 1;
         self.connections.entry(address).or_default().insert(self.arrivals, sender);
-        if self.count > limit() {
+        if self.count > limit {
             let oldest = self.connections.iter().filter_map(|(address, own)| {
                 Some((Reverse(own.len()), *own.keys().next()?, *address))
             });
@@ -96,5 +106,23 @@ impl Drop for Registration<'_> {
         if let Some(pending) = self.logins.listeners.lock().get_mut(self.listener) {
             pending.remove(self.address, self.number);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn flood_displaces_only_its_own_oldest_connections() {
+        let (logins, listener, clock) = (PendingLogins::new(3), Arc::from("L"), Clock::System);
+        let mut pending = [1, 2, 2, 2].map(|host| {
+            Box::pin(logins.until_evicted(&listener, [10, 0, 0, host].into(), &clock))
+        });
+        let mut evicted = || pending.each_mut().map(|it| it.now_or_never().is_some());
+        assert_eq!(evicted(), [false; 4]);
+        assert_eq!(evicted(), [false, true, false, false]);
     }
 }

@@ -27,11 +27,17 @@ const RESPONSE_DEADLINE: Duration = Duration::from_secs(10);
 const REQUEST_BYTES_MAX: usize = 16 * 1024;
 
 /// Serves one request and closes the connection. The handler has no time limit, but is dropped if
-/// the client disconnects.
-pub async fn serve_http(stream: impl Stream, router: Router) {
+/// the client disconnects. `caller` becomes an extension of the request.
+pub async fn serve_http(
+    stream: impl Stream,
+    router: Router,
+    caller: impl Clone + Send + Sync + 'static,
+) {
+    let caller = &caller;
     let (router, handled) = (&TowerToHyperService::new(router), &Notify::new());
     let service = service_fn(|request: Request<Incoming>| async move {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
+        head.extensions.insert(caller.clone());
         let body = timeout(REQUEST_DEADLINE, to_bytes(Body::new(body), REQUEST_BYTES_MAX)).await;
         let response = match body {
             Ok(Ok(body)) => router.call(Request::from_parts(head, Body::from(body))).await,
@@ -76,7 +82,7 @@ mod tests {
     async fn exchange(request: &str) -> String {
         let (mut client, server) = tokio::io::duplex(REQUEST_BYTES_MAX * 2);
         client.write_all(request.as_bytes()).await.unwrap();
-        serve_http(server, slow_echo()).await;
+        serve_http(server, slow_echo(), ()).await;
         let mut response = String::new();
         client.read_to_string(&mut response).await.unwrap();
         response
@@ -103,7 +109,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_that_does_not_read_is_dropped() {
         let (mut client, server) = tokio::io::duplex(4);
-        let served = tokio::spawn(serve_http(server, slow_echo()));
+        let served = tokio::spawn(serve_http(server, slow_echo(), ()));
         client.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
         timeout(RESPONSE_DEADLINE * 4, served).await.unwrap().unwrap();
     }

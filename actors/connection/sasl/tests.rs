@@ -38,17 +38,13 @@ struct Client(DuplexStream);
 
 impl Client {
     fn connect(nodes: &TestNodes) -> Client {
-        Client::connect_from(nodes, [127, 0, 0, 1])
-    }
-
-    fn connect_from(nodes: &TestNodes, address: [u8; 4]) -> Client {
         let (near, stream) = tokio::io::duplex(64 * 1024);
         let connection = Connection {
             broker: Arc::clone(nodes.node(1)),
             listener: ListenerPurpose::InterBroker,
             listener_name: Arc::from("OUT"),
             stream,
-            peer: (address, 1).into(),
+            peer: ([127, 0, 0, 1], 1).into(),
             closed: Default::default(),
         };
         tokio::spawn(connection.run());
@@ -201,20 +197,6 @@ async fn scram_session_is_renewed_until_its_user_is_deleted() {
     nodes.agree(&carol(None));
     timeout(SESSION, connection.closed()).await.unwrap();
     assert_eq!(open(&nodes, "secret").await.unwrap_err().to_string(), wrong_password);
-}
-
-#[tokio::test(start_paused = true)]
-async fn flood_without_logins_displaces_only_its_own_oldest_connections() {
-    let nodes = node().await;
-    let (mut slow, mut user) =
-        (Client::connect_from(&nodes, [10, 0, 0, 1]), Client::connect(&nodes));
-    assert_eq!(user.log_in(ALICE).await, Some(0));
-    let limit = crate::request::pending_logins::limit();
-    let mut flood: Vec<_> = (0..limit).map(|_| Client::connect(&nodes)).collect();
-    assert_eq!(flood[0].exchange(&[]).await, None);
-    assert_eq!(flood[1].log_in(ALICE).await, Some(0));
-    assert_eq!(slow.log_in(ALICE).await, Some(0));
-    assert!(user.is_served().await);
 }
 
 #[tokio::test(start_paused = true)]

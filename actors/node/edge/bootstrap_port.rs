@@ -196,8 +196,9 @@ impl BootstrapPortArgs {
             return untouched.reset();
         }
         let Accepted { stream, peer, permit: _permit } = untouched;
+        let threads = sockets.login_threads(&listener_name);
         let connection = Connection { broker, listener, listener_name, stream, peer, closed };
-        super::handshake::serve(connection).await;
+        super::handshake::serve(connection, threads).await;
     }
 
     fn report_open(&self, spec: PortSpec<'_>, socket: &BoundSocket) {

@@ -1,36 +1,63 @@
-//! The TLS handshake of an accepted connection, which gives it its first session.
+//! Takes an accepted connection through its TLS handshake and its login, on the listener's login
+//! threads, and then to the runtime that serves it.
 
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
-use net::Stream;
+use net::{BoxFuture, Stream};
 
 use crate::connection::Connection;
+use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
+use crate::runtime::login_threads::{self, LoginThreads};
+use crate::runtime::runtimes::AbortOnDrop;
 
 /// How long a client may take for the handshake.
 const DEADLINE: Duration = Duration::from_secs(10);
 
-/// Serves a connection, over TLS if its listener has that.
-pub(super) async fn serve(connection: Connection<impl Stream + 'static>) {
+/// Serves a connection to its end. Must be called on the data runtime.
+pub(super) async fn serve(
+    connection: Connection<impl Stream + 'static>,
+    threads: Arc<LoginThreads>,
+) {
+    let (broker, name) = (Arc::clone(&connection.broker), Arc::clone(&connection.listener_name));
+    let (host, purpose, address) = (&broker.host, connection.listener, connection.peer.ip());
+    let mut serving: BoxFuture<'static, ()> = Box::pin(secure_and_run(connection));
+    if host.security.tls(&name).is_some() || broker.sasl_listeners.contains_key(&*name) {
+        // Counted here, so that the limit holds however busy the login threads are.
+        let authenticated = tokio::select! {
+            biased;
+            rest = threads.run(address, serving) => rest,
+            () = broker.pending_logins.until_evicted(&name, address, &host.clock) => None,
+        };
+        let Some(rest) = authenticated else { return };
+        serving = Box::pin(rest);
+    }
+    if purpose != ListenerPurpose::Controller {
+        serving.await;
+    } else if let Err(error) = AbortOnDrop::new(host.runtimes.spawn_control(serving)).await {
+        tracing::debug!(%error, "a connection to the controller listener was aborted");
+    }
+}
+
+/// Runs a connection, over TLS if its listener has that.
+async fn secure_and_run(connection: Connection<impl Stream + 'static>) {
     let Some(tls) = connection.broker.host.security.tls(&connection.listener_name).cloned() else {
         // Boxed, so that connections with TLS do not hold its space too.
         return Box::pin(connection.run()).await;
     };
     let Connection { broker, listener, listener_name, stream, peer, closed } = connection;
-    let evicted =
-        broker.pending_logins.until_evicted(&listener_name, peer.ip(), &broker.host.clock);
-    let accepted = tokio::select! {
-        biased;
-        accepted = closed.run_until_cancelled(Box::pin(tls.accept(stream, DEADLINE))) => accepted,
-        () = evicted => None,
-    };
+    let accepted = closed.run_until_cancelled(Box::pin(tls.accept(stream, DEADLINE))).await;
     match accepted {
         Some(Ok((stream, user))) => {
             let session = match user {
                 Some(user) => Session::of_user(&user, peer.ip()),
                 None => Session::anonymous(peer.ip()),
             };
+            if !broker.sasl_listeners.contains_key(&*listener_name) {
+                login_threads::leave().await;
+            }
             let secured = Connection { broker, listener, listener_name, stream, peer, closed };
             Box::pin(secured.run_as(session)).await;
         }

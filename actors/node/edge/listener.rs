@@ -1,6 +1,5 @@
-//! One accept loop: each accepted connection becomes a task of the data runtime or, on a
-//! controller listener, of the control runtime. It reads nothing from a connection, and ends none
-//! when it ends.
+//! One accept loop: each accepted connection becomes a task, which `handshake` takes to its
+//! runtime. It reads nothing from a connection, and ends none when it ends.
 //!
 //! A controller listener accepts at once, because the quorum forms over it. The others start
 //! listening when the broker requests to be unfenced, so that clients can connect as soon as they
@@ -106,11 +105,9 @@ async fn accept(
     let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
     let serve = move |accepted: Accepted| {
         let runtimes = &broker.host.runtimes;
-        let (runtime, accepted) = match kind {
-            ListenerPurpose::Controller => {
-                (&runtimes.control, accepted.move_to(&runtimes.control))
-            }
-            _ => (&runtimes.data, Ok(accepted)),
+        let accepted = match kind {
+            ListenerPurpose::Controller => accepted.move_to(&runtimes.control),
+            _ => Ok(accepted),
         };
         let Accepted { stream, peer, permit } = match accepted {
             Ok(accepted) => accepted,
@@ -125,11 +122,12 @@ async fn accept(
             closed: closed.clone(),
         };
         let gate = Arc::clone(&sockets.address_gate);
-        runtime.spawn(async move {
+        let threads = sockets.login_threads(&name);
+        runtimes.data.spawn(async move {
             let Some(_admitted) = gate.admit(&connection.broker, kind, peer.ip()).await else {
                 return;
             };
-            super::handshake::serve(connection).await;
+            super::handshake::serve(connection, threads).await;
             drop(permit);
         });
     };

@@ -1,6 +1,7 @@
 //! The ports a node has bound, and the addresses it advertises for them. It accepts nothing: the
 //! listeners do, and a restarted listener uses the same socket.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +18,7 @@ use super::address_gate::AddressGate;
 use crate::host::peers::NodeAddresses;
 use crate::host::ports::{Ports, reachable};
 use crate::request::listener_purpose::ListenerPurpose;
+use crate::runtime::login_threads::LoginThreads;
 
 /// How long to wait for the accept loops to end.
 const CLOSE_DEADLINE: Duration = Duration::from_secs(2);
@@ -97,6 +99,7 @@ pub struct Sockets {
     controller_limits: AcceptLimits,
     /// The limits per address, over all listeners.
     pub address_gate: Arc<AddressGate>,
+    login_threads: Mutex<BTreeMap<Arc<str>, Arc<LoginThreads>>>,
 }
 
 impl Sockets {
@@ -133,6 +136,7 @@ impl Sockets {
             opened: CancellationToken::new(),
             closed: CancellationToken::new(),
             address_gate: Arc::default(),
+            login_threads: Mutex::default(),
             client_limits: AcceptLimits::new(config.network.max_connections),
             broker_limits: AcceptLimits::new(config.network.max_connections),
             controller_limits: AcceptLimits::new(config.network.max_connections),
@@ -182,6 +186,11 @@ impl Sockets {
             ListenerPurpose::InterBroker => self.broker_limits.clone(),
             ListenerPurpose::Controller => self.controller_limits.clone(),
         }
+    }
+
+    /// The login threads of a listener.
+    pub(super) fn login_threads(&self, listener: &Arc<str>) -> Arc<LoginThreads> {
+        Arc::clone(self.login_threads.lock().entry(Arc::clone(listener)).or_default())
     }
 
     /// The endpoints the broker registers for clients and brokers.

@@ -8,12 +8,21 @@ use axum::http::{HeaderMap, HeaderName, header};
 use chaos::{Error, ErrorKind};
 use config::{BrokerConfig, Secret};
 use subtle::ConstantTimeEq;
+use tokio_util::sync::CancellationToken;
 
 /// What a request to the console gets from a server without its token.
 pub(super) const CONSOLE_IS_OFF: &str =
     "the console is off: start the process with 'console.token'";
 
 const READ_ONLY: &str = "this token is read-only: it shows no records, and allows no changes";
+
+/// The connection of a request.
+#[derive(Debug, Clone)]
+pub(super) struct Caller {
+    pub address: IpAddr,
+    /// Cancelled once the request has passed an access check.
+    pub admitted: CancellationToken,
+}
 
 /// Whether a request bears `console.readonly.token`.
 pub fn is_read_only(config: &BrokerConfig, headers: &HeaderMap) -> bool {

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use chaos::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use config::BrokerConfig;
 use serde::Deserialize;
@@ -64,11 +64,15 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
 
 async fn check_access(
     State((check, config)): State<(Check, Arc<BrokerConfig>)>,
+    Extension(caller): Extension<access::Caller>,
     request: Request,
     next: Next,
 ) -> Response {
     match check(&config, request.headers()) {
-        Ok(()) => next.run(request).await,
+        Ok(()) => {
+            caller.admitted.cancel();
+            next.run(request).await
+        }
         Err(error) => Refusal(error).into_response(),
     }
 }

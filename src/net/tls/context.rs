@@ -36,7 +36,7 @@ struct Shared {
     config: Mutex<Arc<ListenerTls>>,
     /// The latest inputs, and the result of the latest usable ones. Locked while files are read.
     cache: Mutex<Option<(Inputs, Arc<Loaded>)>>,
-    /// Keeps a flood of connections to one of the runtime's blocking threads.
+    /// Keeps outgoing connections to one of the runtime's blocking threads.
     loads: Arc<Semaphore>,
 }
 
@@ -112,6 +112,7 @@ impl TlsContext {
     }
 
     /// Performs the server's handshake. Also returns the user, if a certificate identifies one.
+    /// It reads the stores and signs on the calling thread, which should serve only logins.
     ///
     /// # Errors
     /// The handshake failed or outlasted `deadline`, or no mapping rule matches the certificate.
@@ -120,7 +121,7 @@ impl TlsContext {
         socket: impl Stream + 'static,
         deadline: Duration,
     ) -> io::Result<(BoxedStream, Option<String>)> {
-        let loaded = self.load().await?;
+        let loaded = self.shared.load().map_err(io::Error::other)?;
         let server = loaded.server.clone().ok_or(io::ErrorKind::Unsupported)?;
         let handshake = tokio_rustls::TlsAcceptor::from(server).accept(buffered(socket));
         let explain = |error: io::Error| match error.get_ref().and_then(|it| it.downcast_ref()) {

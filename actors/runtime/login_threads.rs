@@ -1,0 +1,148 @@
+//! The threads on which one port serves connections until they have authenticated. Anyone can make
+//! a node sign a handshake or check a token, so that must not happen on the threads of Raft, of
+//! established connections, or of another port's logins.
+//!
+//! Addresses take turns, so a flood from one does not queue ahead of the logins of others.
+
+use std::cell::Cell;
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use net::BoxFuture;
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Runtime};
+use tokio::sync::{Notify, Semaphore};
+use tokio::task::yield_now;
+use tokio_util::task::AbortOnDropHandle;
+
+/// A port gets a thread for every two cores, up to this many.
+const THREADS_MAX: usize = 4;
+
+/// Addresses are hashed to this many queues.
+const QUEUES: usize = 1 << u8::BITS;
+
+tokio::task_local! {
+    /// Set by [`leave`].
+    static IS_LEAVING: Cell<bool>;
+}
+
+/// The threads start with the first connection.
+#[derive(Debug, Default)]
+pub(crate) struct LoginThreads {
+    started: Mutex<Option<Started>>,
+    hasher: RandomState,
+}
+
+#[derive(Debug)]
+struct Started {
+    runtime: Runtime,
+    /// Each has one permit for each thread.
+    queues: Vec<Arc<Semaphore>>,
+}
+
+impl LoginThreads {
+    /// Runs a connection until it calls [`leave`], and returns the rest for the caller to run.
+    /// `None` if it has ended before. Dropping this future drops the connection.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        address: IpAddr,
+        connection: BoxFuture<'static, ()>,
+    ) -> Option<impl Future<Output = ()> + Send + 'static> {
+        let task = {
+            let mut started = self.started.lock();
+            if started.is_none() {
+                let report = |error: &io::Error| tracing::warn!(%error, "cannot start a login");
+                *started = start().inspect_err(report).ok();
+            }
+            let Started { runtime, queues } = started.as_ref()?;
+            let [index, ..] = self.hasher.hash_one(address).to_le_bytes();
+            let polled = poll_in_turns(Arc::clone(&queues[usize::from(index)]), connection);
+            AbortOnDropHandle::new(runtime.spawn(IS_LEAVING.scope(Cell::new(false), polled)))
+        };
+        let rest = task.await.ok()??;
+        Some(async move {
+            rest.await;
+            // Timers from before the login still belong to this runtime.
+            drop(self);
+        })
+    }
+}
+
+impl Drop for LoginThreads {
+    fn drop(&mut self) {
+        if let Some(started) = self.started.get_mut().take() {
+            started.runtime.shutdown_background();
+        }
+    }
+}
+
+/// Moves the calling connection off the login threads, if it is on them.
+pub(crate) async fn leave() {
+    if IS_LEAVING.try_with(|is_leaving| is_leaving.set(true)).is_ok() {
+        yield_now().await;
+    }
+}
+
+fn start() -> io::Result<Started> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let threads = (cores / 2).clamp(1, THREADS_MAX);
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(threads)
+        .max_blocking_threads(THREADS_MAX)
+        .thread_name("login")
+        .enable_all()
+        .build()?;
+    let queues = (0..QUEUES).map(|_| Arc::new(Semaphore::new(threads))).collect();
+    Ok(Started { runtime, queues })
+}
+
+/// A connection holds a permit only while it is polled, so a silent one delays no other.
+async fn poll_in_turns(
+    queue: Arc<Semaphore>,
+    mut connection: BoxFuture<'static, ()>,
+) -> Option<BoxFuture<'static, ()>> {
+    let woken = Arc::new(Woken(Notify::new()));
+    let waker = Waker::from(Arc::clone(&woken));
+    loop {
+        let turn = queue.acquire().await;
+        // Lets the other connections of this address line up behind the permit.
+        yield_now().await;
+        let polled = connection.as_mut().poll(&mut Context::from_waker(&waker));
+        drop(turn);
+        match polled {
+            Poll::Ready(()) => return None,
+            Poll::Pending if IS_LEAVING.with(Cell::get) => return Some(connection),
+            Poll::Pending => woken.0.notified().await,
+        }
+    }
+}
+
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connection_runs_on_login_threads_only_until_it_leaves() {
+        let is_on_login_thread = || std::thread::current().name() == Some("login");
+        let connection = Box::pin(async move {
+            yield_now().await;
+            assert!(is_on_login_thread());
+            let timer = tokio::time::sleep(std::time::Duration::from_millis(20));
+            leave().await;
+            assert!(!is_on_login_thread());
+            timer.await;
+        });
+        Arc::<LoginThreads>::default().run([10, 0, 0, 1].into(), connection).await.unwrap().await;
+    }
+}
