@@ -3,6 +3,7 @@
 //! go, is marked in its schema (see `protocol::items`).
 
 mod admin;
+mod audit;
 pub mod authorization;
 pub(crate) mod cluster;
 mod configs;
@@ -13,6 +14,8 @@ pub(crate) mod records;
 pub(crate) mod security;
 pub(crate) mod special;
 pub(crate) mod transactions;
+
+use std::sync::Arc;
 
 use protocol::api::{ApiKey, Request, Response};
 use protocol::messages::{
@@ -77,6 +80,8 @@ impl Callers {
 ///   says `empty all`, or no right on those items would be checked.
 /// - `also_needs`: checks rights that depend on the request's content, after the rule. Required if
 ///   it can change a mirror, which acts with the broker's own authority.
+/// - `audit_if`: selects the authorized requests that the audit log records. Without it, those are
+///   all but dry runs, if the rule needs a right to create, delete or alter.
 /// - `on_fault`: adjusts how a request with injected errors is divided, or starts it itself.
 ///   Without it, those items are refused and the handler gets the rest.
 macro_rules! apis {
@@ -93,6 +98,7 @@ macro_rules! apis {
                 $api:ident, $callers:ident, $rule:ident $(($($of:ident),+))?
                 $(, implies($implies:path))?
                 $(, also_needs($also_needs:path))?
+                $(, audit_if($audit_if:path))?
                 $(, on_fault($on_fault:path))?: $handler:expr;
             )*
         }
@@ -155,6 +161,14 @@ macro_rules! apis {
             match $request {
                 $($(Request::$api(it) => $also_needs(access, it),)?)*
                 other => (Some(other), None),
+            }
+        }
+
+        /// Whether an authorized request of an admin API belongs in the audit log.
+        fn is_audited($context: &RequestContext, $request: &Request) -> bool {
+            match $request {
+                $($(Request::$api(it) => $audit_if($context, it),)?)*
+                other => !audit::is_dry_run(other),
             }
         }
 
@@ -339,7 +353,7 @@ apis! {
         also_needs(mirror_rights::start):
             mirrors::start::start(&context, request).await.summarized();
         StopMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
-        also_needs(mirror_rights::stop):
+        also_needs(mirror_rights::stop), audit_if(mirrors::phases::changes_phase):
             mirrors::stop(&context, request).await.summarized();
 
         PauseMirrorTopics, MirrorAdmins, MirrorAndTopics(Alter, AlterConfigs),
@@ -400,15 +414,26 @@ pub async fn respond(mut context: RequestContext, mut request: Request) -> Optio
     mirrors::key_names::normalize(&mut request);
     let rule = rule(request.api_key());
     authorization::recognize_broker(&mut context, request.api_key());
+    let mut audited =
+        audit::begin(&context, &request).map(|line| (line, Arc::clone(&context.broker)));
     let (rest, refusals) = if rule.precedes_handler() && !context.access().is_unrestricted() {
         Box::pin(authorize(&context, request)).await
     } else {
         (Some(request), Default::default())
     };
-    match rest {
+    if let Some(rest) = &rest
+        && let Some((line, _)) = audited.take_if(|_| !is_audited(&context, rest))
+    {
+        line.discard();
+    }
+    let response = match rest {
         Some(rest) => refusals.merge(Some(handle(context, rest).await?)),
         None => refusals.merge(None),
+    }?;
+    if let Some((line, broker)) = audited {
+        audit::finish(&broker, *line, &response);
     }
+    Some(response)
 }
 
 /// Whether the listener that a request came in on serves this key.
@@ -444,7 +469,6 @@ fn advertised(context: &RequestContext) -> Vec<ApiKey> {
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
-    use std::sync::Arc;
 
     use protocol::error_code::ErrorCode;
     use protocol::messages::{

@@ -80,6 +80,31 @@ impl Rule {
         !matches!(self, Rule::Anyone | Rule::InHandler(..))
     }
 
+    /// Whether it is that of an administrator's change, which the audit log records.
+    pub(super) const fn administers(self) -> bool {
+        use Operation::{Alter, AlterConfigs, Create, Delete};
+        match self {
+            Rule::Cluster(operation)
+            | Rule::ClusterOrNode(operation)
+            | Rule::Topics(operation)
+            | Rule::TopicsOrCluster(operation, _)
+            | Rule::Groups(operation)
+            | Rule::GroupAndTopics(operation, _)
+            | Rule::TransactionGroupAndTopics(operation, ..)
+            | Rule::Resources(operation)
+            | Rule::CoordinatorKeys(operation)
+            | Rule::Transaction(operation)
+            | Rule::TransactionAndGroup(operation, _)
+            | Rule::TransactionOrCluster(operation, _)
+            | Rule::Mirror(operation)
+            | Rule::MirrorAndTopics(operation, _)
+            | Rule::InHandler(_, operation) => {
+                matches!(operation, Create | Delete | Alter | AlterConfigs)
+            }
+            Rule::Anyone | Rule::ClusterIfController(_) | Rule::Producers => false,
+        }
+    }
+
     /// Whether it admits changes of a mirror or its settings.
     pub(super) const fn can_change_mirror(self) -> bool {
         matches!(

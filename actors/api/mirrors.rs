@@ -11,6 +11,7 @@ pub(crate) mod early_writes;
 pub(crate) mod key_names;
 pub(crate) mod locate_offsets;
 pub(crate) mod pause;
+pub(crate) mod phases;
 pub(crate) mod readiness;
 pub(crate) mod retry;
 pub(crate) mod start;

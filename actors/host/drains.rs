@@ -31,7 +31,14 @@ struct DrainLease {
 impl Drains {
     /// Whether a drain of the topic is running now.
     pub fn is_draining(&self, topic: TopicId) -> bool {
-        self.leases.lock().get(&topic).is_some_and(|lease| lease.until > Instant::now())
+        self.closes_port(topic).is_some()
+    }
+
+    /// Whether the topic's drain closes a bootstrap port; `None` if no drain is running.
+    pub(crate) fn closes_port(&self, topic: TopicId) -> Option<bool> {
+        let leases = self.leases.lock();
+        let running = leases.get(&topic).filter(|lease| lease.until > Instant::now());
+        running.map(|lease| lease.closed_port.is_some())
     }
 
     /// Replaces the leases of topics, each with the mirror whose port it closes. A duration of

@@ -3,6 +3,7 @@
 
 pub mod access;
 mod api;
+mod audit;
 mod pages;
 
 use std::sync::{Arc, LazyLock};

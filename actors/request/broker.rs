@@ -24,6 +24,7 @@ use crate::limits::admission::{
     AppendBudget, BROKER_REQUEST_BYTES_MAX, LongWork, NODE_APPEND_BYTES_MAX,
     NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, ResponseBudget,
 };
+use crate::limits::audit_log::FailureLimit;
 use crate::limits::quota_usage::QuotaUsage;
 use crate::mirrors::RunningMirrors;
 use crate::partition::Partitions;
@@ -61,6 +62,8 @@ pub struct Broker {
     pub response_budget: ResponseBudget,
     /// Limits the connections that have yet to authenticate.
     pub pending_logins: PendingLogins,
+    /// Limits the lines of the audit log for requests that have failed.
+    pub(crate) audit_failures: FailureLimit,
     /// Counts requests by API.
     pub request_totals: RequestTotals,
     /// Set once a lookup on this node has waited for the first coordinators of a kind to load.
@@ -100,6 +103,7 @@ impl Broker {
             long_lookups: LongWork::default(),
             response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
             pending_logins: PendingLogins::new(pending_logins::limit()),
+            audit_failures: FailureLimit::default(),
             request_totals: RequestTotals::default(),
             coordinators_awaited: [ShardKind::Group, ShardKind::Transaction]
                 .map(|kind| (kind, OnceCell::new()))

@@ -13,6 +13,9 @@ use parking_lot::Mutex;
 /// The parent of all loggers.
 const ROOT: &str = "root";
 
+/// The logger that records who changed what.
+pub(crate) const AUDIT: &str = "audit";
+
 /// The loggers besides the root and those that the process was started with.
 const LOGGERS: [&str; 22] = [
     "actors",
@@ -96,7 +99,12 @@ impl LogLevels {
     }
 
     /// Makes these the levels of the process. Like the log itself, they are installed only once.
-    pub fn install(self) {
+    /// The audit log keeps its level from then on, so that no request can turn it off.
+    pub fn install(mut self) {
+        let levels = self.levels.get_mut();
+        let level = levels.remove(AUDIT).unwrap_or(levels[ROOT]);
+        self.loggers.remove(AUDIT);
+        self.other_directives.push(directive(AUDIT, level));
         INSTALLED.get_or_init(|| self);
     }
 

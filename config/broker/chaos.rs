@@ -12,6 +12,9 @@ pub(super) const KEYS: &[Key] = &[
     Key::new("chaos.token", Password, None, "The bearer token that the chaos API requires."),
 ];
 
+/// Attempts are not limited, so a token must be too long to guess.
+const TOKEN_CHARS_MIN: usize = 16;
+
 /// Access to the HTTP API of a whole process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChaosConfig {
@@ -38,9 +41,11 @@ pub(super) fn read_token(
     faults: &mut Vec<Fault>,
 ) -> Option<Secret> {
     let token = values.text(name)?;
-    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-        let rule =
-            format!("'{name}' must be one or more visible ASCII characters, without spaces");
+    if token.len() < TOKEN_CHARS_MIN || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let rule = format!(
+            "'{name}' must be at least {TOKEN_CHARS_MIN} visible ASCII characters, without \
+             spaces: generate it with 'openssl rand -hex 24'"
+        );
         faults.push(Fault::conflict(rule));
     }
     Some(Secret::new(token))

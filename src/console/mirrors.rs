@@ -213,7 +213,6 @@ pub async fn change(
     let topics = selected_topics(&change)?;
     let _turn = take_turn(&console.shared.changes).await?;
     check_mirror_exists(&best_broker(&console)?.host.image(), &change.name)?;
-    tracing::info!(?change, "console");
     let client =
         internal_client::client(console.chaos.cluster(), CLIENT_ID, Routing::ToBestBroker);
     let admin = MirrorAdmin::new(client);

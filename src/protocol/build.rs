@@ -7,6 +7,8 @@ mod emit;
 mod emit_api;
 #[path = "generator/emit_fill.rs"]
 mod emit_fill;
+#[path = "generator/emit_inspect.rs"]
+mod emit_inspect;
 #[path = "generator/emit_items.rs"]
 mod emit_items;
 #[path = "generator/marks.rs"]
@@ -36,6 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     write(&out, "messages.rs", &emit::messages(&messages))?;
     write(&out, "api.rs", &emit_api::api(&apis))?;
     write(&out, "items.rs", &emit_items::items(&apis))?;
+    write(&out, "inspect.rs", &emit_inspect::inspect(&apis))?;
     write(&out, "fill.rs", &emit_fill::fill(&messages))?;
     Ok(())
 }

@@ -14,6 +14,7 @@ pub mod fetch_response;
 pub mod frame;
 pub mod header;
 pub mod ids;
+pub mod inspect;
 pub mod items;
 pub mod messages;
 pub mod reader;

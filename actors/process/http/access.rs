@@ -29,6 +29,21 @@ pub fn is_read_only(config: &BrokerConfig, headers: &HeaderMap) -> bool {
     config.console.readonly_token.as_ref().is_some_and(|token| bears(headers, token))
 }
 
+/// Who sent a request, as far as its token shows.
+pub(super) fn principal(config: &BrokerConfig, headers: &HeaderMap) -> &'static str {
+    if config.chaos.token.iter().any(|token| bears(headers, token)) {
+        "chaos.token"
+    } else if config.console.tokens.iter().any(|token| bears(headers, token)) {
+        "console.token"
+    } else if is_read_only(config, headers) {
+        "console.readonly.token"
+    } else if headers.contains_key(header::AUTHORIZATION) {
+        "wrong token"
+    } else {
+        "no token"
+    }
+}
+
 /// Checks the headers of a request to a route of chaos.
 ///
 /// # Errors

@@ -17,6 +17,7 @@ use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{self, RefOr, Schema};
 
+use super::audit::HttpAudit;
 use super::{ConsoleRoutes, access};
 use crate::process::chaos::Chaos;
 
@@ -41,7 +42,10 @@ struct NodeQuery {
 
 /// All routes, relative to `/api`, each behind its access check.
 pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerConfig>) -> Router {
-    let guard = |check: Check| from_fn_with_state((check, Arc::clone(config)), check_access);
+    let audit = Arc::<HttpAudit>::default();
+    let guard = |check: Check| {
+        from_fn_with_state((check, Arc::clone(config), Arc::clone(&audit)), check_access)
+    };
     let unknown = || Refusal(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
     let of_console = console.as_ref().map(|console| console.document);
     let of_chaos = Router::new()
@@ -63,7 +67,7 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
 }
 
 async fn check_access(
-    State((check, config)): State<(Check, Arc<BrokerConfig>)>,
+    State((check, config, audit)): State<(Check, Arc<BrokerConfig>, Arc<HttpAudit>)>,
     Extension(caller): Extension<access::Caller>,
     request: Request,
     next: Next,
@@ -71,9 +75,13 @@ async fn check_access(
     match check(&config, request.headers()) {
         Ok(()) => {
             caller.admitted.cancel();
-            next.run(request).await
+            audit.run(&config, caller.address, request, next).await
         }
-        Err(error) => Refusal(error).into_response(),
+        Err(error) => {
+            let response = Refusal(error).into_response();
+            audit.refused(&config, caller.address, &request, response.status());
+            response
+        }
     }
 }
 

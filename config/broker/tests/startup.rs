@@ -77,10 +77,10 @@ fn listeners_are_validated_as_in_kafka() {
 
 #[test]
 fn a_server_allows_chaos_only_with_a_token() {
-    assert!(!read(COMBINED, "chaos.token=s3cret").unwrap().chaos.enable);
+    assert!(!read(COMBINED, "chaos.token=s3cret-012345678").unwrap().chaos.enable);
     assert_refused(COMBINED, "chaos.enable=true", "'chaos.token' is required");
     assert_refused(COMBINED, "chaos.enable=true chaos.token=", "visible ASCII");
-    let config = read(COMBINED, "chaos.enable=true chaos.token=s3cret").unwrap();
+    let config = read(COMBINED, "chaos.enable=true chaos.token=s3cret-012345678").unwrap();
     assert!(config.chaos.enable);
     let described = describe_broker(&DynamicConfig::at_start(&config));
     for name in ["chaos.enable", "chaos.token", "console.token", "console.readonly.token"] {
@@ -91,20 +91,29 @@ fn a_server_allows_chaos_only_with_a_token() {
 
 #[test]
 fn a_server_has_a_console_only_with_its_own_token() {
-    let console = read(COMBINED, "chaos.enable=true chaos.token=s3cret").unwrap().console;
+    let console =
+        read(COMBINED, "chaos.enable=true chaos.token=s3cret-012345678").unwrap().console;
     assert!(!console.enable && console.tokens.is_empty());
-    assert_refused(COMBINED, "console.token=", "visible ASCII");
-    let config = read(COMBINED, "console.token=s3cret").unwrap();
+    assert_refused(COMBINED, "console.token=s3cret-01234567", "at least 16");
+    let config = read(COMBINED, "console.token=s3cret-012345678").unwrap();
     assert!(config.console.enable && !config.chaos.enable);
     assert!(!format!("{config:?}").contains("s3cret"));
 }
 
 #[test]
 fn the_readonly_token_turns_the_console_on_and_must_differ_from_the_others() {
-    let console = read(COMBINED, "console.readonly.token=a").unwrap().console;
+    let console = read(COMBINED, "console.readonly.token=s3cret-012345678").unwrap().console;
     assert!(console.enable && console.tokens.is_empty());
-    assert_refused(COMBINED, "console.readonly.token=a console.token=a", "must differ");
-    assert_refused(COMBINED, "console.readonly.token=a chaos.token=a", "must differ");
+    assert_refused(
+        COMBINED,
+        "console.readonly.token=s3cret-012345678 console.token=s3cret-012345678",
+        "must differ",
+    );
+    assert_refused(
+        COMBINED,
+        "console.readonly.token=s3cret-012345678 chaos.token=s3cret-012345678",
+        "must differ",
+    );
 }
 
 #[test]

@@ -194,6 +194,9 @@ fn data_goes_to_a_volume_that_was_mounted_for_another_image() {
 #[test]
 fn http_port_is_on_loopback_unless_it_has_users() {
     assert_eq!(settings_of(&[])["http.listener"], "127.0.0.1:0");
-    assert_eq!(settings_of(&[("KAFKA_CONSOLE_TOKEN", "a")])["http.listener"], ":9404");
+    assert_eq!(
+        settings_of(&[("KAFKA_CONSOLE_TOKEN", "0123456789abcdef")])["http.listener"],
+        ":9404"
+    );
     assert_eq!(settings_of(&[("KAFKA_HTTP_LISTENER", ":80")])["http.listener"], ":80");
 }

@@ -35,7 +35,7 @@ while [ "$1" != -- ]; do mount --bind "$1" "$root$2"; shift 2; done
 shift; exec "$@"
 """
 # The environment of `docker compose`, for variables without a value.
-EXPORTED = {"KAFKA_CONSOLE_TOKEN": "heliograph"}
+EXPORTED = {"KAFKA_CONSOLE_TOKEN": "the-token-of-the-console"}
 
 
 class Image:

@@ -65,7 +65,7 @@ def cluster_id(cluster):
     return harness.admin(cluster.bootstrap).list_topics(timeout=30).cluster_id
 
 
-def console(port, token="heliograph"):
+def console(port, token="the-token-of-the-console"):
     request = urllib.request.Request(f"http://localhost:{port}/api/cluster",
                                      headers={"Authorization": f"Bearer {token}"})
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))

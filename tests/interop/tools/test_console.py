@@ -213,7 +213,7 @@ def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, pag
 
 @pytest.mark.long
 def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls(cluster, page):
-    tokens = {"chaos.token": TOKEN, "console.readonly.token": "auditor"}
+    tokens = {"chaos.token": TOKEN, "console.readonly.token": "the-token-of-the-auditor"}
     harness.create_topic(cluster, "audited", 1)
     # The stop aborts this transaction, so its records count as left behind.
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "open",
@@ -229,7 +229,7 @@ def test_auditor_sees_a_failover_by_the_tool_after_a_restart_but_has_no_controls
         mirrors = standby.mirrors()
         mirrors.create("main", cluster.bootstrap, **{"mirror.bootstrap.port": 0})
         mirrors.must("--start", "--mirror=main", "--topics=audited", "--wait")
-        page.goto(f"{standby.http}/#token=auditor")
+        page.goto(f"{standby.http}/#token=the-token-of-the-auditor")
         link(page, "Topics").click()
         link(page, "audited").click()
         expect(page.get_by_label("Sections").get_by_role("link")).to_have_text(

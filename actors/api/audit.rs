@@ -1,0 +1,211 @@
+//! Describes admin requests and their outcomes for the audit log. The rule in an API's row decides
+//! whether it is logged, and the text comes from its schema, so a new API needs no code here.
+//!
+//! Text is hidden unless its field is known to hold a name. Error messages are never shown, since
+//! they may quote a value.
+
+use std::collections::BTreeMap;
+
+use protocol::api::{ApiKey, Request, Response};
+use protocol::error_code::{ErrorCode, MirrorErrorCode};
+use protocol::ids::TopicId;
+use protocol::inspect::{Field, Inspect, Value};
+use raft::{ResourceKind, acl};
+
+use super::authorization::Rule;
+use crate::limits::audit_log::{self, AuditLine};
+use crate::request::broker::Broker;
+use crate::request::context::RequestContext;
+
+/// Lists end once a request's text, or that of the resources with one outcome, is this long.
+const LIST_BYTES_MAX: usize = 16 << 10;
+
+/// Enough for the name of any topic.
+const TEXT_CHARS_MAX: usize = 255;
+
+/// The text of a field is shown if its name ends with one of these words.
+const NAME_WORDS: &str =
+    "feature filter host id name names path patterns position principal topic type user";
+
+const HIDDEN: &str = "(hidden)";
+
+/// The line for a request, if it is an administrator's. The console's are logged by its HTTP port.
+pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<AuditLine>> {
+    let (key, session) = (request.api_key(), &context.session);
+    let rule = super::rule(key);
+    if !rule.administers()
+        || session.internal
+        || matches!(rule, Rule::ClusterOrNode(_)) && context.is_from_node()
+        || !audit_log::is_enabled()
+    {
+        return None;
+    }
+    let mut text = String::new();
+    describe(&mut text, "", request, &[]);
+    Some(Box::new(AuditLine::new(&session.principal, session.address, key.name(), text)))
+}
+
+/// Writes the line, with the resources of the response grouped by their error code.
+pub(super) fn finish(broker: &Broker, line: AuditLine, response: &Response) {
+    let mut outcomes = BTreeMap::new();
+    collect(&mut outcomes, response, "", None);
+    let texts = outcomes.iter().map(|(code, Resources { names, omitted })| {
+        let code = code_name(response.api_key(), *code);
+        match omitted {
+            0 if names.is_empty() => code,
+            0 => format!("{code} [{names}]"),
+            _ => format!("{code} [{names}, {omitted} more]"),
+        }
+    });
+    let text = Vec::from_iter(texts).join(", ");
+    // A request that has timed out may still take effect.
+    if outcomes.keys().any(|code| *code == 0 || *code == ErrorCode::RequestTimedOut.code()) {
+        line.write(text);
+    } else {
+        line.write_failure(text, &broker.audit_failures, broker.host.clock.now());
+    }
+}
+
+/// Whether a request is only to be validated.
+pub(super) fn is_dry_run(request: &Request) -> bool {
+    let Value::Struct(fields) = request.inspect() else { return false };
+    matches!(get(&fields, "validate_only"), Value::Bool(true))
+}
+
+fn get<'a>(fields: &[Field<'a>], name: &str) -> Value<'a> {
+    fields.iter().find(|field| field.0 == name).map_or(Value::Null, |field| field.1.inspect())
+}
+
+/// Appends the value of the field `name`, which is one of `siblings`.
+fn describe(out: &mut String, name: &str, value: &dyn Inspect, siblings: &[Field<'_>]) {
+    match value.inspect() {
+        Value::Null => *out += "null",
+        Value::Bool(value) => *out += &value.to_string(),
+        Value::Float(value) => *out += &value.to_string(),
+        Value::Id(id) => *out += &TopicId(id).to_string(),
+        Value::Integer(value) => {
+            *out += &constant_name(name, value, siblings).unwrap_or_else(|| value.to_string());
+        }
+        Value::Text(text) if is_public(name, text, siblings) => *out += &quoted(text),
+        Value::Text(_) | Value::Bytes => *out += HIDDEN,
+        Value::List(length, entry) => {
+            out.push('[');
+            for index in 0..length {
+                *out += if index == 0 { "" } else { ", " };
+                if out.len() > LIST_BYTES_MAX {
+                    *out += &format!("{} more", length - index);
+                    break;
+                }
+                describe(out, name, entry(index), siblings);
+            }
+            out.push(']');
+        }
+        Value::Struct(fields) => {
+            out.push('{');
+            for (index, (name, value)) in fields.iter().filter(|it| is_set(it)).enumerate() {
+                out.extend([if index == 0 { "" } else { ", " }, *name, ": "]);
+                describe(out, name, *value, &fields);
+            }
+            out.push('}');
+        }
+    }
+}
+
+fn is_set((name, value): &Field<'_>) -> bool {
+    match value.inspect() {
+        Value::Null | Value::Bool(false) | Value::List(0, _) => false,
+        Value::Id(id) => !id.is_nil(),
+        _ => *name != "timeout_ms",
+    }
+}
+
+fn is_public(field: &str, text: &str, siblings: &[Field<'_>]) -> bool {
+    match (field, get(siblings, "name"), get(siblings, "value")) {
+        // No setting of a topic is a secret. Any other may be, such as a misspelled password.
+        ("value", Value::Text(name), _) => config::topic_keys().iter().any(|key| key.name == name),
+        // A private key without line continuations turns into names of settings.
+        ("name", _, Value::Text(_)) => {
+            text.contains('.') || text.bytes().all(|byte| byte.is_ascii_lowercase())
+        }
+        // That of a quota.
+        ("key", _, Value::Float(_)) => true,
+        _ => NAME_WORDS.split(' ').any(|word| field.rsplit('_').next() == Some(word)),
+    }
+}
+
+fn quoted(text: &str) -> String {
+    match text.char_indices().nth(TEXT_CHARS_MAX) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
+
+/// What a number in an ACL, or the type of a resource with settings, stands for.
+fn constant_name(field: &str, value: i64, siblings: &[Field<'_>]) -> Option<String> {
+    let code = i8::try_from(value).ok()?;
+    let is_acl = siblings.iter().any(|field| field.0 == "permission_type");
+    Some(match (field.trim_start_matches("resource_").trim_end_matches("_filter"), is_acl) {
+        ("type", true) => format!("{:?}", acl::ResourceType::from_code(code)?),
+        ("pattern_type", true) => format!("{:?}", acl::PatternType::from_code(code)?),
+        ("operation", true) => format!("{:?}", acl::Operation::from_code(code)?),
+        ("permission_type", true) => format!("{:?}", acl::Permission::from_code(code)?),
+        _ if field == "resource_type" => format!("{:?}", ResourceKind::from_code(code)?),
+        _ => return None,
+    })
+}
+
+fn code_name(key: ApiKey, code: i16) -> String {
+    match MirrorErrorCode::known(code).filter(|_| key.is_mirroring()) {
+        Some(error) => format!("{error:?}"),
+        None if code == 0 => "ok".to_owned(),
+        None => format!("{:?}", ErrorCode::from_code(code)),
+    }
+}
+
+/// Those with one error code. Each code has its own limit, so failures cannot crowd out a change.
+#[derive(Default)]
+struct Resources {
+    names: String,
+    omitted: usize,
+}
+
+/// Adds the results in a part of a response, and returns whether it has any. `index` is its place
+/// in a list, and `parent` names what contains that.
+fn collect(
+    outcomes: &mut BTreeMap<i16, Resources>,
+    part: &dyn Inspect,
+    parent: &str,
+    index: Option<usize>,
+) -> bool {
+    let Value::Struct(fields) = part.inspect() else { return false };
+    let name = index.map(|index| result_name(&fields, parent, index)).unwrap_or_default();
+    let mut has_results = false;
+    for (_, value) in &fields {
+        if let Value::List(length, entry) = value.inspect() {
+            for index in 0..length {
+                has_results |= collect(outcomes, entry(index), &name, Some(index));
+            }
+        }
+    }
+    let Value::Integer(code) = get(&fields, "error_code") else { return has_results };
+    if code != 0 || !has_results {
+        let resources = outcomes.entry(i16::try_from(code).unwrap_or(-1)).or_default();
+        match resources.names.len() {
+            0 => resources.names = name,
+            1..LIST_BYTES_MAX => resources.names.extend([", ", name.as_str()]),
+            _ => resources.omitted += 1,
+        }
+    }
+    true
+}
+
+/// Such as `"orders"/3`. A result without a name is numbered from 1.
+fn result_name(fields: &[Field<'_>], parent: &str, index: usize) -> String {
+    let own = fields.iter().find_map(|(name, value)| match value.inspect() {
+        Value::Text(text) if is_public(name, text, fields) => Some(quoted(text)),
+        Value::Integer(number) if name.starts_with("partition") => Some(number.to_string()),
+        _ => None,
+    });
+    let own = own.unwrap_or_else(|| format!("#{}", index + 1));
+    if parent.is_empty() { own } else { format!("{parent}/{own}") }
+}

@@ -1,0 +1,26 @@
+//! Generates `Inspect` for all requests and responses.
+
+use crate::emit::{field_name, line, snake, structs};
+use crate::schema::Api;
+
+/// The implementations as Rust source.
+pub fn inspect(apis: &[Api<'_>]) -> String {
+    let mut out = String::new();
+    let mut emit = |name: &str, body: String| {
+        let function = format!("fn inspect(&self) -> Value<'_> {{ {body} }}");
+        line(&mut out, &format!("impl Inspect for crate::{name} {{ {function} }}"));
+    };
+    for message in apis.iter().flat_map(|api| [api.request, api.response]) {
+        for each in structs(message) {
+            let names = Vec::from_iter(each.fields.iter().map(|it| snake(&it.name))).join(" ");
+            let values = each.fields.iter().map(|it| format!("&self.{}", field_name(it)));
+            let body = format!("fields({names:?}, &[{}])", Vec::from_iter(values).join(", "));
+            emit(&format!("messages::{}::{}", snake(&message.name), each.name), body);
+        }
+    }
+    let arms = apis.iter().map(|api| format!("Self::{}(it) => it.inspect(),", api.name));
+    let body = format!("match self {{ {} }}", Vec::from_iter(arms).join("\n"));
+    emit("api::Request", body.clone());
+    emit("api::Response", body);
+    out
+}
