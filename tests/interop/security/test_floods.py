@@ -1,0 +1,126 @@
+"""Floods without a login stay off the threads of Raft and of clients, and keep nobody out."""
+
+import collections
+import contextlib
+import selectors
+import signal
+import socket
+import ssl
+from pathlib import Path
+
+import harness
+import pytest
+from harness import servers, wire
+from harness.certificates import Issuer
+
+pytestmark = pytest.mark.mirroring
+
+BACKLOG = {"socket.listen.backlog.size": 1024}
+LOGINS = ('org.apache.kafka.common.security.plain.PlainLoginModule required username="node" '
+          'password="ours" user_node="ours";')
+
+needs_linux = pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs Linux")
+
+
+@pytest.fixture(scope="module")
+def encrypted(tmp_path_factory):
+    """The key is long, so that signing is most of a connection's cost."""
+    directory = tmp_path_factory.mktemp("keys")
+    key, certificate, both = (directory / name for name in ("key", "certificate", "both"))
+    Issuer(directory).run("openssl", "req", "-x509", "-newkey", "rsa:4096", "-nodes", "-subj",
+                          "/CN=node", "-keyout", key, "-out", certificate)
+    both.write_text(key.read_text() + certificate.read_text())
+    settings = {**BACKLOG, "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL",
+                "ssl.keystore.location": both, "ssl.truststore.location": certificate,
+                "ssl.endpoint.identification.algorithm": ""}
+    with servers.Cluster([servers.COMBINED], settings, start=False) as cluster:
+        cluster.nodes[1].settings["http.listener"] = f"https://{cluster.nodes[1].http}"
+        yield cluster.start()
+
+
+def greet(address, source="127.0.0.1"):
+    """A socket on which a ClientHello has been sent."""
+    context, hello = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
+    with contextlib.suppress(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node").do_handshake()
+    connection = socket.create_connection(address.split(":"), 30, (source, 0))
+    connection.sendall(hello.read())
+    return connection
+
+
+def cpu_ticks(cluster):
+    """By the name of the thread."""
+    ticks = collections.Counter()
+    for thread in Path(f"/proc/{cluster.processes[1].pid}/task").iterdir():
+        with contextlib.suppress(OSError):
+            name, fields = (thread / "stat").read_text().split("(", 1)[1].rsplit(")", 1)
+            ticks[name] += sum(map(int, fields.split()[11:13]))
+    return ticks
+
+
+def busiest_threads(cluster, work):
+    """Repeats the work until the node has used some CPU time, and names the threads with most."""
+    before = cpu_ticks(cluster)
+    while (used := cpu_ticks(cluster) - before).total() < 40:
+        for _ in range(10):
+            work()
+    return used.most_common(1)[0][0]
+
+
+@needs_linux
+@pytest.mark.parametrize("port", ["controller_address", "address", "http"])
+def test_handshakes_run_on_login_threads(encrypted, port):
+    def handshake():
+        with greet(getattr(encrypted.nodes[1], port)) as connection:
+            assert connection.recv(1) == b"\x16"
+
+    assert busiest_threads(encrypted, handshake) == "login"
+
+
+@needs_linux
+def test_sasl_connection_leaves_the_login_threads_only_with_a_login():
+    settings = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+                "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
+                "listener.name.controller.plain.sasl.jaas.config": LOGINS}
+
+    def request_versions(logs_in):
+        with wire.Connection(cluster.nodes[1].controller_address) as connection:
+            if logs_in:
+                connection.call(17, 1, b"\0\5PLAIN", flexible=False)
+                connection.call(36, 2, wire.compact_string("\0node\0ours") + wire.TAGS)
+            connection.send_raw(connection.frame(wire.API_VERSIONS, 0, b"", False) * 500)
+            for _ in range(500):
+                connection.receive(int.from_bytes(connection.receive(4), "big"))
+
+    with servers.Cluster([servers.COMBINED], settings) as cluster:
+        assert busiest_threads(cluster, lambda: request_versions(False)) == "login"
+        assert busiest_threads(cluster, lambda: request_versions(True)) != "login"
+
+
+@needs_linux
+@pytest.mark.long
+def test_handshake_overtakes_the_flood_of_another_address(encrypted):
+    address = encrypted.nodes[1].controller_address
+    with contextlib.ExitStack() as stack, selectors.DefaultSelector() as flood:
+        encrypted.signal(signal.SIGSTOP)
+        for _ in range(500):
+            flood.register(stack.enter_context(greet(address, "127.0.0.2")), selectors.EVENT_READ)
+        # Two addresses, since one may share the flood's queue.
+        others = stack.enter_context(selectors.DefaultSelector())
+        for source in "127.0.0.3", "127.0.0.4":
+            others.register(stack.enter_context(greet(address, source)), selectors.EVENT_READ)
+        encrypted.signal(signal.SIGCONT)
+        assert others.select(30)
+        assert len(flood.select(0)) < 250
+
+
+def test_silent_connections_make_room_for_a_health_check():
+    with servers.Cluster([servers.COMBINED], BACKLOG) as cluster, contextlib.ExitStack() as stack:
+        node = cluster.nodes[1]
+        # They arrive together, so none reaches its deadline first.
+        cluster.signal(signal.SIGSTOP)
+        for _ in range(500):
+            stack.enter_context(socket.create_connection(node.http.split(":"), 30))
+        cluster.signal(signal.SIGCONT)
+        assert node.get("/healthz") == (200, "ok\n")
+        harness.eventually(lambda: "more than 256 are wait" in cluster.processes[1].logged(), 10)
