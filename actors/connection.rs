@@ -6,6 +6,7 @@
 pub(crate) mod injection;
 mod sasl;
 
+mod cost;
 mod holding;
 mod link;
 mod response_writer;
@@ -17,9 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use net::route::{RouteSlot, RoutedStream};
-use net::{BoxFuture, ByteBudget, Frame, FrameReader, Grant};
+use net::{BoxFuture, Frame, FrameReader};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::error_code::ErrorCode;
@@ -33,10 +33,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api;
 use crate::api::cluster::api_versions;
 use crate::host::peers::PeerService;
-use crate::limits::admission::{
-    CONNECTION_REQUESTS_MAX, REQUEST_PARTS_BYTES_COUNTED, REQUEST_PARTS_BYTES_FREE,
-    REQUEST_PARTS_BYTES_MAX,
-};
+use crate::limits::admission::{CONNECTION_REQUESTS_MAX, with_grant};
 use crate::limits::log_limit::Shortened;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
@@ -45,7 +42,8 @@ use crate::request::session;
 use crate::request::started::{Reply, StartedRequest};
 use crate::request::throttle::Throttle;
 use crate::runtime::runtimes::RuntimeHandles;
-use holding::{Held, Holding};
+use cost::Charge;
+use holding::Holding;
 use response_writer::ResponseWriter;
 use traffic::{Counted, Traffic};
 
@@ -97,6 +95,9 @@ pub enum Error {
     /// The consumer has to find its coordinator again, probably in another cluster.
     #[error("its topics have become mirror topics")]
     Displaced,
+    /// The principal or address has its share of the node's connections.
+    #[error("the client has its share of connections; a higher limit of open files admits more")]
+    TooManyConnections,
     /// The client does not read its response.
     #[error("the client read no byte of a response for {for_ms} ms")]
     NotRead {
@@ -147,15 +148,18 @@ struct InFlight<T = StartedRequest> {
     /// When the connection took it up.
     since: Instant,
     started: T,
-    /// Memory granted for its parts until the response is written, and its entry among the
-    /// connection's requests that hold memory.
-    _held: (Grant, Option<Held>),
+    charge: Charge,
 }
 
 impl InFlight {
-    async fn finish(self: Box<Self>) -> InFlight<Reply> {
-        let InFlight { key, version, correlation_id, since, started, _held } = *self;
-        InFlight { key, version, correlation_id, since, started: started.finish().await, _held }
+    async fn finish(self: Box<Self>, broker: &Broker) -> InFlight<Reply> {
+        let InFlight { key, version, correlation_id, since, started, charge } = *self;
+        let started = if charge.is_large {
+            cost::run_large(broker, started.finish()).await
+        } else {
+            started.finish().await
+        };
+        InFlight { key, version, correlation_id, since, started, charge }
     }
 }
 
@@ -181,11 +185,9 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let node = Arc::clone(&broker);
         let mut context = RequestContext::of_client(node, listener, listener_name, peer.ip());
         context.session = Arc::new(session);
-        // Callers other than nodes take the clients' memory on every listener.
-        let budgets = [listener, ListenerPurpose::Client].map(|it| broker.request_budget(it));
         let frame_bytes_max = broker.host.config.network.request_max_bytes;
-        let frame_budget = sasl::request_budget(&context).clone();
-        let mut frames = FrameReader::new(reading, frame_bytes_max, frame_budget);
+        let mut frames =
+            FrameReader::new(reading, frame_bytes_max, cost::request_account(&context));
         // Futures are pinned where they are made: one that is moved takes its space twice, for as
         // long as the connection lives.
         let login_overdue = pin!(sasl::require_login(&mut context, &mut frames));
@@ -200,7 +202,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 overdue = login_overdue => Err(overdue),
                 read = reads => read,
                 written = writes => written,
-                held = holding.until_overdue(&budgets) => {
+                held = holding.until_overdue() => {
                     Err(Error::HoldsMemory { for_ms: held.as_millis() })
                 }
                 idle = until_idle(&traffic, idle_max) => idle,
@@ -225,7 +227,7 @@ async fn write_responses<W: AsyncWrite + Unpin>(
 ) -> Result<(), Error> {
     while let Some(request) = requests.recv().await {
         let key = request.key;
-        let finished = request.finish().await;
+        let finished = request.finish(writer.broker).await;
         let is_refused_link = matches!(
             &finished.started,
             Reply::Response(Response::OpenLink(response)) if response.error_code != 0
@@ -259,6 +261,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
 ) -> Result<(), Error> {
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
+    let mut admitted = cost::admit_connection(&context)?;
     while let Some(frame) = frames.next().await? {
         let is_keepalive = is_link && frame.bytes.is_empty();
         if is_keepalive || is_closing {
@@ -272,10 +275,15 @@ async fn read_requests<R: AsyncRead + Unpin>(
         }
         is_link |= key == Some(ApiKey::OpenLink);
         // A frame that waits for a place in the queue holds memory, too.
-        let waiting = holding.hold(if frame.grant.is_none() { 0 } else { frame.bytes.len() });
+        let granted = if frame.grant.is_none() { 0 } else { frame.bytes.len() };
+        let waiting = holding.hold(frame.grant.account(), granted);
         if let Some(route) = unset_route.take() {
             Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
             Box::pin(hold_until_unfenced(&context)).await?;
+        }
+        if context.claimed_node.is_some() {
+            // Its right to the memory for nodes may come later, with the ACLs.
+            frames.set_account(cost::request_account(&context));
         }
         if has_outdated_metadata(&context) && is_client(&context) {
             return Err(Error::OutdatedMetadata);
@@ -288,6 +296,9 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 Box::pin(sasl::on_frame(frame, key, &mut context, &mut frames, &queue, &holding));
             if step.await?.is_break() {
                 break;
+            }
+            if admitted.is_none() {
+                admitted = cost::admit_connection(&context)?;
             }
             continue;
         }
@@ -335,65 +346,57 @@ async fn begin(
     holding: &Holding,
     throttle: &Throttle,
 ) -> Result<InFlight, Error> {
-    let (Frame { bytes, grant }, since) = (frame, Instant::now());
-    // A request that overdraws the budget would wait for itself.
-    let overdraws = grant.overdraws();
-    let (frame_bytes, frame_users) = (bytes.len(), (!grant.is_none()).then(|| Arc::new(())));
+    let (since, frame_bytes) = (Instant::now(), frame.bytes.len());
+    let mut grant = frame.grant.sibling();
+    let frame_users = (!frame.grant.is_none()).then(|| Arc::new(()));
     let bytes = match &frame_users {
-        None => bytes,
-        // The grant is released when the last slice of the frame is dropped.
-        Some(users) => {
-            Bytes::from_owner(GrantedFrame { bytes, _held: (grant, Arc::clone(users)) })
-        }
+        None => frame.bytes,
+        Some(users) => with_grant(frame.bytes, (frame.grant, Arc::clone(users))),
     };
-    let mut reader = Reader::new(bytes);
+    let mut reader = Reader::new(bytes).with_entries_max(cost::entries_max(context));
     let header = RequestHeader::decode(&mut reader).map_err(Error::Header)?;
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
     let not_served = || report_not_served(context, key, version, client_id.as_deref());
     let api =
         ApiKey::from_i16(key).filter(|api| api::serves(context, *api)).ok_or_else(not_served)?;
-    let in_flight = |version, started, held| {
-        Ok(InFlight { key: api, version, correlation_id, since, started, _held: held })
+    let in_flight = |version, started, is_large, held| {
+        let charge = Charge { owner: context.session.owner(), is_large, _held: held };
+        Ok(InFlight { key: api, version, correlation_id, since, started, charge })
     };
     if api == ApiKey::ApiVersions && !api.versions().contains(&version) {
         // A future version: respond in version 0, so that the client can downgrade.
         let started = StartedRequest::Done(api_versions::unsupported_version().into());
-        return in_flight(0, started, (Grant::default(), None));
+        return in_flight(0, started, false, None);
     }
     if !api.versions().contains(&version) {
         return Err(not_served());
     }
-    context.broker.request_totals.on_request(api, frame_bytes);
+    let broker = &context.broker;
+    broker.request_totals.on_request(api, frame_bytes);
     let context = context.with_request(version, client_id);
-    let budget = sasl::request_budget(&context);
-    let unlimited = overdraws.then(ByteBudget::unlimited);
-    let budget = unlimited.as_ref().unwrap_or(budget);
-    let mut grant = Grant::default();
-    let request = match decode(api, version, reader, &mut grant, budget).await {
-        Ok((request, parts_bytes)) => {
-            // Followers must not queue behind clients that wait for them.
-            if !(context.is_broker() && is_of_follower(&request) && context.access().is_node()) {
-                let lacking = parts_bytes.saturating_sub(grant.bytes());
-                budget.extend(&mut grant, lacking).await;
-            }
-            grant.keep(parts_bytes);
-            request
-        }
+    let metered = throttle.meter(&context, api, frame_bytes).await;
+    let (request, price) = match cost::decode(&context, api, reader, &mut grant).await {
+        Ok(decoded) => decoded,
         Err(protocol::Error::UnregisterController) => {
             let started = StartedRequest::Done(unregister_controller());
-            return in_flight(version, started, (grant, None));
+            return in_flight(version, started, false, None);
         }
         Err(error) => return Err(Error::Malformed { key, version, error }),
     };
-    let metered = throttle.meter(&context, api, frame_bytes);
-    let started = injection::begin(context, request).await;
+    let is_large = cost::is_large(&context, price);
+    let started = if is_large {
+        cost::run_large(broker, injection::begin(context, request)).await
+    } else {
+        injection::begin(context, request).await
+    };
     let started = if let Some(metered) = metered { metered.wrap(started) } else { started };
     // A Produce holds its records only until this node has stored them. Other requests wait for
     // their turn, and thus for their client to read.
     let is_frame_in_use =
         api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
-    let held = holding.hold(grant.bytes() + if is_frame_in_use { frame_bytes } else { 0 });
-    in_flight(version, started, (grant, held))
+    let held =
+        holding.hold(grant.account(), price + if is_frame_in_use { frame_bytes } else { 0 });
+    in_flight(version, started, is_large, held.map(|held| (grant, held)))
 }
 
 /// Warns once for each API and client id, because the client sees only a closed connection.
@@ -413,52 +416,6 @@ fn report_not_served(
         );
     });
     error
-}
-
-fn is_of_follower(request: &Request) -> bool {
-    let Request::Fetch(fetch) = request else { return false };
-    fetch.replica_id >= 0 || fetch.replica_state.replica_id >= 0
-}
-
-/// A frame with the memory granted for it.
-struct GrantedFrame {
-    bytes: Bytes,
-    _held: (Grant, Arc<()>),
-}
-
-impl AsRef<[u8]> for GrantedFrame {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-/// Decodes a request and returns how much memory its parts take, or 0 if that is negligible. Most
-/// requests need no grant; one with very many parts waits until the node has room.
-async fn decode(
-    api: ApiKey,
-    version: i16,
-    reader: Reader,
-    grant: &mut Grant,
-    budget: &ByteBudget,
-) -> Result<(Request, usize), protocol::Error> {
-    let legal = reader.legal_budget();
-    let free = legal.min(REQUEST_PARTS_BYTES_FREE);
-    let mut first = reader.clone().with_budget(free);
-    match Request::decode_first(api, version, &mut first) {
-        Err(protocol::Error::BudgetExceeded { .. }) if legal > free => {}
-        read => return read.map(|request| (request, counted_bytes(free - first.budget()))),
-    }
-    drop(first);
-    let needed = legal.min(REQUEST_PARTS_BYTES_MAX);
-    budget.extend(grant, needed).await;
-    let mut reader = reader.with_budget(needed);
-    let request = Request::decode_first(api, version, &mut reader)?;
-    Ok((request, counted_bytes(needed - reader.budget())))
-}
-
-/// How much of a request's parts counts against the node's memory.
-fn counted_bytes(parts_bytes: usize) -> usize {
-    if parts_bytes < REQUEST_PARTS_BYTES_COUNTED { 0 } else { parts_bytes }
 }
 
 /// The response to Kafka's UnregisterController, which shares its key and its response layout with

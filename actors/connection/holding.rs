@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::ByteBudget;
+use net::Account;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -26,8 +26,8 @@ pub(super) struct Holding(Arc<Requests>);
 
 #[derive(Debug, Default)]
 struct Requests {
-    /// Bytes held and since when, in order of arrival.
-    granted: Mutex<BTreeMap<u64, (usize, Instant)>>,
+    /// Bytes held, since when and on which account, in order of arrival.
+    granted: Mutex<BTreeMap<u64, (usize, Instant, Account)>>,
     more: Notify,
 }
 
@@ -46,13 +46,13 @@ impl Drop for Held {
 
 impl Holding {
     /// Registers a request that holds `bytes` of granted memory; `None` if it holds none.
-    pub(super) fn hold(&self, bytes: usize) -> Option<Held> {
+    pub(super) fn hold(&self, account: &Account, bytes: usize) -> Option<Held> {
         if bytes == 0 {
             return None;
         }
         let mut granted = self.0.granted.lock();
         let number = granted.last_key_value().map_or(0, |(last, _)| last + 1);
-        granted.insert(number, (bytes, Instant::now()));
+        granted.insert(number, (bytes, Instant::now(), account.clone()));
         drop(granted);
         self.0.more.notify_one();
         Some(Held { of: self.clone(), number })
@@ -61,13 +61,13 @@ impl Holding {
     /// Waits until requests have held too much for too long while others waited for memory, and
     /// returns how long. A Fetch may wait for weeks, or its response for a client that does not
     /// read, while the requests behind it keep their memory.
-    pub(super) async fn until_overdue(&self, budgets: &[&ByteBudget]) -> Duration {
+    pub(super) async fn until_overdue(&self) -> Duration {
         loop {
             self.0.more.notified().await;
             let mut short = Duration::ZERO;
             while !self.0.granted.lock().is_empty() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                let is_short = budgets.iter().any(|budget| budget.has_waiters());
+                let is_short = self.0.granted.lock().values().any(|(.., it)| it.is_contended());
                 short = if is_short { short + CHECK_INTERVAL } else { Duration::ZERO };
                 if let Some(held) = self.held_too_long(short) {
                     return held;
@@ -78,7 +78,7 @@ impl Holding {
 
     fn held_too_long(&self, short: Duration) -> Option<Duration> {
         let (mut longest, mut byte_seconds) = (Duration::ZERO, 0.0);
-        for (bytes, since) in self.0.granted.lock().values() {
+        for (bytes, since, _) in self.0.granted.lock().values() {
             let held = since.elapsed().min(short);
             longest = longest.max(held);
             byte_seconds += *bytes as f64 * held.as_secs_f64();
@@ -89,27 +89,27 @@ impl Holding {
 
 #[cfg(test)]
 mod tests {
-    use net::Grant;
+    use net::{Budget, Grant, Owner};
 
     use super::*;
 
     const MIB: usize = 1024 * 1024;
     const LONG: Duration = Duration::from_secs(120);
 
-    async fn granted(budget: &ByteBudget, bytes: usize) -> Grant {
-        let mut grant = Grant::default();
-        budget.extend(&mut grant, bytes).await;
+    async fn granted(budget: &Account, bytes: usize) -> Grant {
+        let mut grant = budget.clone().grant();
+        grant.grow(bytes).await;
         grant
     }
 
     #[tokio::test(start_paused = true)]
     async fn only_connections_holding_much_contended_memory_become_overdue() {
-        let budget = ByteBudget::new(100 * MIB);
+        let budget = Budget::new(100 * MIB).account(Owner::Process);
         let [large, small] = [Holding::default(), Holding::default()];
         let much = granted(&budget, 99 * MIB).await;
         let little = granted(&budget, MIB / 4).await;
-        let held = (large.hold(much.bytes()), small.hold(little.bytes()));
-        let alone = tokio::time::timeout(LONG, large.until_overdue(&[&budget])).await;
+        let held = (large.hold(&budget, much.amount()), small.hold(&budget, little.amount()));
+        let alone = tokio::time::timeout(LONG, large.until_overdue()).await;
         assert!(alone.is_err(), "nobody else needs it");
 
         let overdrawn = granted(&budget, 90 * MIB).await;
@@ -120,16 +120,15 @@ mod tests {
         let busy = async {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                drop(large.hold(MIB));
+                drop(large.hold(&budget, MIB));
             }
         };
         large.0.more.notify_one();
         small.0.more.notify_one();
-        let budgets = [&budget];
         tokio::select! {
             biased;
-            held = large.until_overdue(&budgets) => assert_eq!(held, HELD_MIN),
-            _ = small.until_overdue(&budgets) => panic!("it holds next to nothing"),
+            held = large.until_overdue() => assert_eq!(held, HELD_MIN),
+            _ = small.until_overdue() => panic!("it holds next to nothing"),
             () = busy => {}
         }
         drop((held, much, overdrawn));

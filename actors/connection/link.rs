@@ -5,8 +5,8 @@
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use net::LINK_REQUESTS_MAX;
 use net::keepalive::{self, Silence};
+use net::{LINK_REQUESTS_MAX, Owner};
 use tokio::io::AsyncWrite;
 use tokio::sync::mpsc;
 
@@ -27,18 +27,19 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
     mut writer: ResponseWriter<'_, W>,
     mut requests: mpsc::Receiver<Box<InFlight>>,
 ) -> Result<(), Error> {
-    let traffic = writer.traffic;
+    let (traffic, broker) = (writer.traffic, writer.broker);
+    let account = broker.response_budget.account(Owner::Process);
     let responses = async {
         let (mut running, mut ticks) = (FuturesUnordered::new(), keepalive::ticks());
         loop {
             tokio::select! {
                 biased;
-                _ = ticks.tick() => writer.write(vec![keepalive::frame()]).await?,
+                _ = ticks.tick() => writer.write(vec![keepalive::frame()], &account).await?,
                 Some(finished) = running.next() => if writer.respond(finished).await?.is_break() {
                     return Ok(());
                 },
                 request = requests.recv(), if running.len() < LINK_REQUESTS_MAX => match request {
-                    Some(request) => running.push(request.finish()),
+                    Some(request) => running.push(request.finish(broker)),
                     None => return Ok(()),
                 },
             }

@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use net::{Account, Grant};
 use protocol::api::{ApiKey, Response};
 use protocol::error_code::ErrorCode;
 use protocol::fetch_response::fetch_response_chunks;
@@ -17,9 +18,9 @@ use tokio::io::AsyncWrite;
 
 use super::sasl::BARE_VERSION;
 use super::traffic::Traffic;
-use super::{Error, InFlight};
+use super::{Error, InFlight, cost};
 use crate::api::callers;
-use crate::limits::admission::{ResponseBudget, ResponseLoan};
+use crate::limits::admission::NODE_RESPONSE_BYTES_MAX;
 use crate::request::broker::Broker;
 use crate::request::started::Reply;
 
@@ -45,14 +46,25 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
         &mut self,
         finished: InFlight<Reply>,
     ) -> Result<ControlFlow<()>, Error> {
-        let InFlight { key, version, correlation_id, since, started: reply, _held } = finished;
+        let InFlight { key, version, correlation_id, since, started: reply, charge } = finished;
         let response = match reply {
             Reply::Response(response) => response,
             Reply::Nothing => return Ok(ControlFlow::Continue(())),
             Reply::Close => return Ok(ControlFlow::Break(())),
         };
         let broker = self.broker;
-        let admitted = admit(&response, version, correlation_id, &broker.response_budget);
+        let account = &broker.response_budget.account(charge.owner.clone());
+        let encode = move || {
+            let admitted = admit(&response, version, correlation_id, account);
+            // Only the encoding waits for the client.
+            drop(response);
+            admitted
+        };
+        let admitted = if charge.is_large {
+            cost::run_large(broker, async { encode() }).await
+        } else {
+            encode()
+        };
         let Admitted { chunks, loan: _loan, fault } =
             admitted.map_err(|error| Error::Unencodable { key, version, error })?;
         if let Some(error) = fault {
@@ -62,12 +74,16 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
         }
         let bytes = chunks.iter().map(Bytes::len).sum();
         broker.request_totals.on_response(key, bytes, since.elapsed());
-        self.write(chunks).await.map(ControlFlow::Continue)
+        self.write(chunks, account).await.map(ControlFlow::Continue)
     }
 
     /// Writes one frame.
-    pub(super) async fn write(&mut self, chunks: Vec<Bytes>) -> Result<(), Error> {
-        write(&mut self.writing, chunks, self.traffic, &self.broker.response_budget).await
+    pub(super) async fn write(
+        &mut self,
+        chunks: Vec<Bytes>,
+        account: &Account,
+    ) -> Result<(), Error> {
+        write(&mut self.writing, chunks, self.traffic, account).await
     }
 }
 
@@ -77,7 +93,7 @@ struct Admitted {
     chunks: Vec<Bytes>,
     /// Its share of the budget for unread responses. `None` if it is small, holds records, whose
     /// memory was reserved on reading, or goes to a broker, which clients must not hold up.
-    loan: Option<ResponseLoan>,
+    loan: Option<Grant>,
     /// Why an error replaced the original response.
     fault: Option<protocol::Error>,
 }
@@ -88,7 +104,7 @@ fn admit(
     response: &Response,
     version: i16,
     correlation_id: i32,
-    budget: &ResponseBudget,
+    account: &Account,
 ) -> Result<Admitted, protocol::Error> {
     let refuse = |code: ErrorCode, fault: Option<protocol::Error>| {
         let refused = response.refused(code.code(), version);
@@ -104,19 +120,18 @@ fn admit(
     if key == ApiKey::Fetch || callers(key).are_nodes() || bytes < COUNTED_BYTES_MIN {
         return Ok(Admitted { chunks, loan: None, fault: None });
     }
-    match budget.lend_all(bytes) {
+    match account.clone().try_take(bytes) {
         Some(loan) => Ok(Admitted { chunks, loan: Some(loan), fault: None }),
         None => refuse(ErrorCode::RequestTimedOut, None),
     }
 }
 
-/// Writes one response. A client that reads nothing is dropped if others wait for the memory its
-/// response holds.
+/// Writes one response. A client that reads nothing is dropped if its account runs short.
 async fn write<W: AsyncWrite + Unpin>(
     writing: &mut W,
     mut chunks: Vec<Bytes>,
     traffic: &Traffic,
-    budget: &ResponseBudget,
+    account: &Account,
 ) -> Result<(), Error> {
     let mut stalled = Duration::ZERO;
     let mut seen = traffic.written();
@@ -130,7 +145,7 @@ async fn write<W: AsyncWrite + Unpin>(
         let now = traffic.written();
         let is_stalled = mem::replace(&mut seen, now) == now;
         stalled = if is_stalled { stalled + CHECK_INTERVAL } else { Duration::ZERO };
-        if is_stalled && budget.has_waiters() {
+        if is_stalled && account.room() < NODE_RESPONSE_BYTES_MAX / 4 {
             return Err(Error::NotRead { for_ms: stalled.as_millis() });
         }
     }
@@ -167,7 +182,7 @@ mod tests {
 
     use super::*;
 
-    fn code_after(response: &ListMirrorsResponse, budget: &ResponseBudget) -> i16 {
+    fn code_after(response: &ListMirrorsResponse, budget: &Account) -> i16 {
         let admitted = admit(&Response::from(response.clone()), 0, 5, budget).unwrap();
         let frame = Bytes::from(admitted.chunks.concat()).slice(PREFIX_BYTES..);
         let (header, read) = read_response(frame, ApiKey::ListMirrors, 0).unwrap();
@@ -177,7 +192,7 @@ mod tests {
 
     #[test]
     fn unencodable_or_over_budget_response_becomes_an_error() {
-        let budget = ResponseBudget::new(COUNTED_BYTES_MIN * 2);
+        let budget = net::Budget::new(COUNTED_BYTES_MIN * 2).account(net::Owner::Process);
         let listed = |bytes: usize, count: usize| {
             let mirror =
                 ListedMirror { source_bootstrap: "x".repeat(bytes), ..ListedMirror::default() };

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{ByteBudget, Frame, FrameReader, LoginError};
+use net::{Frame, FrameReader, LoginError};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::frame::{PREFIX_BYTES, request_frame};
@@ -13,10 +13,10 @@ use protocol::messages::{ApiVersionsResponse, SaslAuthenticateRequest};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 
+use super::cost::request_account;
 use super::holding::Holding;
 use super::{Error, InFlight, begin};
 use crate::request::context::RequestContext;
-use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::login::{Login, LoginFailure, Stage};
 use crate::request::session::Session;
 use crate::request::started::{Reply, StartedRequest};
@@ -36,7 +36,10 @@ pub(super) fn require_login<R: AsyncRead + Unpin>(
     frames: &mut FrameReader<R>,
 ) -> impl Future<Output = Error> + use<R> {
     if let Some(listener) = context.broker.sasl_listeners.get(&*context.listener_name) {
-        frames.set_limits(listener.config.frame_bytes_max, listener.budget.clone());
+        frames.set_limits(
+            listener.config.frame_bytes_max,
+            listener.budget.account(context.session.owner()),
+        );
         context.login = Some(Arc::new(Login::new(Arc::clone(listener))));
     }
     let login = context.login.clone();
@@ -51,18 +54,6 @@ pub(super) fn require_login<R: AsyncRead + Unpin>(
             }
         }
         std::future::pending().await
-    }
-}
-
-/// The memory for a connection's requests. Before its login, it takes none from other clients,
-/// and only nodes share the memory that the quorum depends on.
-pub(super) fn request_budget(context: &RequestContext) -> &ByteBudget {
-    match &context.login {
-        Some(login) if login.user().is_none() => &login.listener.budget,
-        _ if context.is_broker() && context.access().is_node() => {
-            context.broker.request_budget(context.listener)
-        }
-        _ => context.broker.request_budget(ListenerPurpose::Client),
     }
 }
 
@@ -93,8 +84,8 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         tokio::time::sleep(login.listener.config.failure_delay).await;
     } else if let Some(user) = login.user().filter(|_| is_first) {
         context.session = Arc::new(Session::of_user(user, context.session.address));
-        let budget = request_budget(context).clone();
-        frames.set_limits(context.broker.host.config.network.request_max_bytes, budget);
+        let account = request_account(context);
+        frames.set_limits(context.broker.host.config.network.request_max_bytes, account);
         login_threads::leave().await;
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };

@@ -2,9 +2,9 @@
 //! permit from here. Queues nothing itself.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use storage::OpenFiles;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Maximum requests in progress per connection.
@@ -13,26 +13,17 @@ pub(crate) const CONNECTION_REQUESTS_MAX: usize = 16;
 /// Maximum bytes of produced records that a node holds between socket and log.
 pub(crate) const NODE_APPEND_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Maximum bytes of requests in progress on a node, unless the settings set a limit.
+/// Maximum bytes of requests in progress for one account, unless the settings set a limit.
 pub(crate) const NODE_REQUEST_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The same for requests from other brokers and the controller, which clients must not delay.
 pub(crate) const BROKER_REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Maximum bytes of records and other large responses that a node holds until clients read them.
+/// Maximum bytes of records and other large responses that one account has yet to read.
 pub(crate) const NODE_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Memory a request may use for its parts (topics, partitions, names) without a grant. Records and
-/// other byte fields do not count: they stay in the buffer they were read into.
-pub(crate) const REQUEST_PARTS_BYTES_FREE: usize = 256 * 1024;
-
-/// Parts of at least this size count against the request memory once the request is decoded,
-/// because other requests may queue up behind it.
-pub(crate) const REQUEST_PARTS_BYTES_COUNTED: usize = 16 * 1024;
-
-/// Maximum memory for the parts of one request: enough for some 400,000 groups, topics or
-/// partitions.
-pub(crate) const REQUEST_PARTS_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Maximum number of threads that work on large requests at a time.
+pub(crate) const LARGE_REQUEST_THREADS_MAX: usize = 2;
 
 /// Maximum bytes of settings in one response; a client that needs more describes fewer resources
 /// at a time.
@@ -137,136 +128,25 @@ impl LongWork {
     }
 }
 
-/// Limits the bytes of records a node holds until clients have read them. It never blocks: as it
-/// runs short, fetches get less. Each still gets one batch, because part of a batch is useless.
-#[derive(Debug, Clone)]
-pub struct ResponseBudget {
-    lent: Arc<AtomicUsize>,
-    total: usize,
+/// Maximum connections of one account: 55 % of the files that the process may open. All accounts
+/// together then leave a sixth to the logs and to other nodes.
+pub(crate) fn connections_max() -> usize {
+    let half = OpenFiles::of_process().limit();
+    half + half / 10
 }
 
-/// Bytes lent to one response; returned on drop.
-#[derive(Debug)]
-pub(crate) struct ResponseLoan {
-    lent: Arc<AtomicUsize>,
-    bytes: usize,
+/// The same bytes, which keep `grant` until their last slice is dropped.
+pub(crate) fn with_grant(bytes: Bytes, grant: impl Send + 'static) -> Bytes {
+    Bytes::from_owner(Granted { bytes, _grant: grant })
 }
 
-/// Records on their way to a client, with the loan for them.
-struct LentRecords {
-    records: Bytes,
-    _loan: ResponseLoan,
+struct Granted<T> {
+    bytes: Bytes,
+    _grant: T,
 }
 
-impl AsRef<[u8]> for LentRecords {
+impl<T> AsRef<[u8]> for Granted<T> {
     fn as_ref(&self) -> &[u8] {
-        &self.records
-    }
-}
-
-impl ResponseBudget {
-    /// A budget of `total` bytes.
-    pub(crate) fn new(total: usize) -> ResponseBudget {
-        ResponseBudget { lent: Arc::default(), total }
-    }
-
-    /// Lends up to `wanted` bytes, but at most a quarter of what is left, so that the next caller
-    /// gets something, too.
-    pub(crate) fn lend(&self, wanted: usize) -> ResponseLoan {
-        let mut granted = 0;
-        let lend = |lent: usize| {
-            granted = wanted.min(self.total.saturating_sub(lent) / 4);
-            Some(lent + granted)
-        };
-        // The closure never returns `None`, so the update cannot fail.
-        let _ = self.lent.fetch_update(Ordering::AcqRel, Ordering::Acquire, lend);
-        ResponseLoan { lent: Arc::clone(&self.lent), bytes: granted }
-    }
-
-    /// Lends all of `bytes`, or nothing if less is left: for responses that are useless in part.
-    pub(crate) fn lend_all(&self, bytes: usize) -> Option<ResponseLoan> {
-        let lend = |lent: usize| lent.checked_add(bytes).filter(|lent| *lent <= self.total);
-        self.lent.fetch_update(Ordering::AcqRel, Ordering::Acquire, lend).ok()?;
-        Some(ResponseLoan { lent: Arc::clone(&self.lent), bytes })
-    }
-
-    /// Whether less than a quarter is left.
-    pub(crate) fn has_waiters(&self) -> bool {
-        self.lent.load(Ordering::Acquire) > self.total / 4 * 3
-    }
-}
-
-impl ResponseLoan {
-    /// The number of bytes lent.
-    pub fn bytes(&self) -> usize {
-        self.bytes
-    }
-
-    /// Attaches the loan to the records, and adjusts it to their actual size.
-    pub fn settle(mut self, records: Bytes) -> Bytes {
-        if records.is_empty() {
-            return records;
-        }
-        let taken = records.len();
-        if taken > self.bytes {
-            self.lent.fetch_add(taken - self.bytes, Ordering::AcqRel);
-        } else {
-            self.lent.fetch_sub(self.bytes - taken, Ordering::AcqRel);
-        }
-        self.bytes = taken;
-        Bytes::from_owner(LentRecords { records, _loan: self })
-    }
-}
-
-impl Drop for ResponseLoan {
-    fn drop(&mut self) {
-        self.lent.fetch_sub(self.bytes, Ordering::AcqRel);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lend_all_grants_the_whole_size_or_nothing() {
-        let budget = ResponseBudget::new(1_000);
-        let first = budget.lend_all(900);
-        assert!(first.is_some() && budget.has_waiters());
-        assert!(budget.lend_all(101).is_none());
-        drop(first);
-        assert!(budget.lend_all(1_000).is_some());
-        assert!(!budget.has_waiters());
-    }
-
-    #[test]
-    fn loans_shrink_as_the_budget_runs_out() {
-        let budget = ResponseBudget::new(1_600);
-        let first = budget.lend(1_000);
-        assert_eq!(first.bytes(), 400);
-        let small = budget.lend(10);
-        assert_eq!(small.bytes(), 10);
-        drop(small);
-        let others: Vec<ResponseLoan> = (0..20).map(|_| budget.lend(1_000)).collect();
-        assert!(others.iter().map(ResponseLoan::bytes).sum::<usize>() <= 1_200);
-        assert!(budget.has_waiters());
-        drop((first, others));
-        assert_eq!(budget.lend(1_000).bytes(), 400, "all came back");
-    }
-
-    #[test]
-    fn loan_is_released_when_its_records_are_dropped() {
-        let budget = ResponseBudget::new(1_600);
-        let records = budget.lend(300).settle(Bytes::from(vec![7; 100]));
-        assert_eq!(budget.lent.load(Ordering::Acquire), 100);
-        let half = records.slice(..50);
-        drop(records);
-        assert_eq!(budget.lent.load(Ordering::Acquire), 100, "a part keeps the whole");
-        drop(half);
-        let large = budget.lend(10).settle(Bytes::from(vec![7; 5_000]));
-        assert_eq!(budget.lent.load(Ordering::Acquire), 5_000);
-        assert_eq!(budget.lend(100).bytes(), 0);
-        drop(large);
-        assert_eq!(budget.lent.load(Ordering::Acquire), 0);
+        &self.bytes
     }
 }

@@ -30,6 +30,8 @@ pub struct LogLimits {
     pub logins: LogLimit,
     /// A TLS handshake failed.
     pub handshakes: LogLimit,
+    /// A client has too many connections.
+    pub connections: LogLimit,
     /// An offset could not be looked up.
     pub offsets: LogLimit,
     /// A commit from a mirror's source was refused.

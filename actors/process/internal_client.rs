@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::HostPort;
-use net::{BoxFuture, BoxedStream, ByteBudget, Client, ClientOptions, Connector, FrameReader};
+use net::{Account, BoxFuture, BoxedStream, Client, ClientOptions, Connector, FrameReader};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, RequestHeader, Response};
 use protocol::frame::response_frame;
@@ -129,7 +129,7 @@ impl Target {
     async fn serve(&self, stream: DuplexStream) -> Result<(), Error> {
         let (reading, mut writing) = tokio::io::split(stream);
         let frame_bytes_max = self.local.host.config.network.request_max_bytes;
-        let mut frames = FrameReader::new(reading, frame_bytes_max, ByteBudget::unlimited());
+        let mut frames = FrameReader::new(reading, frame_bytes_max, Account::unlimited());
         while let Some(frame) = frames.next().await? {
             let mut reader = Reader::new(frame.bytes);
             let header = RequestHeader::decode(&mut reader)?;

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use net::ByteBudget;
+use net::Budget;
 use parking_lot::Mutex;
 use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
 use raft::MirrorName;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 
 use super::displaced::DisplacedClients;
 use super::fetch_session_cache::FetchSessions;
-use super::listener_purpose::ListenerPurpose;
 use super::login::SaslListener;
 use super::pending_logins::{self, PendingLogins};
 use super::producer_ids::ProducerIdSupply;
@@ -21,8 +20,8 @@ use crate::controller::ControllerHandle;
 use crate::coordinators::{ShardKind, Shards};
 use crate::host::Host;
 use crate::limits::admission::{
-    AppendBudget, BROKER_REQUEST_BYTES_MAX, LongWork, NODE_APPEND_BYTES_MAX,
-    NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, ResponseBudget,
+    AppendBudget, BROKER_REQUEST_BYTES_MAX, LARGE_REQUEST_THREADS_MAX, LongWork,
+    NODE_APPEND_BYTES_MAX, NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, connections_max,
 };
 use crate::limits::audit_log::FailureLimit;
 use crate::limits::quota_usage::QuotaUsage;
@@ -59,7 +58,7 @@ pub struct Broker {
     /// Searches logs that are not cached, or have to be unpacked.
     pub long_lookups: LongWork,
     /// Limits the bytes of responses that clients have not read yet.
-    pub response_budget: ResponseBudget,
+    pub response_budget: Budget,
     /// Limits the connections that have yet to authenticate.
     pub pending_logins: PendingLogins,
     /// Limits the lines of the audit log for requests that have failed.
@@ -72,8 +71,14 @@ pub struct Broker {
     pub(crate) has_loaded_acls: AtomicBool,
     /// The listeners that require a login, by name.
     pub(crate) sasl_listeners: BTreeMap<String, Arc<SaslListener>>,
-    client_request_budget: ByteBudget,
-    broker_request_budget: ByteBudget,
+    /// Limits the memory for the requests of clients.
+    pub(crate) client_request_budget: Budget,
+    /// The same for other nodes, which clients must not delay.
+    pub(crate) node_request_budget: Budget,
+    /// Limits the connections of clients.
+    pub(crate) connection_budget: Budget,
+    /// A permit for each thread that works on a large request.
+    pub(crate) large_requests: Semaphore,
 }
 
 impl Broker {
@@ -101,7 +106,7 @@ impl Broker {
             append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),
             long_lookups: LongWork::default(),
-            response_budget: ResponseBudget::new(NODE_RESPONSE_BYTES_MAX),
+            response_budget: Budget::new(NODE_RESPONSE_BYTES_MAX),
             pending_logins: PendingLogins::new(pending_logins::limit()),
             audit_failures: FailureLimit::default(),
             request_totals: RequestTotals::default(),
@@ -112,22 +117,11 @@ impl Broker {
             sasl_listeners: sasl
                 .map(|(name, it)| (name, Arc::new(SaslListener::new(it))))
                 .collect(),
-            client_request_budget: ByteBudget::new(request_bytes),
-            broker_request_budget: ByteBudget::new(BROKER_REQUEST_BYTES_MAX),
+            client_request_budget: Budget::new(request_bytes),
+            node_request_budget: Budget::new(BROKER_REQUEST_BYTES_MAX),
+            connection_budget: Budget::new(connections_max()),
+            large_requests: Semaphore::new(LARGE_REQUEST_THREADS_MAX),
             host,
-        }
-    }
-
-    /// Limits the bytes of requests in memory; clients and brokers have separate budgets.
-    pub fn request_budget(&self, listener: ListenerPurpose) -> &ByteBudget {
-        match listener {
-            ListenerPurpose::Client => &self.client_request_budget,
-            ListenerPurpose::InterBroker if self.host.config.clients_share_inter_broker() => {
-                &self.client_request_budget
-            }
-            ListenerPurpose::InterBroker | ListenerPurpose::Controller => {
-                &self.broker_request_budget
-            }
         }
     }
 }

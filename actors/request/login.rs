@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use config::{SaslListenerConfig, ScramCredential, ScramMechanism};
-use net::{ByteBudget, LoginError, LoginProgress, SaslServer};
+use net::{Budget, LoginError, LoginProgress, SaslServer};
 use parking_lot::Mutex;
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
@@ -33,7 +33,7 @@ const LIFETIME_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 #[derive(Debug)]
 pub struct SaslListener {
     pub(crate) config: SaslListenerConfig,
-    pub(crate) budget: ByteBudget,
+    pub(crate) budget: Budget,
     /// In the order of the configured mechanisms.
     servers: Vec<SaslServer>,
 }
@@ -41,7 +41,7 @@ pub struct SaslListener {
 impl SaslListener {
     pub(crate) fn new(config: SaslListenerConfig) -> SaslListener {
         let servers = config.mechanisms.iter().map(|it| SaslServer::new(it.check.clone()));
-        let budget = ByteBudget::new(LISTENER_LOGIN_BYTES_MAX);
+        let budget = Budget::new(LISTENER_LOGIN_BYTES_MAX);
         SaslListener { servers: servers.collect(), budget, config }
     }
 }

@@ -3,6 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use net::Owner;
+
 /// The principal of a caller that has not authenticated.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
@@ -33,6 +35,15 @@ impl Session {
     /// A call that this process makes on its own behalf.
     pub fn internal() -> Session {
         Session { internal: true, ..Session::anonymous(Ipv4Addr::LOCALHOST.into()) }
+    }
+
+    /// Whose accounts pay for the caller's memory and connections.
+    pub(crate) fn owner(&self) -> Owner {
+        match &*self.principal {
+            _ if self.internal => Owner::Process,
+            ANONYMOUS => Owner::Address(self.address),
+            _ => Owner::Principal(Arc::clone(&self.principal)),
+        }
     }
 
     /// The principal without its type: `alice` for `User:alice`.

@@ -53,8 +53,9 @@ impl Throttle {
     }
 
     /// Counts a request of `bytes` on arrival, so that a producer cannot get ahead by pipelining.
-    /// `None` if no quota can apply to it.
-    pub(crate) fn meter(
+    /// It waits while its quota is deep in debt, because a new connection is not muted. `None` if
+    /// no quota can apply to it.
+    pub(crate) async fn meter(
         &self,
         context: &RequestContext,
         api: ApiKey,
@@ -67,10 +68,16 @@ impl Throttle {
         if matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return None;
         }
-        if api == ApiKey::Produce
+        let (usage, windows) =
+            (&context.broker.quota_usage, context.broker.host.config.network.quota_windows);
+        while api == ApiKey::Produce
             && let Some(quota) = quota_of(context, QuotaKey::ProducerByteRate)
         {
-            self.mute(context, api, context.broker.quota_usage.spend(quota, bytes as f64));
+            if usage.spend(quota, 0.0) <= windows.total {
+                self.mute(context, api, usage.spend(quota, bytes as f64));
+                break;
+            }
+            tokio::time::sleep(windows.single).await;
         }
         Some(MeteredRequest { throttle: self.clone(), context: context.clone() })
     }

@@ -40,7 +40,7 @@ pub(super) const KEYS: &[Key] = &[
         "queued.max.request.bytes",
         Long,
         Some("-1"),
-        "Bytes of requests in memory at which sockets are no longer read; -1 picks a limit.",
+        "Memory for one user's requests at which its sockets are no longer read; -1 is 256 MiB.",
     )
     .at_least(-1),
     Key::new(

@@ -1,121 +1,261 @@
-//! The memory budget for requests that a node is reading or processing. A frame above the floor
-//! reserves its bytes before they are allocated, and releases them when it is dropped.
+//! Divides a resource, such as memory or connections, among the accounts of those who use it.
 //!
-//! Readers that each hold part of their bytes could wait for each other forever, so one reader at
-//! a time may overdraw the budget to complete its frame.
+//! There is one rule: what an account holds, plus two thirds of what all others hold, must fit
+//! into the budget. So an account that is alone gets all of it, a third is left for the next, and
+//! busy accounts converge on equal shares. Together they stay below 1.5 times the budget.
+//!
+//! Requests that each hold part of their memory could wait for each other forever, so one at a
+//! time may overdraw the budget.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// Memory in bytes, shared by all connections of a node. Cheap to clone.
+/// Whose account it is.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Owner {
+    /// This process.
+    Process,
+    /// The callers from one address that have not authenticated.
+    Address(IpAddr),
+    /// A principal, wherever it connects from.
+    Principal(Arc<str>),
+}
+
+/// An amount that accounts share. Cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ByteBudget {
-    bytes: Arc<Semaphore>,
+pub struct Budget(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    ledger: Mutex<Ledger>,
+    released: Notify,
     overdraft: Arc<Semaphore>,
-    waiting: Arc<AtomicUsize>,
-    total: usize,
 }
 
-/// Counts as a waiting reader until dropped.
-struct WaitingReader<'a>(&'a AtomicUsize);
-
-impl WaitingReader<'_> {
-    fn count(count: &AtomicUsize) -> WaitingReader<'_> {
-        count.fetch_add(1, Ordering::Relaxed);
-        WaitingReader(count)
-    }
-}
-
-impl Drop for WaitingReader<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-/// Reserved bytes, released when dropped.
 #[derive(Debug, Default)]
-pub struct Grant {
-    bytes: Option<OwnedSemaphorePermit>,
-    overdraft: Option<OwnedSemaphorePermit>,
+struct Ledger {
+    total: usize,
+    /// The sum of `held`, in which no account counts for more than `total`.
+    used: usize,
+    /// Only accounts that hold something.
+    held: BTreeMap<Owner, usize>,
+    /// Only accounts with waiters: their number, and the permit of the first in line.
+    queues: BTreeMap<Owner, (usize, Arc<Semaphore>)>,
+    last_overdrawn: Option<Owner>,
 }
 
-impl ByteBudget {
-    /// A budget of `total` bytes, which one reader at a time may exceed.
-    pub fn new(total: usize) -> ByteBudget {
-        let total = total.min(Semaphore::MAX_PERMITS);
-        ByteBudget {
-            bytes: Arc::new(Semaphore::new(total)),
+/// One owner's access to a budget. Cheap to clone.
+#[derive(Debug, Clone)]
+pub struct Account {
+    budget: Arc<Shared>,
+    owner: Owner,
+}
+
+/// An amount that is charged to an account until this is dropped.
+#[derive(Debug)]
+pub struct Grant {
+    account: Account,
+    amount: usize,
+    overdraft: Option<Arc<OwnedSemaphorePermit>>,
+}
+
+/// Counts as waiting until it is dropped.
+struct Waiter<'a> {
+    account: &'a Account,
+    turn: Arc<Semaphore>,
+}
+
+impl Budget {
+    /// A budget of which a single account can get `total`.
+    pub fn new(total: usize) -> Budget {
+        Budget(Arc::new(Shared {
+            ledger: Mutex::new(Ledger { total, ..Ledger::default() }),
+            released: Notify::new(),
             overdraft: Arc::new(Semaphore::new(1)),
-            waiting: Arc::default(),
-            total,
-        }
+        }))
     }
 
+    /// The account of `owner`. It takes no space while it holds nothing.
+    pub fn account(&self, owner: Owner) -> Account {
+        Account { budget: Arc::clone(&self.0), owner }
+    }
+}
+
+impl Ledger {
+    fn held(&self, owner: &Owner) -> usize {
+        self.held.get(owner).copied().unwrap_or(0)
+    }
+
+    fn room(&self, owner: &Owner) -> usize {
+        let own = self.held(owner).min(self.total);
+        let others = self.used - own;
+        (self.total - own).saturating_sub(others - others / 3)
+    }
+
+    fn replace(&mut self, owner: &Owner, old: usize, new: usize) {
+        let held = self.held.entry(owner.clone()).or_default();
+        self.used -= self.total.min(*held);
+        *held = *held - old + new;
+        self.used += self.total.min(*held);
+        if *held == 0 {
+            self.held.remove(owner);
+        }
+    }
+}
+
+impl Account {
     /// Has no limit: for responses, whose size the client has already bounded.
-    pub fn unlimited() -> ByteBudget {
-        ByteBudget::new(usize::MAX)
+    pub fn unlimited() -> Account {
+        Budget::new(usize::MAX).account(Owner::Process)
     }
 
-    /// Whether a reader is waiting for bytes.
-    pub fn has_waiters(&self) -> bool {
-        self.waiting.load(Ordering::Relaxed) > 0
+    /// A grant of nothing, which can grow.
+    pub fn grant(self) -> Grant {
+        Grant { account: self, amount: 0, overdraft: None }
     }
 
-    /// Bytes that are not reserved.
-    pub fn available(&self) -> usize {
-        self.bytes.available_permits()
+    /// Takes all of `amount` if there is room for it.
+    pub fn try_take(self, amount: usize) -> Option<Grant> {
+        let mut grant = self.grant();
+        grant.try_grow(amount, false).then_some(grant)
     }
 
-    /// Total size in bytes.
-    pub fn total(&self) -> usize {
-        self.total
+    /// Takes up to `wanted`, but at most a quarter of the room, so that the account's next caller
+    /// gets something, too.
+    pub fn take_some(self, wanted: usize) -> Grant {
+        let mut ledger = self.budget.ledger.lock();
+        let amount = wanted.min(ledger.room(&self.owner) / 4);
+        ledger.replace(&self.owner, 0, amount);
+        drop(ledger);
+        Grant { account: self, amount, overdraft: None }
     }
 
-    /// Adds `bytes` to `grant`, waiting until others have released enough. Safe to cancel.
-    pub async fn extend(&self, grant: &mut Grant, bytes: usize) {
-        if bytes == 0 || grant.overdraft.is_some() {
-            return;
-        }
-        // A frame is below 2^31 bytes by its prefix, so the count always fits.
-        let count = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let _waiting = WaitingReader::count(&self.waiting);
-        tokio::select! {
-            biased;
-            more = self.bytes.clone().acquire_many_owned(count) => {
-                let more = more.expect("the semaphore is never closed");
-                match &mut grant.bytes {
-                    Some(held) => held.merge(more),
-                    None => grant.bytes = Some(more),
-                }
-            }
-            turn = self.overdraft.clone().acquire_owned() => {
-                grant.overdraft = Some(turn.expect("the semaphore is never closed"));
-            }
+    /// How much more the account could take now.
+    pub fn room(&self) -> usize {
+        self.budget.ledger.lock().room(&self.owner)
+    }
+
+    /// Whether someone waits who has a claim to what this account holds. An account that holds
+    /// more has none, except to the overdraft.
+    pub fn is_contended(&self) -> bool {
+        let ledger = self.budget.ledger.lock();
+        let overdraws = self.budget.overdraft.available_permits() == 0
+            && ledger.last_overdrawn.as_ref() == Some(&self.owner);
+        ledger.queues.keys().any(|it| overdraws || ledger.held(it) <= ledger.held(&self.owner))
+    }
+
+    fn enqueue(&self) -> Waiter<'_> {
+        let mut ledger = self.budget.ledger.lock();
+        let queue = ledger.queues.entry(self.owner.clone());
+        let (count, turn) = queue.or_insert_with(|| (0, Arc::new(Semaphore::new(1))));
+        *count += 1;
+        Waiter { account: self, turn: Arc::clone(turn) }
+    }
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        let mut ledger = self.account.budget.ledger.lock();
+        match ledger.queues.get_mut(&self.account.owner) {
+            Some((count, _)) if *count > 1 => *count -= 1,
+            _ => drop(ledger.queues.remove(&self.account.owner)),
         }
     }
 }
 
 impl Grant {
-    /// Releases the bytes above `bytes`. An overdraft ends only at 0, because its size was never
-    /// counted.
-    pub fn keep(&mut self, bytes: usize) {
-        if bytes == 0 {
-            *self = Grant::default();
-        } else if let Some(held) = &mut self.bytes {
-            drop(held.split(held.num_permits().saturating_sub(bytes)));
+    /// Grows to at least `amount`, or overdraws. It queues only behind requests of the same
+    /// account. Safe to cancel.
+    pub async fn grow(&mut self, amount: usize) {
+        if !self.overdraws() && !self.try_grow(amount, false) {
+            // Boxed, so that an idle connection does not hold its space.
+            Box::pin(self.wait_for(amount)).await;
         }
     }
 
-    /// Reserved bytes; a reader that overdraws may hold more.
-    pub fn bytes(&self) -> usize {
-        self.bytes.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    async fn wait_for(&mut self, amount: usize) {
+        let account = self.account.clone();
+        let (waiter, budget) = (account.enqueue(), &account.budget);
+        let can_fit = amount <= budget.ledger.lock().total;
+        let grown = async {
+            let _turn = waiter.turn.acquire().await;
+            loop {
+                let released = budget.released.notified();
+                if self.try_grow(amount, true) {
+                    break;
+                }
+                released.await;
+            }
+        };
+        let permit = tokio::select! {
+            biased;
+            () = grown, if can_fit => return,
+            permit = Arc::clone(&budget.overdraft).acquire_owned() => permit,
+        };
+        self.overdraft = Some(Arc::new(permit.expect("the semaphore is never closed")));
+        budget.ledger.lock().last_overdrawn = Some(account.owner.clone());
+    }
+
+    fn try_grow(&mut self, amount: usize, has_turn: bool) -> bool {
+        if amount <= self.amount {
+            return true;
+        }
+        let (mut ledger, owner) = (self.account.budget.ledger.lock(), &self.account.owner);
+        let fits = amount - self.amount <= ledger.room(owner)
+            && (has_turn || !ledger.queues.contains_key(owner));
+        if fits {
+            ledger.replace(owner, std::mem::replace(&mut self.amount, amount), amount);
+        }
+        fits
+    }
+
+    /// Grows or shrinks to its final amount, and ends an overdraft if there is room for that.
+    pub async fn settle(&mut self, amount: usize) {
+        self.grow(amount).await;
+        if self.try_grow(amount, true) {
+            self.overdraft = None;
+            self.set(amount);
+        }
+    }
+
+    /// Sets the amount even if there is no room: for memory that is already in use.
+    pub fn set(&mut self, amount: usize) {
+        let old = std::mem::replace(&mut self.amount, amount);
+        if old == amount {
+            return;
+        }
+        let mut ledger = self.account.budget.ledger.lock();
+        ledger.replace(&self.account.owner, old, amount);
+        let has_waiters = !ledger.queues.is_empty();
+        drop(ledger);
+        if has_waiters {
+            self.account.budget.released.notify_waiters();
+        }
+    }
+
+    /// An empty grant for the same request. It shares an overdraft, or it would wait for this one.
+    #[must_use]
+    pub fn sibling(&self) -> Grant {
+        Grant { account: self.account.clone(), amount: 0, overdraft: self.overdraft.clone() }
+    }
+
+    /// The account that it is charged to.
+    pub fn account(&self) -> &Account {
+        &self.account
+    }
+
+    /// What is charged; a holder that overdraws may use more.
+    pub fn amount(&self) -> usize {
+        self.amount
     }
 
     /// True if nothing is reserved.
     pub fn is_none(&self) -> bool {
-        self.bytes.is_none() && self.overdraft.is_none()
+        self.amount == 0 && !self.overdraws()
     }
 
     /// True if the holder may overdraw the budget.
@@ -124,29 +264,73 @@ impl Grant {
     }
 }
 
+impl Drop for Grant {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+
     use super::*;
 
+    fn account(budget: &Budget, number: u8) -> Account {
+        budget.account(Owner::Address([10, 0, 0, number].into()))
+    }
+
+    async fn take(account: &Account, amount: usize) -> Grant {
+        let mut grant = account.clone().grant();
+        grant.grow(amount).await;
+        grant
+    }
+
+    #[test]
+    fn first_account_gets_the_whole_budget_and_later_ones_a_share() {
+        let budget = Budget::new(900);
+        let grants = [(1, 900), (2, 300), (3, 100)].map(|(number, room)| {
+            assert!(account(&budget, number).try_take(room + 1).is_none());
+            account(&budget, number).try_take(room).unwrap()
+        });
+        drop(grants);
+        assert!(budget.0.ledger.lock().held.is_empty());
+    }
+
+    #[test]
+    fn forced_amount_leaves_the_share_of_others() {
+        let budget = Budget::new(900);
+        let mut grant = account(&budget, 1).take_some(1_000);
+        assert_eq!(grant.amount(), 225);
+        grant.set(5_000);
+        assert_eq!([1, 2].map(|it| account(&budget, it).room()), [0, 300]);
+    }
+
     #[tokio::test]
-    async fn only_one_reader_may_overdraw_the_budget() {
-        let budget = ByteBudget::new(100);
-        let (mut first, mut second, mut third) =
-            (Grant::default(), Grant::default(), Grant::default());
-        budget.extend(&mut first, 80).await;
-        budget.extend(&mut second, 80).await;
+    async fn waiters_delay_only_their_own_account() {
+        let budget = Budget::new(900);
+        let [greedy, modest] = [1, 2].map(|it| account(&budget, it));
+        let (first, second) = (take(&greedy, 800).await, take(&greedy, 800).await);
         assert!(second.overdraws() && !first.overdraws());
-        let moment = std::time::Duration::from_millis(10);
-        assert!(tokio::time::timeout(moment, budget.extend(&mut third, 80)).await.is_err());
+        let mut third = pin!(take(&greedy, 500));
+        assert!(third.as_mut().now_or_never().is_none());
+        assert!(take(&greedy, 1).now_or_never().is_none(), "it must not overtake");
+        let _own = take(&modest, 300).now_or_never().unwrap();
+        assert!(greedy.is_contended() && !modest.is_contended());
         drop(first);
-        budget.extend(&mut third, 80).await;
-        assert_eq!((third.bytes(), third.overdraws()), (80, false));
-        drop(second);
-        third.keep(10);
-        assert_eq!((third.bytes(), budget.available()), (10, 90));
-        third.keep(20);
-        assert_eq!(budget.available(), 90, "it never takes more");
-        third.keep(0);
-        assert_eq!((third.is_none(), budget.available()), (true, 100));
+        assert_eq!(third.await.amount(), 500);
+        assert!(!greedy.is_contended());
+    }
+
+    #[tokio::test]
+    async fn overdraft_lasts_until_all_of_its_request_fits() {
+        let own = account(&Budget::new(100), 1);
+        let mut price = take(&own, 200).await.sibling();
+        price.settle(300).await;
+        assert!(take(&own, 200).now_or_never().is_none());
+        price.settle(30).await;
+        assert_eq!((own.room(), take(&own, 200).await.overdraws()), (70, true));
     }
 }

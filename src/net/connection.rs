@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::budget::ByteBudget;
+use crate::budget::Account;
 use crate::chunks::write_chunks;
 use crate::error::Error;
 use crate::framing::FrameReader;
@@ -145,8 +145,7 @@ impl Connection {
     {
         let peer = peer.into();
         let (reading, mut writing) = tokio::io::split(stream);
-        let mut reader =
-            FrameReader::new(reading, options.frame_bytes_max, ByteBudget::unlimited());
+        let mut reader = FrameReader::new(reading, options.frame_bytes_max, Account::unlimited());
         let handshake = shake_hands(&mut reader, &mut writing, &peer, &options.client_id);
         let versions = match tokio::time::timeout(options.connect_timeout, handshake).await {
             Ok(versions) => versions?,

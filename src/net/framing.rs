@@ -1,6 +1,6 @@
 //! Reads frames from a stream that may be slow, fast or malicious. Memory grows with the bytes
 //! received, not the announced length; an idle connection keeps no buffer; and bytes above a floor
-//! are reserved from the node's budget.
+//! are charged to the peer's account.
 //!
 //! A frame is copied at most once after the read: the buffer grows eightfold, so growth moves less
 //! than a seventh of the frame. A peer that has sent large frames before gets its whole buffer
@@ -16,7 +16,7 @@ use protocol::frame::{FrameDecoder, PREFIX_BYTES};
 use tokio::io::AsyncRead;
 use tokio::time::Instant;
 
-use crate::budget::{ByteBudget, Grant};
+use crate::budget::{Account, Grant};
 use crate::error::Error;
 
 /// A buffer up to this size needs no grant.
@@ -51,7 +51,6 @@ pub struct FrameReader<R> {
     stream: R,
     buffer: BytesMut,
     decoder: FrameDecoder,
-    budget: ByteBudget,
     grant: Grant,
     /// When the grant last grew, and how many bytes had arrived by then.
     granted_at: (Instant, usize),
@@ -64,14 +63,13 @@ pub struct FrameReader<R> {
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// Frames above `frame_bytes_max` end the stream; `budget` provides the memory.
-    pub fn new(stream: R, frame_bytes_max: usize, budget: ByteBudget) -> FrameReader<R> {
+    /// Frames above `frame_bytes_max` end the stream; `account` provides the memory.
+    pub fn new(stream: R, frame_bytes_max: usize, account: Account) -> FrameReader<R> {
         FrameReader {
             stream,
             buffer: BytesMut::new(),
             decoder: FrameDecoder::new(frame_bytes_max),
-            budget,
-            grant: Grant::default(),
+            grant: account.grant(),
             granted_at: (Instant::now(), 0),
             trusted: 0,
             whole: PREFIX_BYTES,
@@ -81,8 +79,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Replaces the arguments of [`FrameReader::new`]. Call it between two frames.
-    pub fn set_limits(&mut self, frame_bytes_max: usize, budget: ByteBudget) {
-        (self.decoder, self.budget) = (FrameDecoder::new(frame_bytes_max), budget);
+    pub fn set_limits(&mut self, frame_bytes_max: usize, account: Account) {
+        (self.decoder, self.grant) = (FrameDecoder::new(frame_bytes_max), account.grant());
+    }
+
+    /// Charges later frames to another account. Call it between two frames.
+    pub fn set_account(&mut self, account: Account) {
+        self.grant = account.grant();
     }
 
     /// The bytes read so far, including those of an incomplete frame.
@@ -103,7 +106,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         loop {
             if let Some(bytes) = self.decoder.decode(&mut self.buffer).map_err(Error::Frame)? {
                 self.trusted = self.trusted.max(bytes.len().min(TRUST_BYTES_MAX));
-                let grant = std::mem::take(&mut self.grant);
+                let next = self.grant.account().clone().grant();
+                let grant = std::mem::replace(&mut self.grant, next);
                 // The reserved memory belongs to the frame: the next one starts in its own.
                 if !grant.is_none() {
                     self.buffer = BytesMut::from(self.buffer.as_ref());
@@ -147,8 +151,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         } else {
             return Ok(());
         };
-        let lacking = target.saturating_sub(self.grant.bytes());
-        self.budget.extend(&mut self.grant, lacking).await;
+        self.grant.grow(target).await;
         self.granted_at = (Instant::now(), arrived);
         let mut larger = BytesMut::with_capacity(target);
         larger.extend_from_slice(&self.buffer);
@@ -185,7 +188,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Whether a frame that arrives slowly holds memory that others need.
     fn is_overdue(&self) -> bool {
-        if self.grant.is_none() || !self.budget.has_waiters() {
+        if self.grant.is_none() || !self.grant.account().is_contended() {
             return false;
         }
         let (granted_at, arrived) = self.granted_at;

@@ -30,7 +30,7 @@ mod tcp_link;
 mod tls;
 mod versions;
 
-pub use budget::{ByteBudget, Grant};
+pub use budget::{Account, Budget, Grant, Owner};
 pub use chunks::write_chunks;
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType};
 pub use connection::{Connection, ConnectionOptions};

@@ -20,6 +20,9 @@ pub enum Error {
     /// The decoded message would exceed the reader's memory budget.
     #[error("{needed} bytes of memory needed, but only {left} are left for this message")]
     BudgetExceeded { needed: usize, left: usize },
+    /// More list entries and tagged fields than the reader allows.
+    #[error("the message has more than {entries_max} entries")]
+    TooManyEntries { entries_max: usize },
     /// A string that is not UTF-8.
     #[error("invalid UTF-8 after {valid_up_to} bytes of a string")]
     InvalidUtf8 { valid_up_to: usize },

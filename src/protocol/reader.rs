@@ -25,6 +25,8 @@ pub struct Reader {
     input: Bytes,
     at: usize,
     budget: usize,
+    entries: usize,
+    entries_max: usize,
 }
 
 impl Reader {
@@ -32,7 +34,7 @@ impl Reader {
     pub fn new(input: impl Into<Bytes>) -> Reader {
         let input = input.into();
         let budget = input.len().saturating_mul(BUDGET_PER_BYTE).saturating_add(BUDGET_BASE);
-        Reader { input, at: 0, budget }
+        Reader { input, at: 0, budget, entries: 0, entries_max: usize::MAX }
     }
 
     /// The same reader, with enough memory for any legal message of the remaining length.
@@ -56,6 +58,17 @@ impl Reader {
     /// The remaining memory budget, in bytes.
     pub fn budget(&self) -> usize {
         self.budget
+    }
+
+    /// The same reader with a limit for [`Reader::entries`].
+    #[must_use]
+    pub fn with_entries_max(self, entries_max: usize) -> Reader {
+        Reader { entries_max, ..self }
+    }
+
+    /// How many list entries and tagged fields have been announced so far, at any depth.
+    pub fn entries(&self) -> usize {
+        self.entries
     }
 
     /// Bytes not yet read.
@@ -97,6 +110,14 @@ impl Reader {
             }
             None => Err(Error::BudgetExceeded { needed, left: self.budget }),
         }
+    }
+
+    fn count_entries(&mut self, count: usize) -> Result<(), Error> {
+        self.entries = self.entries.saturating_add(count);
+        if self.entries > self.entries_max {
+            return Err(Error::TooManyEntries { entries_max: self.entries_max });
+        }
+        Ok(())
     }
 
     fn array_of<const N: usize>(&mut self) -> Result<[u8; N], Error> {
@@ -267,6 +288,7 @@ impl Reader {
         if count > remaining {
             return Err(Error::CountTooLarge { count, remaining });
         }
+        self.count_entries(count)?;
         self.charge(count.saturating_mul(size_of::<T>()))?;
         let mut list = Vec::with_capacity(count);
         for _ in 0..count {
@@ -278,6 +300,7 @@ impl Reader {
     /// The tagged fields at the end of a struct.
     pub fn tagged_fields(&mut self) -> Result<TaggedFields, Error> {
         let left = self.unsigned_varint()?;
+        self.count_entries(left as usize)?;
         Ok(TaggedFields { left, current: None })
     }
 

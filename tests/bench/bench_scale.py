@@ -98,7 +98,7 @@ def measure_partitions(report):
 def measure_connections(report):
     """Each connection has completed two requests, as a client's has after its bootstrap."""
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    assert files_max > CONNECTIONS + 1000, f"raise the hard limit of open files from {files_max}"
+    assert files_max >= 2 * CONNECTIONS, f"raise the hard limit of open files from {files_max}"
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with one_node() as cluster, contextlib.ExitStack() as connections:
         def connect():

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use coordinator::groups::offset_fetch::{groups_of, refused, response_of};
 use coordinator::{GroupCommand, GroupResponse};
-use futures_util::future::{join_all, ready};
+use futures_util::future::ready;
+use futures_util::stream::{self, StreamExt};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -33,6 +34,9 @@ use crate::api::merging;
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::EARLIEST;
 use crate::request::context::RequestContext;
+
+/// Groups of one OffsetFetch that are looked up at a time. Each lookup takes kilobytes.
+const CONCURRENT_GROUPS_MAX: usize = 1024;
 
 /// First version of both that names topics by id.
 const TOPIC_IDS_VERSION: i16 = 10;
@@ -153,7 +157,8 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
     };
     let groups = merging::groups(groups_of(request, context.version));
     let fetches = groups.map(|group| fetch_group(context, group, command));
-    response_of(join_all(fetches).await, context.version)
+    let results = stream::iter(fetches).buffered(CONCURRENT_GROUPS_MAX).boxed();
+    response_of(results.collect().await, context.version)
 }
 
 async fn fetch_group(

@@ -202,10 +202,10 @@ async fn scram_session_is_renewed_until_its_user_is_deleted() {
 #[tokio::test(start_paused = true)]
 async fn request_before_login_does_not_use_the_shared_memory_budget() {
     let nodes = node().await;
-    let budget = nodes.node(1).request_budget(ListenerPurpose::InterBroker);
-    let mut all = net::Grant::default();
-    budget.extend(&mut all, budget.total()).await;
-    budget.extend(&mut all, 1).await;
+    let owner = net::Owner::Address([127, 0, 0, 1].into());
+    let mut all = nodes.node(1).client_request_budget.account(owner).grant();
+    all.grow(all.account().room()).await;
+    all.grow(all.amount() + 1).await;
     assert!(all.overdraws());
     assert_eq!(Client::connect(&nodes).handshake(&"x".repeat(30_000), 1).await, Some(33));
 }
@@ -215,9 +215,9 @@ async fn user_without_cluster_action_takes_no_memory_from_the_quorum() {
     let on = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let nodes = TestNodes::start(1, on).await;
     let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::Controller);
-    let of_quorum = nodes.node(1).request_budget(listener);
     let user = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
     let peer = RequestContext { session: Arc::new(Session::internal()), ..user.clone() };
-    assert!(std::ptr::eq(request_budget(&peer), of_quorum));
-    assert!(!std::ptr::eq(request_budget(&user), of_quorum));
+    let (account, before) = (request_account(&user), request_account(&peer).room());
+    let _all = account.clone().try_take(account.room()).unwrap();
+    assert_eq!(request_account(&peer).room(), before);
 }

@@ -64,6 +64,17 @@ async fn pipelining_producers_share_their_byte_rate() {
     assert_eq!(throttle_time_ms(&node, &produce(50_000)).await, 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn reconnecting_producer_keeps_its_debt() {
+    let mut nodes = TestNodes::start(1, "").await;
+    set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
+    let started = Instant::now();
+    for _ in 0..100 {
+        throttle_time_ms(&connect(&nodes, "a").await, &produce(10_000)).await;
+    }
+    assert!((85..=100).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
+}
+
 /// A node with a topic of `count` batches, each of about `bytes`, and a quota of 10,000 bytes/s.
 async fn with_batches(count: usize, bytes: usize) -> (TestNodes, TopicId) {
     let mut nodes = TestNodes::start(1, "").await;

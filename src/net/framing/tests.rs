@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncWriteExt, DuplexStream};
 
 use super::*;
+use crate::budget::{Budget, Owner};
 
 const LIMIT: usize = 100 * 1024 * 1024;
 
@@ -19,7 +20,7 @@ fn body(length: usize) -> Vec<u8> {
 }
 
 fn reader(stream: DuplexStream) -> FrameReader<DuplexStream> {
-    FrameReader::new(stream, LIMIT, ByteBudget::new(256 * 1024 * 1024))
+    FrameReader::new(stream, LIMIT, Account::unlimited())
 }
 
 #[tokio::test]
@@ -79,10 +80,10 @@ async fn frames_around_the_buffer_growth_steps_are_reassembled() {
         let frame = reader.next().await.unwrap().unwrap();
         assert_eq!(frame.bytes.len(), size);
         assert!(frame.bytes == body(size));
-        assert!(frame.grant.bytes() >= size || size <= 2 * FLOOR_BYTES, "{size}");
+        assert!(frame.grant.amount() >= size || size <= 2 * FLOOR_BYTES, "{size}");
     }
     writer.await.unwrap();
-    assert_eq!(reader.budget.available(), reader.budget.total());
+    assert_eq!(reader.grant.account().room(), usize::MAX);
 }
 
 #[tokio::test]
@@ -115,7 +116,7 @@ async fn peer_that_stalls_inside_a_frame_times_out() {
 
 #[tokio::test(start_paused = true)]
 async fn a_frame_that_trickles_in_holds_no_memory_that_others_need() {
-    let budget = ByteBudget::new(1024 * 1024);
+    let budget = Budget::new(1024 * 1024).account(Owner::Process);
     let (mut near, far) = tokio::io::duplex(4096);
     let mut slow = FrameReader::new(far, LIMIT, budget.clone());
     let trickle = tokio::spawn(async move {
@@ -131,11 +132,11 @@ async fn a_frame_that_trickles_in_holds_no_memory_that_others_need() {
     });
     let alone = tokio::time::timeout(Duration::from_secs(600), slow.next()).await;
     assert!(alone.is_err(), "nobody else needs the memory: {alone:?}");
-    let mut grants = [Grant::default(), Grant::default()];
-    budget.extend(&mut grants[0], 900_000).await;
+    let mut grants = [budget.clone().grant(), budget.clone().grant()];
+    grants[0].grow(900_000).await;
     assert!(grants[0].overdraws(), "one reader may overdraw the budget");
     let ends = async move { tokio::time::timeout(Duration::from_secs(600), slow.next()).await };
-    let (ended, ()) = tokio::join!(ends, budget.extend(&mut grants[1], 900_000));
+    let (ended, ()) = tokio::join!(ends, grants[1].grow(900_000));
     assert!(matches!(ended, Ok(Err(Error::Overdue { .. }))), "the slow frame must be dropped");
     trickle.await.unwrap();
 }
@@ -163,7 +164,7 @@ async fn cancelled_read_loses_no_bytes() {
 
 #[tokio::test]
 async fn frames_beyond_the_budget_are_read_one_at_a_time() {
-    let budget = ByteBudget::new(1024 * 1024);
+    let budget = Budget::new(1024 * 1024).account(Owner::Process);
     let size = 900_000;
     let mut tasks = Vec::new();
     for _ in 0..6 {
@@ -179,7 +180,7 @@ async fn frames_beyond_the_budget_are_read_one_at_a_time() {
     for task in tasks {
         assert_eq!(task.await.unwrap(), size);
     }
-    assert_eq!(budget.available(), budget.total());
+    assert_eq!(budget.room(), 1024 * 1024);
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use net::{ByteBudget, FrameReader};
+use net::{Budget, FrameReader, Owner};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
@@ -23,7 +23,7 @@ async fn announced_but_unsent_frames_use_little_memory() {
     for sent in [0, 1000] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let budget = ByteBudget::new(256 * 1024 * 1024);
+        let budget = Budget::new(256 * 1024 * 1024).account(Owner::Process);
         let before = resident_kib().unwrap();
         let mut kept = Vec::new();
         for _ in 0..500 {
@@ -39,6 +39,6 @@ async fn announced_but_unsent_frames_use_little_memory() {
         let cost = resident_kib().unwrap().saturating_sub(before);
         assert!(kept.iter().all(|(_, reading)| !reading.is_finished()));
         assert!(cost < 32 * 1024, "{cost} KiB");
-        assert_eq!(budget.available(), budget.total());
+        assert_eq!(budget.room(), 256 * 1024 * 1024);
     }
 }

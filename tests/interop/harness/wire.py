@@ -132,9 +132,9 @@ class Connection:
         return reader, size + 4
 
 
-def api_versions(connection):
+def api_versions(connection, software="interop"):
     """{key: (oldest, newest)}"""
-    body = compact_string("interop") + compact_string("1") + TAGS
+    body = compact_string(software) + compact_string("1") + TAGS
     reader, _ = connection.call(API_VERSIONS, 3, body)
     assert reader.int16() == 0
 

@@ -16,7 +16,7 @@ use super::read_replica::preferred_read_replica;
 use crate::api::records::epochs::end_offset_for_epoch;
 use crate::api::records::serving_replica::{AllowedReplicas, ServingReplica, read_error_code};
 use crate::host::replication_throttle::Throttle;
-use crate::limits::admission::ResponseLoan;
+use crate::limits::admission::with_grant;
 use crate::partition::reads::read_cached_first;
 use crate::partition::{ComparedLog, FollowerFetch, PartitionHandle};
 use crate::request::context::RequestContext;
@@ -161,8 +161,10 @@ async fn read_batches(
     data: &mut PartitionData,
 ) -> Result<(), storage::Error> {
     // Followers need no loan: their number bounds what they request.
-    let loan = options.replica.is_none().then(|| context.broker.response_budget.lend(room.left));
-    let limit = loan.as_ref().map_or(room.left, ResponseLoan::bytes);
+    let loan = options.replica.is_none().then(|| {
+        context.broker.response_budget.account(context.session.owner()).take_some(room.left)
+    });
+    let limit = loan.as_ref().map_or(room.left, net::Grant::amount);
     let (up_to, is_first) = (options.up_to, room.is_first);
     let read = move |view: &ReadView, mode| view.read(from, limit, up_to, is_first, mode);
     let batches = read_cached_first(view, read).await?;
@@ -177,8 +179,12 @@ async fn read_batches(
         data.aborted_transactions = Some(aborted.collect());
     }
     data.records = Some(match loan {
-        Some(loan) => loan.settle(batches.bytes),
-        None => batches.bytes,
+        Some(mut loan) if !batches.bytes.is_empty() => {
+            // The first batch is read whole, even if the loan is smaller.
+            loan.set(batches.bytes.len());
+            with_grant(batches.bytes, loan)
+        }
+        _ => batches.bytes,
     });
     Ok(())
 }

@@ -1,0 +1,198 @@
+//! What a connection and its requests cost, and whose account pays for them.
+
+use std::future::poll_fn;
+use std::task::Poll;
+
+use mirror::patterns::SLOW_WORK_HOOK;
+use net::{Account, Grant, Owner};
+use protocol::Reader;
+use protocol::api::{ApiKey, Request};
+
+use super::Error;
+use super::holding::Held;
+use crate::limits::log_limit::Shortened;
+use crate::request::broker::Broker;
+use crate::request::context::RequestContext;
+use crate::request::listener_purpose::ListenerPurpose;
+
+/// Maximum number of entries in all lists of a client's request.
+const ENTRIES_MAX: usize = 1_000_000;
+
+/// Memory for the result of one entry with an error message, and for their encoding.
+const ENTRY_BYTES: usize = 384;
+
+/// The parts of a request (lists and names) are copied to divide it, and its response repeats
+/// them. Records and other byte fields are no parts: they stay in their frame.
+const PARTS_COPIES: usize = 4;
+
+/// Maximum memory for the parts of one request: enough for some 400,000 groups, topics or
+/// partitions.
+const PARTS_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Parts up to this size are decoded before any memory is granted.
+const PARTS_BYTES_UNGRANTED: usize = 256 * 1024;
+
+/// A request below both limits costs nothing, so that it never waits.
+const FREE_PARTS_BYTES: usize = 16 * 1024;
+const FREE_ENTRIES: usize = 512;
+
+/// From this price on, a client's request would hold up an async thread for milliseconds.
+const LARGE_PRICE: usize = 4 * 1024 * 1024;
+
+/// What a request holds until its response is written.
+pub(super) struct Charge {
+    pub(super) owner: Owner,
+    pub(super) is_large: bool,
+    pub(super) _held: Option<(Grant, Held)>,
+}
+
+fn is_between_nodes(context: &RequestContext) -> bool {
+    context.is_from_node()
+        || context.listener == ListenerPurpose::Controller && context.access().is_node()
+}
+
+/// The memory for a connection's requests. Before its login, it takes none from other clients,
+/// and only nodes share the memory that the quorum depends on.
+pub(super) fn request_account(context: &RequestContext) -> Account {
+    let budget = match &context.login {
+        Some(login) if login.user().is_none() => &login.listener.budget,
+        _ if is_between_nodes(context) => &context.broker.node_request_budget,
+        _ => &context.broker.client_request_budget,
+    };
+    budget.account(context.session.owner())
+}
+
+/// Charges the connection itself. `None` before its login, and for a node on a listener for nodes.
+///
+/// # Errors
+/// The account has its share of the connections.
+pub(super) fn admit_connection(context: &RequestContext) -> Result<Option<Grant>, Error> {
+    let (host, session) = (&context.broker.host, &context.session);
+    let is_pending = context.login.as_ref().is_some_and(|login| login.user().is_none());
+    let is_for_nodes = context.listener == ListenerPurpose::Controller
+        || context.is_broker() && !host.config.clients_share_inter_broker();
+    if is_pending || is_for_nodes && context.access().is_node() {
+        return Ok(None);
+    }
+    let grant = context.broker.connection_budget.account(session.owner()).try_take(1);
+    grant.map(Some).ok_or_else(|| {
+        host.log_limits.connections.admit(host.clock.now(), |suppressed| {
+            tracing::warn!(
+                principal = ?Shortened(&session.principal), address = %session.address, suppressed,
+                "closing a connection: {}", Error::TooManyConnections
+            );
+        });
+        Error::TooManyConnections
+    })
+}
+
+/// How many entries the caller's requests may have.
+pub(super) fn entries_max(context: &RequestContext) -> usize {
+    if is_between_nodes(context) { usize::MAX } else { ENTRIES_MAX }
+}
+
+/// Whether a request at this price has to leave the async threads. Nodes never wait for that.
+pub(super) fn is_large(context: &RequestContext, price: usize) -> bool {
+    price >= LARGE_PRICE && !is_between_nodes(context)
+}
+
+/// Decodes a request, and returns it with its price in bytes once `grant` covers that.
+pub(super) async fn decode(
+    context: &RequestContext,
+    api: ApiKey,
+    reader: Reader,
+    grant: &mut Grant,
+) -> Result<(Request, usize), protocol::Error> {
+    let legal = reader.legal_budget();
+    let attempt = move |bytes: usize| {
+        let mut reader = reader.clone().with_budget(bytes);
+        let request = Request::decode_first(api, context.version, &mut reader)?;
+        let price = price(context, &request, bytes - reader.budget(), reader.entries());
+        Ok::<_, protocol::Error>((request, price))
+    };
+    let mut decoded = attempt(legal.min(PARTS_BYTES_UNGRANTED));
+    if matches!(decoded, Err(protocol::Error::BudgetExceeded { .. })) {
+        let bytes = legal.min(PARTS_BYTES_MAX);
+        grant.grow(bytes).await;
+        decoded = if is_large(context, bytes) {
+            run_large(&context.broker, async { attempt(bytes) }).await
+        } else {
+            attempt(bytes)
+        };
+    }
+    // Releases the frame, unless the request refers to it.
+    drop(attempt);
+    let (request, price) = decoded?;
+    grant.settle(price).await;
+    Ok((request, price))
+}
+
+fn price(context: &RequestContext, request: &Request, parts: usize, entries: usize) -> usize {
+    if parts < FREE_PARTS_BYTES && entries < FREE_ENTRIES {
+        0
+    } else if !is_between_nodes(context) {
+        parts * PARTS_COPIES + entries * ENTRY_BYTES
+    } else if parts < FREE_PARTS_BYTES || request.api_key() == ApiKey::Fetch {
+        // Followers must not queue behind requests that wait for them.
+        0
+    } else {
+        parts
+    }
+}
+
+/// Runs a step of a large request. For each poll, another thread takes over the runtime's tasks.
+/// The permit for that is not held in between, so a request that waits holds up no other.
+pub(super) fn run_large<T>(
+    broker: &Broker,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = T> {
+    // Boxed, so that small requests and idle connections do not hold the space.
+    let (mut work, mut turn) = (Box::pin(work), None);
+    poll_fn(move |waker| {
+        let acquire = turn.get_or_insert_with(|| Box::pin(broker.large_requests.acquire()));
+        let _permit = std::task::ready!(acquire.as_mut().poll(waker));
+        turn = None;
+        let mut polled = Poll::Pending;
+        SLOW_WORK_HOOK.get()(&mut || polled = work.as_mut().poll(waker));
+        polled
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+
+    use futures_util::FutureExt;
+    use protocol::ids::NodeId;
+
+    use super::*;
+    use crate::runtime::runtimes::NodeRuntimes;
+    use crate::test_nodes::{PATIENCE, TestNodes};
+
+    #[tokio::test]
+    async fn large_request_blocks_neither_its_runtime_nor_others_while_it_waits() {
+        let nodes = TestNodes::start(1, "").await;
+        let wait = |_| Box::pin(run_large(nodes.node(1), std::future::pending::<()>()));
+        let mut waiting = Vec::from_iter((0..10).map(wait));
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+        let (runtimes, node) = (NodeRuntimes::start("large", 1).unwrap(), nodes.node(1).clone());
+        let work = async {
+            let (done, other_task) = mpsc::sync_channel(1);
+            tokio::spawn(async move { done.send(()) });
+            other_task.recv_timeout(PATIENCE).unwrap();
+        };
+        let large = runtimes.handles().spawn_data(async move { run_large(&node, work).await });
+        tokio::time::timeout(PATIENCE, large).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn nodes_keep_their_memory_on_a_listener_shared_with_clients() {
+        let nodes = TestNodes::start(1, "").await;
+        let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::InterBroker);
+        let client = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
+        let peer = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
+        let (account, before) = (request_account(&client), request_account(&peer).room());
+        let _all = account.clone().try_take(account.room()).unwrap();
+        assert_eq!(request_account(&peer).room(), before);
+    }
+}
