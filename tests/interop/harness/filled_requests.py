@@ -9,6 +9,9 @@ from . import ROOT, wire
 Field = namedtuple("Field", "name type versions words fields")
 WIDTHS = {"bool": 1, "int8": 1, "int16": 2, "uint16": 2, "int32": 4, "int64": 8, "float64": 8,
           "uuid": 16}
+# With 0, a Produce has no response, and a Fetch is a replica's or leaves a session in a cache that
+# has a limit of its own.
+MINUS_ONE = ("Acks", "ReplicaId", "SessionEpoch")
 
 
 def after(words, word):
@@ -110,5 +113,4 @@ class FilledRequest:
             return self._struct(field, path, count, name)
         if WIDTHS[kind] >= len(name):
             return name.rjust(WIDTHS[kind], b"\0")
-        # A Produce without acks has no response, and a replica is refused as a whole.
-        return (b"\xff" if field.name in ("Acks", "ReplicaId") else b"\0") * WIDTHS[kind]
+        return (b"\xff" if field.name in MINUS_ONE else b"\0") * WIDTHS[kind]
