@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::{ByteBudget, Frame, FrameReader, LoginError};
+use net::{Frame, FrameReader, LoginError};
 use protocol::api::ApiKey;
 use protocol::error_code::ErrorCode;
 use protocol::frame::{PREFIX_BYTES, request_frame};
@@ -13,14 +13,15 @@ use protocol::messages::{ApiVersionsResponse, SaslAuthenticateRequest};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 
+use super::cost::request_account;
 use super::holding::Holding;
 use super::{Error, InFlight, begin};
 use crate::request::context::RequestContext;
-use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::login::{Login, LoginFailure, Stage};
 use crate::request::session::Session;
 use crate::request::started::{Reply, StartedRequest};
 use crate::request::throttle::Throttle;
+use crate::runtime::login_threads;
 
 /// How long a client has for its first login.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
@@ -29,43 +30,30 @@ const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
 pub(super) const BARE_VERSION: i16 = -1;
 
 /// Requires a login of a new connection, if its listener uses SASL. The returned future completes
-/// only if the login is overdue, or has to make room for others.
+/// only if the login is overdue.
 pub(super) fn require_login<R: AsyncRead + Unpin>(
     context: &mut RequestContext,
     frames: &mut FrameReader<R>,
 ) -> impl Future<Output = Error> + use<R> {
     if let Some(listener) = context.broker.sasl_listeners.get(&*context.listener_name) {
-        frames.set_limits(listener.config.frame_bytes_max, listener.budget.clone());
+        frames.set_limits(
+            listener.config.frame_bytes_max,
+            listener.budget.account(context.session.owner()),
+        );
         context.login = Some(Arc::new(Login::new(Arc::clone(listener))));
     }
-    let (login, broker) = (context.login.clone(), Arc::clone(&context.broker));
-    let (listener, address) = (Arc::clone(&context.listener_name), context.session.address);
+    let login = context.login.clone();
     async move {
         if let Some(login) = login {
-            let evicted =
-                broker.pending_logins.until_evicted(&listener, address, &broker.host.clock);
             tokio::select! {
                 biased;
                 () = login.succeeded.notified() => {}
-                () = evicted => return Error::Evicted,
                 () = tokio::time::sleep(LOGIN_DEADLINE) => {
                     return Error::NoLogin { for_ms: LOGIN_DEADLINE.as_millis() };
                 }
             }
         }
         std::future::pending().await
-    }
-}
-
-/// The memory for a connection's requests. Before its login, it takes none from other clients,
-/// and only nodes share the memory that the quorum depends on.
-pub(super) fn request_budget(context: &RequestContext) -> &ByteBudget {
-    match &context.login {
-        Some(login) if login.user().is_none() => &login.listener.budget,
-        _ if context.is_broker() && context.access().is_node() => {
-            context.broker.request_budget(context.listener)
-        }
-        _ => context.broker.request_budget(ListenerPurpose::Client),
     }
 }
 
@@ -96,8 +84,9 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         tokio::time::sleep(login.listener.config.failure_delay).await;
     } else if let Some(user) = login.user().filter(|_| is_first) {
         context.session = Arc::new(Session::of_user(user, context.session.address));
-        let budget = request_budget(context).clone();
-        frames.set_limits(context.broker.host.config.network.request_max_bytes, budget);
+        let account = request_account(context);
+        frames.set_limits(context.broker.host.config.network.request_max_bytes, account);
+        login_threads::leave().await;
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };
     Ok(queue.send(Box::new(response)).await.map_or(ControlFlow::Break(()), |()| flow))

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderName, header};
 use chaos::{Error, ErrorKind};
 use config::{BrokerConfig, Secret};
 use subtle::ConstantTimeEq;
+use tokio_util::sync::CancellationToken;
 
 /// What a request to the console gets from a server without its token.
 pub(super) const CONSOLE_IS_OFF: &str =
@@ -15,9 +16,32 @@ pub(super) const CONSOLE_IS_OFF: &str =
 
 const READ_ONLY: &str = "this token is read-only: it shows no records, and allows no changes";
 
+/// The connection of a request.
+#[derive(Debug, Clone)]
+pub(super) struct Caller {
+    pub address: IpAddr,
+    /// Cancelled once the request has passed an access check.
+    pub admitted: CancellationToken,
+}
+
 /// Whether a request bears `console.readonly.token`.
 pub fn is_read_only(config: &BrokerConfig, headers: &HeaderMap) -> bool {
     config.console.readonly_token.as_ref().is_some_and(|token| bears(headers, token))
+}
+
+/// Who sent a request, as far as its token shows.
+pub(super) fn principal(config: &BrokerConfig, headers: &HeaderMap) -> &'static str {
+    if config.chaos.token.iter().any(|token| bears(headers, token)) {
+        "chaos.token"
+    } else if config.console.tokens.iter().any(|token| bears(headers, token)) {
+        "console.token"
+    } else if is_read_only(config, headers) {
+        "console.readonly.token"
+    } else if headers.contains_key(header::AUTHORIZATION) {
+        "wrong token"
+    } else {
+        "no token"
+    }
 }
 
 /// Checks the headers of a request to a route of chaos.

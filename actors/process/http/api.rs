@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
 use chaos::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use config::BrokerConfig;
 use serde::Deserialize;
@@ -17,6 +17,7 @@ use utoipa::OpenApi;
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{self, RefOr, Schema};
 
+use super::audit::HttpAudit;
 use super::{ConsoleRoutes, access};
 use crate::process::chaos::Chaos;
 
@@ -41,7 +42,10 @@ struct NodeQuery {
 
 /// All routes, relative to `/api`, each behind its access check.
 pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerConfig>) -> Router {
-    let guard = |check: Check| from_fn_with_state((check, Arc::clone(config)), check_access);
+    let audit = Arc::<HttpAudit>::default();
+    let guard = |check: Check| {
+        from_fn_with_state((check, Arc::clone(config), Arc::clone(&audit)), check_access)
+    };
     let unknown = || Refusal(ErrorKind::NoMatch.because("no such route: see /api/openapi.json"));
     let of_console = console.as_ref().map(|console| console.document);
     let of_chaos = Router::new()
@@ -63,13 +67,21 @@ pub fn routes(chaos: Chaos, console: Option<ConsoleRoutes>, config: &Arc<BrokerC
 }
 
 async fn check_access(
-    State((check, config)): State<(Check, Arc<BrokerConfig>)>,
+    State((check, config, audit)): State<(Check, Arc<BrokerConfig>, Arc<HttpAudit>)>,
+    Extension(caller): Extension<access::Caller>,
     request: Request,
     next: Next,
 ) -> Response {
     match check(&config, request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(error) => Refusal(error).into_response(),
+        Ok(()) => {
+            caller.admitted.cancel();
+            audit.run(&config, caller.address, request, next).await
+        }
+        Err(error) => {
+            let response = Refusal(error).into_response();
+            audit.refused(&config, caller.address, &request, response.status());
+            response
+        }
     }
 }
 
