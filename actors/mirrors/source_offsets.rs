@@ -86,8 +86,12 @@ impl SourceOffsets {
         (seen.contact_at, seen.stopped_at) = (Some(now), None);
     }
 
-    /// Records since when the source is down, if it is.
+    /// Records since when the source is down, if it is. The obstacles of an outage end with it,
+    /// also those of partitions that were stopped meanwhile and send no requests.
     pub(crate) fn set_down_since(&self, since: Option<TimestampMs>) {
+        if since.is_none() && self.down_since.get() != TimestampMs::NONE {
+            self.seen.lock().values_mut().for_each(|seen| seen.obstacle = None);
+        }
         self.down_since.set(since.unwrap_or(TimestampMs::NONE));
     }
 
@@ -358,5 +362,16 @@ mod tests {
             }
             assert!(!is_obstructed());
         }
+    }
+
+    #[test]
+    fn obstacle_ends_with_an_outage_of_the_whole_source() {
+        let offsets = SourceOffsets::default();
+        offsets.obstruct([AT].into_iter(), "connection refused");
+        let remains = [None, Some(TimestampMs(1)), None].map(|since| {
+            offsets.set_down_since(since);
+            offsets.obstacle(AT).is_some()
+        });
+        assert_eq!(remains, [true, true, false]);
     }
 }

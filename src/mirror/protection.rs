@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
 use serde::{Deserialize, Serialize};
 
+use crate::push_back::PushPhase;
 use crate::readiness::abbreviated;
 use crate::states::{DesiredState, MirroringState};
 
@@ -28,7 +29,7 @@ pub enum ProtectionState {
     Protected,
     /// At least one is not.
     NotProtected,
-    /// All topics are writable here.
+    /// All topics are stopped, and so writable here until a push-back ends that.
     FailedOver,
 }
 
@@ -58,8 +59,9 @@ pub enum Cause {
     Paused,
     PartlyStopped,
     CatchingUp,
-    /// The only cause that goes with a failover.
+    /// This cause and the next go with a failover.
     SourceInUse,
+    PushedBack,
 }
 
 impl Cause {
@@ -76,6 +78,9 @@ impl Cause {
             Cause::PartlyStopped => "some topics are stopped, and no longer copied",
             Cause::CatchingUp => "the copy has not caught up yet",
             Cause::SourceInUse => "its source has been written to since, and nothing is copied",
+            Cause::PushedBack => {
+                "it has been pushed back since; --start makes this cluster the standby again"
+            }
         }
     }
 }
@@ -155,6 +160,10 @@ impl PartitionFacts<'_> {
         self.desired == DesiredState::Stopped && self.is(MirroringState::Stopped)
     }
 
+    fn is_pushed_back(&self) -> bool {
+        self.row.push_back_phase == PushPhase::Finished.code()
+    }
+
     fn cause(&self, is_source_down: bool) -> Option<Cause> {
         let row = self.row;
         let is_current = self.is(MirroringState::Mirroring) && row.lag >= 0;
@@ -208,6 +217,8 @@ pub fn assess(
         let stopped_ms = partitions.iter().filter_map(|it| it.stopped_ms).max();
         let written_ms = timeline.source_written_ms.filter(|at| now_ms - at < IN_USE_FOR_MS);
         let cause = (written_ms > stopped_ms).then_some(Cause::SourceInUse);
+        let is_back = partitions.iter().all(PartitionFacts::is_pushed_back);
+        let cause = cause.or(is_back.then_some(Cause::PushedBack));
         return of(ProtectionState::FailedOver, cause, stopped_ms);
     }
     let faults =

@@ -10,6 +10,7 @@ use client::admin::configs::{self, Resource};
 use client::admin::offsets::{OffsetSpec, Offsets, by_topic};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::check::{self, Severity};
+use client::mirrors::problems::some_of;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use client::mirrors::selection::{Scope, select};
 use client::mirrors::timestamp::utc;
@@ -236,7 +237,10 @@ impl<'a> Rehearsal<'a> {
                 "This login sees no group with offsets in these topics.".into()
             }
             0 => format!("{all} would resume as on the standby."),
-            later => format!("{all} would resume; {later} only where the drill's copy begins."),
+            later => format!(
+                "{all} would resume. In the drill's copy, {later} of them would skip the records \
+                 before --from, which the standby has."
+            ),
         };
         self.report.groups = groups;
         Ok(detail)
@@ -252,6 +256,13 @@ impl<'a> Rehearsal<'a> {
             let equal_offsets =
                 equal_offsets(&self.copy, standby, &topic, ends, rate, progress).await?;
             self.report.topics.push(TopicResult { topic, partitions, equal_offsets });
+        }
+        let empty = self.report.topics.iter().filter(|topic| topic.equal_offsets == 0);
+        let empty = Vec::from_iter(empty.map(|topic| topic.topic.as_str()));
+        if !empty.is_empty() {
+            let names = some_of(&empty);
+            let line = format!("That records of {names} can be read: the drill copied none.");
+            self.report.not_proven.push(line);
         }
         Ok(match self.report.topics.iter().map(|topic| topic.equal_offsets).sum::<i64>() {
             0 => "There were no records to compare.".to_owned(),

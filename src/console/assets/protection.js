@@ -64,7 +64,7 @@ export function stateOf(mirror) {
   }
   if (state === "failed-over") {
     const text = [PUSH_PHASES[push_back] ?? "The topics are writable here.",
-      reason && ` ${sentence(reason)}`];
+      reason && cause !== "pushed-back" && ` ${sentence(reason)}`];
     const look = cause || isReturning(mirror)
       ? { tone: "warn", symbol: "alert" }
       : { tone: "good", symbol: "check" };

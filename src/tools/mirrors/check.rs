@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::check::{self, Finding, Severity};
+use client::mirrors::check::{self, Finding, ProtectionState, Severity};
 use client::mirrors::dialect;
 
 use super::{Printout, render, success};
@@ -15,6 +15,9 @@ const MARGIN: usize = 22;
 /// The text of a finding gets this many columns, however narrow the terminal.
 const TEXT_WIDTH_MIN: usize = 30;
 
+const STOP_STILL_WORKS: &str = "If the source is lost, --stop still fails over, with what has \
+                                been copied. --stop --dry-run shows what that is.";
+
 /// Says whether applications could fail over now.
 pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     let (readiness, width) = (admin.check(mirror, check::TIMEOUT).await?, terminal_width());
@@ -25,7 +28,11 @@ pub(super) async fn run(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
     }
     let above: String = above.iter().map(|line| paragraph(line, width)).collect();
     let list: String = readiness.findings.iter().map(|it| entry(it, width)).collect();
-    let output = format!("{above}\n{list}\n{}\n", check::verdict(&readiness));
+    let mut output = format!("{above}\n{list}\n{}\n", check::verdict(&readiness));
+    let has_failed_over = readiness.protection.state == ProtectionState::FailedOver;
+    if readiness.source_error.is_some() && !readiness.is_ready && !has_failed_over {
+        output += &paragraph(STOP_STILL_WORKS, width);
+    }
     let json = serde_json::to_value(&readiness)?;
     Ok(Printout { json, differs: !readiness.is_ready, ..success(output) })
 }

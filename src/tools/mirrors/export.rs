@@ -213,7 +213,7 @@ async fn save(
             }
             let is_saved =
                 |offset| first.is_some_and(|it| offset >= it) || deleted.contains(&offset);
-            let saved = save_batch(&mut file, (name, partition), &batch, is_saved)?;
+            let saved = save_batch(Some(&mut file), (name, partition), &batch, is_saved)?;
             open += if lost.is_open(header) { saved } else { 0 };
             let next = batch.header.next_offset().0;
             let text = format!("{} records; {name}-{partition}: {next} of {end}", file.records());
@@ -242,28 +242,31 @@ async fn save_deleted(
     let mut reader = PartitionReader::new(topic, partition, offsets, Isolation::Committed);
     while let Some(batch) = reader.next().await? {
         if !batch.header.is_control() && batch.header.next_offset().0 <= limit {
-            save_batch(file, (topic.name(), partition), &batch, |at| deleted.contains(&at))?;
+            save_batch(Some(&mut *file), (topic.name(), partition), &batch, |at| {
+                deleted.contains(&at)
+            })?;
         }
     }
     Ok(())
 }
 
-/// Saves the records whose offsets `is_saved` accepts, and returns how many those are.
-fn save_batch(
-    file: &mut ExportFile,
+/// Counts the records whose offsets `is_saved` accepts, and saves them if there is a file.
+pub(super) fn save_batch(
+    mut file: Option<&mut ExportFile>,
     (topic, partition): (&str, i32),
     batch: &RecordBatch,
     is_saved: impl Fn(i64) -> bool,
 ) -> Result<u64> {
     batch.verify_crc()?;
-    let before = file.records();
+    let mut count = 0;
     for record in batch.records()? {
         let record = record?;
         if is_saved(record.offset.0) {
-            file.write(topic, partition, &record)?;
+            count += 1;
+            file.iter_mut().try_for_each(|file| file.write(topic, partition, &record))?;
         }
     }
-    Ok(file.records() - before)
+    Ok(count)
 }
 
 /// Waits until every partition has compared its log, and returns those that would have to

@@ -39,9 +39,12 @@ def read(cluster, topic, partitions, group="read-all", **settings):
 
 
 def ends(cluster, topic, partitions):
-    """The end offsets in a cluster of one node."""
-    with wire.Connection(cluster.bootstrap) as connection:
-        return wire.log_ends(connection, topic, partitions)
+    """The end offsets, each from the node that leads the partition."""
+    found = [-1] * partitions
+    for address in cluster.bootstrap.split(","):
+        with wire.Connection(address) as connection:
+            found = list(map(max, found, wire.log_ends(connection, topic, partitions)))
+    return found
 
 
 def exported(file, topic):

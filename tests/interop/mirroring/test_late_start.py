@@ -10,7 +10,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import NewPartitions
 from harness import load
 from harness.mirror_sync import committed, consume
-from harness.topics import create_topic, produce
+from harness.topics import alter, create_topic, produce
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
 
@@ -112,3 +112,13 @@ def test_setting_spares_what_the_source_adds_later(source, synced, cli, unique):
     for topic, partitions in ((first, 2), (second, 1)):
         cli.wait_state("found", topic, "MIRRORING", partitions, lag=0)
         wait_offsets(synced, topic, [0, 1], partitions)
+
+
+def test_start_of_an_existing_topic_warns_if_the_source_keeps_less(source, synced, cli, unique):
+    topic = create_topic(source, unique("short"), 1, **{"retention.ms": "3600000"})
+    assert "keeps less" not in start(cli, topic, "earliest", "--wait").stderr
+    cli.must("--stop", "--mirror", "late", "--topics", topic, "--wait")
+    assert "keeps less" not in start(cli, topic, "earliest", "--dry-run").stderr
+    alter(synced, topic, retention_ms="-1")
+    warning = "The source keeps less: retention.ms is -1 here, 3600000 there."
+    harness.eventually(lambda: warning in start(cli, topic, "earliest", "--dry-run").stderr)

@@ -80,6 +80,17 @@ def wait_output(run, text):
     assert run.alive(), run.tail()
 
 
+@contextlib.contextmanager
+def lost_in_a_power_cut(trip):
+    """Kafka dies after the block, without the records that it got during it."""
+    (directory,) = segments.directories(trip.kafka.data(), trip.topic, 0)
+    (segment,) = directory.glob("*.log")
+    flushed = segment.read_bytes()
+    yield
+    trip.kafka.kill()
+    segment.write_bytes(flushed)
+
+
 def assert_cannot_become_standby(trip):
     before = trip.read(trip.standby)
     done = trip.cli.run(*trip.selection(), "--start", "--wait")
@@ -108,6 +119,7 @@ def test_records_and_groups_keep_their_offsets_around_interleaved_transactions(t
     assert trip.read(trip.kafka, **{"isolation.level": "read_uncommitted"}) == trip.read(standby)
     trip.assert_groups_resume()
     assert_refuses_writes(standby, trip.topic)
+    harness.eventually(lambda: "has been pushed back since" in trip.cli.run("--list").stdout)
 
     done = servers.run(*shlex.split(report["nextCommand"])[1:])
     assert done.returncode == 0, done
@@ -232,7 +244,8 @@ def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, ga
     (trip.assert_equal if is_equal else trip.assert_shifted)()
     trip.assert_groups_resume()
     # Compaction may have removed history in favour of pushed records, so all is copied again.
-    assert "must be emptied" in trip.cli.run(*trip.selection(), "--start").stderr
+    refusal = trip.cli.run(*trip.selection(), "--start").stderr
+    assert "must be emptied" in refusal and "The source has all records" in refusal
     trip.assert_standby_again("--discard-local-records")
 
 
@@ -586,13 +599,9 @@ def test_crash_of_kafka_during_a_run_stores_nothing_twice(rough):
 @pytest.mark.long
 def test_mirrored_records_that_kafka_lost_in_a_power_cut_are_pushed_too(rough, standby):
     rough.mirror()
-    (directory,) = segments.directories(rough.kafka.data(), rough.topic, 0)
-    (segment,) = directory.glob("*.log")
-    flushed = segment.read_bytes()
-    rough.write(rough.kafka, 5)
-    rough.stop()
-    rough.kafka.kill()
-    segment.write_bytes(flushed)
+    with lost_in_a_power_cut(rough):
+        rough.write(rough.kafka, 5)
+        rough.stop()
     rough.write(standby, 5)
     rough.kafka.restart()
     assert total(rough.push(*DRAIN), "records") == 10
@@ -603,13 +612,9 @@ def test_mirrored_records_that_kafka_lost_in_a_power_cut_are_pushed_too(rough, s
 @pytest.mark.long
 def test_pushed_records_that_kafka_lost_and_overwrote_are_not_discarded_here(rough, standby):
     rough.fail_over()
-    (directory,) = segments.directories(rough.kafka.data(), rough.topic, 0)
-    (segment,) = directory.glob("*.log")
-    flushed = segment.read_bytes()
-    rough.write(standby, 5)
-    rough.push()
-    rough.kafka.kill()
-    segment.write_bytes(flushed)
+    with lost_in_a_power_cut(rough):
+        rough.write(standby, 5)
+        rough.push()
     rough.kafka.restart()
     rough.write(rough.kafka, 20)
     assert_cannot_become_standby(rough)
@@ -646,3 +651,31 @@ def test_drain_waits_while_a_consumer_that_is_no_member_commits(trip, standby):
             position = TopicPartition(trip.topic, 0, random.randrange(10))
             client.commit(offsets=[position], asynchronous=False)
     assert_ends(run, 1, "without a new record or commit")
+
+
+@pytest.mark.long
+def test_offsets_shift_on_request_without_any_filler(trip):
+    trip.fail_over()
+    trip.transact(6)
+    trip.place_groups(range(9, 35, 5))
+    report = trip.push("--shift-offsets", *DRAIN)
+    assert (total(report, "fillers"), trip.ends()) == (0, [22])
+    trip.assert_shifted()
+    trip.assert_groups_resume()
+    trip.assert_standby_again()
+
+
+@pytest.mark.long
+def test_kafka_of_three_brokers_can_lose_one_during_the_run(standby, unique, tmp_path):
+    with (harness.Kafka(nodes=3, overrides={"min.insync.replicas": 2}) as kafka,
+          contextlib.closing(RoundTrip(kafka, standby, unique("back"), tmp_path)) as trip):
+        trip.fail_over(partitions=3)
+        trip.transact(90, size=10_000)
+        trip.place_groups([5, 100, 200])
+        run = trip.spawn_until_written(*SLOWLY, *DRAIN)
+        kafka.kill(1)
+        assert_ends(run, 0)
+        kafka.restart()
+        trip.assert_equal()
+        trip.assert_groups_resume()
+        trip.assert_standby_again()

@@ -158,5 +158,6 @@ def test_unprotected_standby_fails_the_drill_with_a_dated_report(standby, tmp_pa
     assert [step["passed"] for step in report["steps"]] == [False] + [True] * 5
     assert report["recoveryPoint"]["state"] == "not-protected"
     assert report["groups"][0]["skipped"] == 400
+    assert "the drill copied none" in report["notProven"][-1]
     page, = tmp_path.glob("drill-main-20*Z.html")
     assert "the standby is not ready" in page.read_text()

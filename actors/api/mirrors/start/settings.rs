@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mirror::deletion::keeps_less;
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicName;
@@ -30,7 +31,7 @@ pub(super) struct StartSettings {
     /// The topics that the source compacts.
     pub(super) compacted: BTreeSet<String>,
     /// What will differ, by topic.
-    warnings: BTreeMap<String, String>,
+    warnings: BTreeMap<String, Vec<String>>,
 }
 
 impl StartSettings {
@@ -81,6 +82,9 @@ impl StartSettings {
                     let differences = differences(&ours, &not_copied(&theirs, &excluded), is_copy);
                     read.compacted.extend(is_compacted(&theirs).then(|| name.to_string()));
                     read.add(&name, is_new, to_copy(&theirs, &defaults), &differences);
+                    if !is_new {
+                        read.warn_of_deletions(&name, &ours, &theirs.effective);
+                    }
                 }
                 Err(error) if is_new => {
                     read.refused.push(refusal_of(&error).result(name.to_string()));
@@ -104,7 +108,7 @@ impl StartSettings {
                  see its mirror.topic.properties.exclude.",
                 differences.join("; ")
             );
-            self.warnings.insert(topic.to_string(), warning);
+            self.warnings.entry(topic.to_string()).or_default().push(warning);
         }
         if is_new {
             let configs = settings.into_iter();
@@ -113,12 +117,30 @@ impl StartSettings {
         }
     }
 
+    /// The start itself needs consent only for what the source has deleted already.
+    fn warn_of_deletions(
+        &mut self,
+        topic: &TopicName,
+        ours: &ExplicitSettings,
+        theirs: &ExplicitSettings,
+    ) {
+        let mut stricter = theirs.clone();
+        stricter.retain(|key, there| ours.get(key).is_some_and(|it| keeps_less(key, it, there)));
+        if !stricter.is_empty() {
+            self.warnings.entry(topic.to_string()).or_default().push(format!(
+                "The source keeps less: {}. Older records here will be deleted by the source's \
+                 rules, even those that it never had. To keep them, change its settings.",
+                differences(ours, &stricter, false).join("; ")
+            ));
+        }
+    }
+
     /// Adds the warnings to the results of topics that start.
     pub(super) fn warn(&self, results: &mut [MirrorTopicResult]) {
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
-            let warning = self.warnings.get(&result.name).cloned();
+            let warnings = self.warnings.get(&result.name).cloned().unwrap_or_default();
             let notes: Vec<String> =
-                result.error_message.take().into_iter().chain(warning).collect();
+                result.error_message.take().into_iter().chain(warnings).collect();
             result.error_message = (!notes.is_empty()).then(|| notes.join(" "));
         }
     }

@@ -11,7 +11,9 @@ use mirror::push_back::PushPhase;
 use super::groups::{self, Obstacle};
 use super::{Drain, PushBack, report, say};
 
-const PAUSE: Duration = Duration::from_millis(250);
+/// Between two rounds, each of which reads the offsets of all groups.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Minimum interval between two lists of what the drain waits for.
 const NOTICE_PERIOD: Duration = Duration::from_secs(5);
 
@@ -23,7 +25,7 @@ impl PushBack<'_> {
         let (mut last_write, mut shown) = (began, (began, Vec::new()));
         let mut commits = None;
         loop {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep((drain.quiet_period / 5).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             let has_pushed = self.push_all().await?;
             let mut groups = self.find_groups(false).await?;
             groups.retain(|it| it.obstacle != Some(Obstacle::Excluded));

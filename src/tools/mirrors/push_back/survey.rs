@@ -10,6 +10,7 @@ use super::checkpoint::{Checkpoint, Verified};
 use super::partition::Partition;
 use crate::mirrors::export::file::ExportFile;
 use crate::mirrors::export::lost::LostRecords;
+use crate::mirrors::export::save_batch;
 
 const LOST: &str = "the source has lost records since the push-back began. This cluster still has \
                     them; see 'heliograph guide push-back'";
@@ -116,14 +117,8 @@ pub async fn save_tail(
     while let Some(batch) = reader.next().await? {
         let first = tail.first_in(&batch.header).filter(|_| is_wanted(&tail, &batch.header));
         let Some(first) = first else { continue };
-        batch.verify_crc()?;
-        for record in batch.records()? {
-            let record = record?;
-            if record.offset.0 >= first {
-                count += 1;
-                file.iter_mut().try_for_each(|it| it.write(topic.name(), partition, &record))?;
-            }
-        }
+        let name = (topic.name(), partition);
+        count += save_batch(file.as_deref_mut(), name, &batch, |offset| offset >= first)?;
     }
     Ok(count)
 }
