@@ -30,7 +30,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Mirror {{ $labels.mirror }} has failed over, but its source is in use"
-          description: "Move the producers here or, after a rehearsal, start the topics again."
+          description: "Move the producers here or, after a rehearsal or a push-back, use --start."
 
       - alert: MirrorSourceDown
         expr: >-

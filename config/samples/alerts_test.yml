@@ -45,7 +45,7 @@ tests:
           - exp_labels: {severity: warning, job: dr, mirror: m}
             exp_annotations:
               summary: "Mirror m has failed over, but its source is in use"
-              description: "Move the producers here or, after a rehearsal, start the topics again."
+              description: "Move the producers here or, after a rehearsal or a push-back, use --start."
 
   - name: one broker that loses the source is enough
     interval: 1m

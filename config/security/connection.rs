@@ -174,6 +174,12 @@ pub(crate) fn check_setting(name: &str, raw: &str) -> Result<(), Fault> {
 }
 
 impl SourceSecurity {
+    /// Whether the client identifies itself, with SASL or with a certificate.
+    #[must_use]
+    pub fn has_login(&self) -> bool {
+        self.sasl.is_some() || self.tls.as_ref().is_some_and(|tls| tls.keystore.is_some())
+    }
+
     /// Combines settings that are valid one by one.
     pub(crate) fn from_settings(
         settings: &BTreeMap<String, String>,

@@ -156,7 +156,7 @@ fn check_users(arguments: &Arguments) -> Result<()> {
     if arguments.keep && arguments.users.is_empty() {
         let security = read_settings(arguments.command_config.as_deref(), "drill")?.security;
         ensure!(
-            security.sasl.is_none() && security.tls.is_none_or(|tls| tls.keystore.is_none()),
+            !security.has_login(),
             "--keep would let anybody on this machine use your login to the standby: add --user \
              NAME:PASSWORD"
         );

@@ -218,7 +218,7 @@ pub fn assess(
         let written_ms = timeline.source_written_ms.filter(|at| now_ms - at < IN_USE_FOR_MS);
         let cause = (written_ms > stopped_ms).then_some(Cause::SourceInUse);
         let is_back = partitions.iter().all(PartitionFacts::is_pushed_back);
-        let cause = cause.or(is_back.then_some(Cause::PushedBack));
+        let cause = is_back.then_some(Cause::PushedBack).or(cause);
         return of(ProtectionState::FailedOver, cause, stopped_ms);
     }
     let faults =
@@ -356,5 +356,8 @@ mod tests {
         let written = Timeline::default().after(&over, true, NOW);
         assert_eq!(at(written, NOW).cause, Some(Cause::SourceInUse));
         assert_eq!(at(written, NOW + IN_USE_FOR_MS).cause, None);
+        let back = Row { push_back_phase: PushPhase::Finished.code(), ..row("STOPPED") };
+        let found = assess(&[facts(Stopped, &back)], None, written, NOW);
+        assert_eq!(found.cause, Some(Cause::PushedBack), "applications are meant to write there");
     }
 }

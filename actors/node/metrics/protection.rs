@@ -33,7 +33,8 @@ const BEHIND: Definition = Definition {
 
 const SOURCE_IN_USE: Definition = Definition {
     name: "heliograph_mirror_source_in_use",
-    help: "1 if the mirror has failed over, but its source has grown in the last ten minutes.",
+    help: "1 after a failover if the source has grown in the last ten minutes, or a push-back \
+           has finished.",
     labels: &["mirror"],
 };
 
@@ -72,7 +73,7 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
             families.add(definition, &[mirror], seconds(ms));
         }
     }
-    let is_in_use = protection.cause == Some(Cause::SourceInUse);
+    let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::PushedBack));
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
     let others = findings.iter().filter(|it| it.subject != Subject::Copy);
     let blockers = others.filter(|it| it.severity == Severity::Blocker).count();

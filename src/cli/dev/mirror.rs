@@ -2,9 +2,10 @@
 //! as a user's tool.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use client::admin::configs::{self, Resource};
 use client::mirrors::admin::{NOT_COMPARABLE_NOW, TopicOutcome};
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
@@ -40,19 +41,38 @@ impl MirrorSpec {
     /// Validates the patterns before anything is started.
     ///
     /// # Errors
-    /// Names the first pattern that is not a valid regular expression.
+    /// Names the first pattern that is not a valid regular expression, or says why the login
+    /// would not be safe here.
     pub fn new(source: &str, topics: &str, arguments: &Arguments) -> Result<MirrorSpec> {
         let topics = TopicSelector::parse(topics);
         PatternSet::new(&topics.patterns).context("--topics")?;
         let file = arguments.mirror_config.as_deref().map(read_properties);
         let mut settings = file.transpose()?.unwrap_or_default();
         settings.insert("bootstrap.servers".to_owned(), source.to_owned());
+        check_access(&settings, arguments)?;
         if !arguments.overrides.iter().any(|it| it.starts_with("default.replication.factor")) {
             // All replicas would be on this machine's disk.
             settings.entry("mirror.replication.factor".to_owned()).or_insert("1".to_owned());
         }
         Ok(MirrorSpec { source: source.to_owned(), topics, from: arguments.from, settings })
     }
+}
+
+/// Whoever can use the cluster can also use its mirror's login. Invalid settings are reported
+/// when the mirror is created.
+fn check_access(settings: &BTreeMap<String, String>, arguments: &Arguments) -> Result<()> {
+    let has_login = config::client_security(settings).is_ok_and(|it| it.has_login());
+    if !has_login || !arguments.users.is_empty() {
+        return Ok(());
+    }
+    let is_local = match &arguments.listen {
+        Some(host) => host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback()),
+        None => arguments.container_listener.is_none(),
+    };
+    let risk = "could use your login to the source through this cluster: add --user NAME:PASSWORD";
+    ensure!(is_local, "other machines {risk}");
+    tracing::warn!("other users of this machine {risk}");
+    Ok(())
 }
 
 /// Starts mirroring the topics and waits until they exist. Returns the text that announces them.

@@ -13,7 +13,6 @@ use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 
 use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview};
-use super::count::Count;
 use super::dialect;
 use super::outcome::{Change, OperationError, Outcome, succeeded};
 use super::problems::some_of;
@@ -123,7 +122,7 @@ pub fn obstacles(previews: &[TopicPreview], policy: LocalRecordsPolicy) -> Vec<S
         LocalRecordsPolicy::Discard => Vec::new(),
     };
     if !in_the_way.is_empty() {
-        [incomparable, in_the_way, ways_out(previews)].concat()
+        [incomparable, in_the_way, ways_out()].concat()
     } else if !incomparable.is_empty() {
         [incomparable, vec!["Nothing was started.".to_owned()]].concat()
     } else {
@@ -226,15 +225,7 @@ fn local_records(preview: &TopicPreview) -> Option<String> {
     })
 }
 
-fn ways_out(previews: &[TopicPreview]) -> Vec<String> {
-    let is_only_here = |it: &TopicPreview| {
-        it.records_to_truncate != 0 || it.is_minimum || it.deleted_at_source != Count::Exact(0)
-    };
-    if !previews.iter().any(is_only_here) {
-        let line = "Nothing was started. The source has all records that were written here, so \
-                    with --discard-local-records they are only copied again.";
-        return vec![line.to_owned()];
-    }
+fn ways_out() -> Vec<String> {
     [
         "Nothing was started, because that would discard them. The ways out:",
         "  --push-back                            write those since a stop to the source",
@@ -251,6 +242,7 @@ mod tests {
     use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 
     use super::*;
+    use crate::mirrors::count::Count;
 
     fn preview(records_to_truncate: i64, timestamps: (i64, i64)) -> TopicPreview {
         let name = "orders".to_owned();
@@ -284,7 +276,6 @@ mod tests {
         let lines = obstacles(&[deleted, emptied], LocalRecordsPolicy::Keep);
         assert!(lines[0].contains("at least 9 old records that the source has deleted"));
         assert!(lines[1].contains("5 records in compacted logs that must be emptied"));
-        assert!(lines[2].ends_with("The ways out:"), "the source lacks the deleted ones");
     }
 
     #[test]
