@@ -25,8 +25,9 @@ use std::time::Instant;
 
 use clap::{Parser, Subcommand};
 use tools::{
-    acls, api_versions, configs, console_consumer, console_producer, consumer_groups, dump_log,
-    features, leader_election, mirrors, rebalance, topics,
+    acls, api_versions, cluster_tool, configs, console_consumer, console_producer,
+    consumer_groups, delete_records, dump_log, features, get_offsets, leader_election,
+    metadata_quorum, mirrors, rebalance, topics,
 };
 
 /// A Kafka-compatible broker cluster in one binary, built for cluster mirroring (KIP-1279).
@@ -66,6 +67,14 @@ enum Command {
     KafkaAcls(acls::Arguments),
     #[command(name = "kafka-features", version)]
     KafkaFeatures(features::Arguments),
+    #[command(name = "kafka-get-offsets", version)]
+    KafkaGetOffsets(get_offsets::Arguments),
+    #[command(name = "kafka-delete-records", version)]
+    KafkaDeleteRecords(delete_records::Arguments),
+    #[command(name = "kafka-metadata-quorum", version)]
+    KafkaMetadataQuorum(metadata_quorum::Arguments),
+    #[command(name = "kafka-cluster", version)]
+    KafkaCluster(cluster_tool::Arguments),
     #[command(name = "kafka-dump-log", version)]
     KafkaDumpLog(dump_log::Arguments),
     #[command(name = "kafka-storage", version)]
@@ -111,6 +120,10 @@ fn dispatch(command: Command, started: Instant) -> ExitCode {
         Command::KafkaConfigs(arguments) => configs::run(&arguments),
         Command::KafkaAcls(arguments) => acls::run(&arguments),
         Command::KafkaFeatures(arguments) => features::run(&arguments),
+        Command::KafkaGetOffsets(arguments) => get_offsets::run(&arguments),
+        Command::KafkaDeleteRecords(arguments) => delete_records::run(&arguments),
+        Command::KafkaMetadataQuorum(arguments) => metadata_quorum::run(&arguments),
+        Command::KafkaCluster(arguments) => cluster_tool::run(&arguments),
         Command::KafkaDumpLog(arguments) => dump_log::run(&arguments),
         Command::KafkaStorage(arguments) => {
             exit_code("kafka-storage", storage_tool::run(&arguments))

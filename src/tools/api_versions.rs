@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use client::admin::versions_request;
+use client::admin::{Admin, versions_request};
 use client::text::printable;
 use futures_util::future::join_all;
 use net::{Dialect, PeerVersions};
@@ -46,6 +46,18 @@ const OTHER_APIS: [(i16, &str); 18] = [
     (94, "UnregisterController"),
 ];
 
+/// The same for its controllers.
+const OTHER_CONTROLLER_APIS: [(i16, &str); 8] = [
+    (52, "Vote"),
+    (53, "BeginQuorumEpoch"),
+    (54, "EndQuorumEpoch"),
+    (58, "Envelope"),
+    (59, "FetchSnapshot"),
+    (70, "ControllerRegistration"),
+    (73, "AssignReplicasToDirs"),
+    (82, "UpdateRaftVoter"),
+];
+
 /// Only controllers serve these, so no broker lacks them.
 const CONTROLLER_APIS: [ApiKey; 4] = [
     ApiKey::AlterPartition,
@@ -69,6 +81,11 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 async fn execute(arguments: &Arguments) -> Result<ExitCode> {
     let admin = arguments.connection.connect("kafka-broker-api-versions", None).await?;
+    Ok(print(&admin).await)
+}
+
+/// Prints the versions of each node that `admin` knows. Fails if none responds.
+pub(crate) async fn print(admin: &Admin) -> ExitCode {
     let brokers = admin.client().view().brokers;
     let calls =
         brokers.keys().map(|id| admin.call::<ApiVersionsResponse>(*id, versions_request()));
@@ -83,7 +100,7 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
         };
         say(&format!("{} -> {text}\n", printable(&name)));
     }
-    Ok(if responses.iter().any(Result::is_ok) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    if responses.iter().any(Result::is_ok) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// A line for each API that the broker lists, or that one of Kafka 4.4 would.
@@ -98,6 +115,7 @@ fn lines(response: &ApiVersionsResponse) -> Vec<String> {
     names.extend(ours.map(|key| (key.as_i16(), key.name())));
     let unsupported = |(key, name): (&i16, &&str)| (*key, format!("{name}({key}): UNSUPPORTED"));
     let mut lines: BTreeMap<i16, String> = names.iter().map(unsupported).collect();
+    names.extend(OTHER_CONTROLLER_APIS);
     for api in &response.api_keys {
         let (key, min, max) = (api.api_key, api.min_version, api.max_version);
         let known = ApiKey::from_i16(key).filter(|key| mirrors || !key.is_mirroring());

@@ -15,6 +15,7 @@ use config::HostPort;
 use config::schema::split_list;
 use net::{Client, ClientOptions, EndpointType};
 use protocol::api::{Request, Response};
+use protocol::error_code::ErrorCode;
 
 use crate::layout::paragraph;
 use crate::progress::with_spinner;
@@ -79,6 +80,19 @@ impl NodeOptions {
         let options = ClientOptions { endpoint_type, ..settings.options(&addresses.join(",")) };
         Ok(Admin::fail_fast(Client::new(options)))
     }
+
+    /// See [`connect`]. `--command-config` may also be a node's properties file.
+    pub async fn connect(&self, tool: &str) -> Result<Admin> {
+        let (addresses, endpoint_type) = self.bootstrap()?;
+        let mut settings = Properties::read(self.command_config(), &[])?;
+        settings.drop_node_settings();
+        Box::pin(connect_to(&addresses, endpoint_type, settings, tool, None)).await
+    }
+
+    /// The file of `--command-config`.
+    pub fn command_config(&self) -> Option<&Path> {
+        self.command_config.as_deref()
+    }
 }
 
 /// Splits `--bootstrap-server`. The error is a message for the user.
@@ -135,19 +149,51 @@ where
     Ok(with_spinner("waiting for the cluster", admin.send(request)).await?)
 }
 
+/// Sends a change to the controller, and repeats it only while `check` finds that it reached a
+/// node that does not lead the quorum.
+pub async fn call_controller<T>(
+    admin: &Admin,
+    request: Request,
+    check: fn(T) -> client::Result<()>,
+) -> Result<()>
+where
+    T: TryFrom<Response, Error = protocol::Error>,
+{
+    let attempt = || async {
+        let outcome = admin.send(request.clone()).await.and_then(check);
+        match outcome.as_ref().err().and_then(client::Error::code) {
+            Some(ErrorCode::NotController | ErrorCode::NotLeaderOrFollower) => outcome.map(Ok),
+            _ => Ok(outcome),
+        }
+    };
+    Ok(admin.retry(attempt).await??)
+}
+
 /// Waits until the cluster responds, because scripts often start a tool together with its broker.
 /// `settings` are those of the client that the tool has not taken.
 pub async fn connect(
     servers: &str,
-    mut settings: Properties,
+    settings: Properties,
     client_id: &str,
     timeout: Option<Duration>,
 ) -> Result<Admin> {
     let addresses = bootstrap_servers(servers).map_err(anyhow::Error::msg)?;
+    connect_to(&addresses, EndpointType::Brokers, settings, client_id, timeout).await
+}
+
+async fn connect_to(
+    addresses: &[String],
+    endpoint_type: EndpointType,
+    mut settings: Properties,
+    client_id: &str,
+    timeout: Option<Duration>,
+) -> Result<Admin> {
+    let servers = addresses.join(",");
     let configured = settings.take_millis("default.api.timeout.ms")?;
     let timeout = timeout.or(configured).unwrap_or(TIMEOUT);
     let settings = parse_settings(settings.into_map(), client_id)?;
-    let admin = Admin::new(settings.client(&addresses.join(",")), timeout).with_notices(warn);
+    let options = ClientOptions { endpoint_type, ..settings.options(&servers) };
+    let admin = Admin::new(Client::new(options), timeout).with_notices(warn);
     ensure!(admin.wait_for_brokers().await?, "The cluster at {servers} lists no brokers.");
     Ok(admin)
 }

@@ -3,13 +3,17 @@
 
 pub mod acls;
 pub mod api_versions;
+pub mod cluster_tool;
 pub mod configs;
 pub mod console_consumer;
 pub mod console_producer;
 pub mod consumer_groups;
+pub mod delete_records;
 pub mod dump_log;
 pub mod features;
+pub mod get_offsets;
 pub mod leader_election;
+pub mod metadata_quorum;
 pub mod mirrors;
 pub mod rebalance;
 pub mod topics;
@@ -17,6 +21,7 @@ pub mod topics;
 pub mod cluster;
 pub mod interrupt;
 pub mod layout;
+mod leaders;
 pub mod progress;
 pub mod properties;
 

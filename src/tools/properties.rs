@@ -75,6 +75,21 @@ impl Properties {
         }
     }
 
+    /// If these are a node's properties, keeps only those that a client's connection uses.
+    pub fn drop_node_settings(&mut self) {
+        if !self.0.contains_key("process.roles") {
+            return;
+        }
+        let protocol = self.0.get("security.protocol").map(|it| it.trim().to_uppercase());
+        let protocol = protocol.unwrap_or_default();
+        self.0.retain(|key, _| {
+            let is_used = key.starts_with("ssl.") && protocol.ends_with("SSL")
+                || key.starts_with("sasl.") && protocol.starts_with("SASL");
+            is_used && config::mirror_keys().iter().any(|known| known.name == key)
+                || ["security.protocol", "client.id", "default.api.timeout.ms"].contains(&&**key)
+        });
+    }
+
     /// Warns of each property that is left, which Kafka's tools ignore too. `owner` says whose
     /// properties they are.
     pub fn finish(self, owner: &str) {

@@ -149,7 +149,7 @@ async fn select(admin: &Admin, arguments: &Arguments) -> Result<Vec<TopicDescrip
             format!("TopicId '{id}'")
         }
         (None, Some(text)) => {
-            let pattern = topic_pattern(&text.replace(',', "|").replace(' ', ""))?;
+            let pattern = topic_list_pattern(text)?;
             topics.retain(|topic| pattern.matches(&topic.name));
             format!("Topic '{text}'")
         }
@@ -159,6 +159,11 @@ async fn select(admin: &Admin, arguments: &Arguments) -> Result<Vec<TopicDescrip
         bail!("{named} does not exist as expected");
     }
     Ok(topics)
+}
+
+/// Like [`topic_pattern`], but commas separate alternatives.
+pub(crate) fn topic_list_pattern(text: &str) -> Result<PatternSet> {
+    topic_pattern(&text.replace(',', "|").replace(' ', ""))
 }
 
 /// A regular expression for whole topic names.

@@ -316,14 +316,15 @@ class Kafka:
         settings.update(self.overrides)
         return "".join(f"{key}={value}\n" for key, value in settings.items())
 
-    def start(self):
+    def start(self, format_options=None):
         for node in range(1, self.nodes + 1):
             directory = self.directory / f"node-{node}"
             directory.mkdir(parents=True, exist_ok=True)
             (directory / "server.properties").write_text(self._settings(node))
         formats = [subprocess.Popen(
             java_command("kafka.tools.StorageTool", "format", "-t", self.cluster_id, "-c",
-                         self.directory / f"node-{node}" / "server.properties", libs=self.libs),
+                         self.directory / f"node-{node}" / "server.properties",
+                         *(format_options or {}).get(node, ()), libs=self.libs),
             stdout=subprocess.DEVNULL) for node in range(1, self.nodes + 1)]
         try:
             for process in formats:

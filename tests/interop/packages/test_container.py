@@ -27,7 +27,8 @@ pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(300),
 SCRIPTS = harness.ROOT / "scripts" / "container"
 DATA, SECRETS = "/var/lib/kafka/data", "/etc/kafka/secrets"
 TOOLS = ["kafka-topics", "kafka-console-producer", "kafka-console-consumer",
-         "kafka-consumer-groups", "kafka-broker-api-versions", "kafka-configs", "kafka-mirrors"]
+         "kafka-consumer-groups", "kafka-broker-api-versions", "kafka-configs", "kafka-mirrors",
+         "kafka-get-offsets", "kafka-delete-records", "kafka-metadata-quorum", "kafka-cluster"]
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,6 @@ import collections
 import contextlib
 import os
 import re
-import shlex
 
 import harness
 import pytest
@@ -191,16 +190,11 @@ def test_commands_of_the_guide_replace_a_machine_and_a_disk(tmp_path):
     guide, ports = servers.run("guide", "replace").stdout, Ports()
     *commands, last = blocks("sh", ports.replace(guide))
     with contextlib.closing(Shell(tmp_path)) as shell:
-        for script, tool in [("kafka-metadata-quorum.sh", "MetadataQuorumCommand"),
-                             ("kafka-cluster.sh", "ClusterTool")]:
-            java = shlex.join(harness.java_command(harness.TOOLS + tool))
-            (tmp_path / "bin" / script).write_text(f'#!/bin/sh\nexec {java} "$@"\n')
-            (tmp_path / "bin" / script).chmod(0o755)
         shell.run("set -E; trap 'echo \"command failed: $BASH_COMMAND\"' ERR")
         for block in commands:
             output = shell.run(block, 120)
             assert "command failed" not in output, output
-        status = shell.run("kafka-metadata-quorum.sh --bootstrap-server $cluster "
+        status = shell.run("heliograph kafka-metadata-quorum --bootstrap-server $cluster "
                            "describe --status")
         voters = re.search(r"CurrentVoters:.*", status)[0]
         assert sorted(re.findall(r'"id": (\d)', voters)) == ["2", "3", "4"], status

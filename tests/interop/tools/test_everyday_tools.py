@@ -12,77 +12,15 @@ import pytest
 from confluent_kafka import Producer
 from harness import eventually
 from harness.guides import Shell
+from harness.tools import Tools
 
 pytestmark = pytest.mark.timeout(300)
 
-JAVA = {"topics": "TopicCommand", "console-producer": "ConsoleProducer",
-        "console-consumer": "consumer.ConsoleConsumer",
-        "consumer-groups": "consumer.group.ConsumerGroupCommand",
-        "broker-api-versions": "BrokerApiVersionsCommand"}
 # Groups form at once, and rebalance quickly.
 FAST_GROUPS = {"group.initial.rebalance.delay.ms": 0, "group.consumer.heartbeat.interval.ms": 200,
                "group.consumer.min.heartbeat.interval.ms": 200, "offsets.topic.num.partitions": 3,
                "transaction.state.log.num.partitions": 3}
 KEYS = "--property parse.key=true --property key.separator=:"
-
-
-class Tools:
-    """Our tools, or with `java` Kafka's, for one cluster. Options are split at spaces."""
-
-    def __init__(self, cluster, java=False):
-        self.cluster, self.java = cluster, java
-
-    def command(self, tool, options):
-        start = (harness.java_command(harness.TOOLS + JAVA[tool], level="OFF") if self.java
-                 else [harness.heliograph_binary(), f"kafka-{tool}"])
-        return [*start, "--bootstrap-server", self.cluster.bootstrap, *options.split()]
-
-    def run(self, tool, options="", stdin="", code=0):
-        done = subprocess.run(self.command(tool, options), input=stdin, text=True,
-                              capture_output=True, timeout=120)
-        assert done.returncode == code, done.stdout + done.stderr
-        return done
-
-    def __call__(self, tool, options="", stdin=""):
-        return self.run(tool, options, stdin).stdout
-
-    def refusal(self, tool, options, stdin=""):
-        return self.run(tool, options, stdin, code=1).stderr
-
-    def create(self, topic, partitions, options=""):
-        self("topics", f"--create --topic {topic} --partitions {partitions} "
-                       f"--replication-factor {self.cluster.replication} {options}")
-        return topic
-
-    def read(self, topic, count, options=""):
-        return self("console-consumer", f"--topic {topic} --from-beginning --max-messages {count} "
-                                        f"{options}").splitlines()
-
-    def groups(self, options):
-        """The rows of the table, by the names in its header."""
-        header, *rows = self("consumer-groups", options).strip().splitlines()
-        return [dict(zip(header.split(), row.split(), strict=True)) for row in rows]
-
-    def offsets(self, group):
-        return [row["CURRENT-OFFSET"] for row in self.groups(f"--describe --group {group}")]
-
-    def shares(self, group):
-        """How many partitions each member has."""
-        rows = self.groups(f"--describe --members --group {group}")
-        return sorted(int(row["#PARTITIONS"]) for row in rows)
-
-    @contextlib.contextmanager
-    def started(self, tool, options, **streams):
-        with subprocess.Popen(self.command(tool, options), text=True, **streams) as process:
-            try:
-                yield process
-            finally:
-                process.kill()
-
-    @contextlib.contextmanager
-    def consumer(self, options, path):
-        with path.open("w") as out, self.started("console-consumer", options, stdout=out) as one:
-            yield one
 
 
 @pytest.fixture(scope="module")
@@ -322,9 +260,13 @@ def test_tools_log_in_over_tls_under_their_script_names(tmp_path):
         assert script("consumer-groups", f"--list --command-config {login}").stdout == "g\n"
         assert script("topics", f"--list --topic t --command-config {login}").stdout == "t\n"
         assert "Produce(0)" in script("broker-api-versions", f"--command-config {login}").stdout
-        wrong = tmp_path / "wrong.properties"
+        wrong, node = tmp_path / "wrong.properties", tmp_path / "node.properties"
         with open(login) as right:
-            wrong.write_text(right.read().replace("secret", "guess"))
+            settings = right.read()
+        node.write_text(f"process.roles=controller\nsasl.enabled.mechanisms=PLAIN\n{settings}")
+        described = script("metadata-quorum", f"--command-config {node} describe --status")
+        assert "LeaderId" in described.stdout, described.stderr
+        wrong.write_text(settings.replace("secret", "guess"))
         refused = script("topics", f"--list --command-config {wrong}")
         assert refused.returncode == 1 and "Authentication failed" in refused.stderr
 

@@ -1,0 +1,108 @@
+//! `heliograph kafka-delete-records`: deletes the records before given offsets, as Kafka's own
+//! tool does.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, ensure};
+use client::admin::Admin;
+use client::admin::offsets::{Offsets, by_topic};
+use client::text::printable;
+use futures_util::FutureExt;
+use protocol::ids::TopicPartition;
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+
+use crate::leaders::{LeaderResponse, call_leaders};
+use crate::{cluster, say};
+
+const EXAMPLES: &str = r#"Examples:
+  echo '{"partitions": [{"topic": "orders", "partition": 0, "offset": 42}]}' \
+      > offsets.json
+  heliograph kafka-delete-records --bootstrap-server localhost:9092 \
+      --offset-json-file offsets.json
+
+The record at the offset is kept. An offset of -1 deletes all records.
+
+Exit codes:
+  0  each partition has a line; as in Kafka, that line may report an error
+  1  invalid usage, an invalid file, or no response"#;
+
+/// Delete the oldest records of partitions.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES, arg_required_else_help = true, infer_long_args = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: cluster::BrokerOptions,
+    /// The partitions, each with its new first offset
+    #[arg(long, value_name = "FILE")]
+    offset_json_file: PathBuf,
+}
+
+#[derive(serde::Deserialize)]
+struct OffsetsFile {
+    version: Option<i32>,
+    partitions: Vec<Partition>,
+}
+
+#[derive(serde::Deserialize)]
+struct Partition {
+    topic: String,
+    partition: i32,
+    offset: i64,
+}
+
+/// Runs the tool.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    cluster::run_tool("Error: ", execute(arguments))
+}
+
+async fn execute(arguments: &Arguments) -> Result<()> {
+    let path = &arguments.offset_json_file;
+    let offsets = read_offsets(path).with_context(|| path.display().to_string())?;
+    let admin = arguments.connection.connect("kafka-delete-records", None).await?;
+    say("Executing records delete operation\n");
+    let call = |leader, led| delete(&admin, leader, led, &offsets).boxed_local();
+    let results = call_leaders(&admin, offsets.keys().cloned().collect(), &call).await?;
+    say("Records delete operation completed:\n");
+    for (partition, result) in results {
+        say(&match result {
+            Ok(offset) => format!("partition: {partition}\tlow_watermark: {offset}\n"),
+            Err(error) => format!("partition: {partition}\terror: {}\n", printable(&error)),
+        });
+    }
+    Ok(())
+}
+
+fn read_offsets(path: &Path) -> Result<Offsets> {
+    let file: OffsetsFile = serde_json::from_slice(&std::fs::read(path)?)?;
+    ensure!(file.version.is_none_or(|version| version == 1), "the version must be 1");
+    let mut offsets = Offsets::new();
+    for Partition { topic, partition, offset } in file.partitions {
+        let earlier = offsets.insert(TopicPartition::new(&topic, partition), offset);
+        ensure!(earlier.is_none(), "{topic}-{partition} is listed more than once");
+    }
+    Ok(offsets)
+}
+
+async fn delete(
+    admin: &Admin,
+    leader: i32,
+    partitions: Vec<TopicPartition>,
+    offsets: &Offsets,
+) -> client::Result<LeaderResponse> {
+    let topics = by_topic(partitions.iter().map(|it| {
+        (it, DeleteRecordsPartition { partition_index: it.partition.0, offset: offsets[it] })
+    }));
+    let topics = topics.map(|(name, partitions)| DeleteRecordsTopic { name, partitions });
+    let request = DeleteRecordsRequest { topics: topics.collect(), timeout_ms: 10_000 };
+    let response: DeleteRecordsResponse = admin.call(leader, request).await?;
+    let mut starts = LeaderResponse::new();
+    for topic in response.topics {
+        starts.extend(topic.partitions.iter().map(|it| {
+            let partition = TopicPartition::new(&topic.name, it.partition_index);
+            (partition, (it.error_code, it.low_watermark))
+        }));
+    }
+    Ok(starts)
+}

@@ -1,0 +1,186 @@
+//! `heliograph kafka-metadata-quorum`: describes the controllers' quorum and changes its voters
+//! (KIP-853), as Kafka's own tool does.
+
+mod describe;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, ensure};
+use clap::ArgGroup;
+use client::check_code;
+use config::schema::split_list;
+use config::{HostPort, Properties};
+use protocol::ids::DirectoryId;
+use protocol::messages::add_raft_voter_request::Listener;
+use protocol::messages::{
+    AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
+};
+
+use crate::cluster::{self, NodeOptions};
+use crate::cluster_tool::NO_CONTROLLER_REGISTRATIONS;
+use crate::properties::{read_properties, read_unresolved};
+use crate::say;
+
+const TOOL: &str = "kafka-metadata-quorum";
+
+const EXAMPLES: &str = "\
+Examples:
+  heliograph kafka-metadata-quorum --bootstrap-server localhost:9092 \\
+      describe --status
+  heliograph kafka-metadata-quorum --bootstrap-server localhost:9092 \\
+      --command-config node-4.properties add-controller
+  heliograph kafka-metadata-quorum --bootstrap-server localhost:9092 \\
+      remove-controller -i 1 -d 5Yr1SIgYQz-b-dgRabWx4g
+
+Run add-controller on the new controller's machine, with its properties file.
+If the cluster is secured, use a copy of that file with a client's settings
+added, such as security.protocol. See also 'heliograph guide replace'.
+
+Exit codes:
+  0  done
+  1  invalid usage, a refused change, or no response";
+
+/// Describe the controller quorum, and change its voters.
+#[derive(clap::Args, Debug)]
+#[command(after_help = EXAMPLES, arg_required_else_help = true, infer_long_args = true)]
+pub struct Arguments {
+    #[command(flatten)]
+    connection: NodeOptions,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(clap::Subcommand, Debug)]
+enum Action {
+    /// Show the leader, the voters and the observers
+    #[command(group(ArgGroup::new("view").required(true)))]
+    Describe {
+        /// A summary
+        #[arg(long, group = "view")]
+        status: bool,
+        /// How far each node has replicated the metadata log
+        #[arg(long, group = "view")]
+        replication: bool,
+        /// With --replication: ages instead of timestamps
+        #[arg(long, conflicts_with = "status")]
+        human_readable: bool,
+    },
+    /// Make the running controller of --command-config a voter
+    AddController {
+        /// Print the change without contacting the cluster
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Remove a voter
+    RemoveController(Removal),
+}
+
+#[derive(clap::Args, Debug)]
+struct Removal {
+    /// The voter's node.id
+    #[arg(long, short = 'i', value_name = "ID")]
+    #[arg(value_parser = clap::value_parser!(i32).range(0..))]
+    controller_id: i32,
+    /// Its directory id, as describe shows it
+    #[arg(long, short = 'd', value_name = "ID", allow_hyphen_values = true)]
+    controller_directory_id: DirectoryId,
+    /// Print the change without contacting the cluster
+    #[arg(long)]
+    dry_run: bool,
+    #[arg(long, hide = true)]
+    unregister: bool,
+}
+
+/// Runs the tool.
+pub fn run(arguments: &Arguments) -> ExitCode {
+    cluster::run_tool("Error: ", execute(arguments))
+}
+
+async fn execute(Arguments { connection, action }: &Arguments) -> Result<()> {
+    connection.bootstrap()?;
+    say(&match action {
+        Action::Describe { status, human_readable, .. } => {
+            let quorum = describe::Quorum::read(&connection.connect(TOOL).await?).await?;
+            if *status { quorum.status() } else { quorum.replication(*human_readable) }
+        }
+        Action::AddController { dry_run } => add(connection, *dry_run).await?,
+        Action::RemoveController(removal) => remove(connection, removal).await?,
+    });
+    Ok(())
+}
+
+async fn add(connection: &NodeOptions, dry_run: bool) -> Result<String> {
+    let path = connection.command_config();
+    let path = path.context("Give the new controller's properties file as --command-config")?;
+    let request =
+        add_request(&read_properties(path)?).with_context(|| path.display().to_string())?;
+    let (id, directory) = (request.voter_id, DirectoryId(request.voter_directory_id));
+    let endpoints = request.listeners.iter();
+    let endpoints = endpoints.map(|it| describe::endpoint(&it.name, &it.host, it.port));
+    let endpoints = Vec::from_iter(endpoints).join(", ");
+    if !dry_run {
+        let admin = connection.connect(TOOL).await?;
+        cluster::call_controller(&admin, request.into(), |it: AddRaftVoterResponse| {
+            check_code(it.error_code, it.error_message.as_deref())
+        })
+        .await?;
+    }
+    let verb = if dry_run { "DRY RUN of adding" } else { "Added" };
+    Ok(format!(
+        "{verb} controller {id} with directory id {directory} and endpoints: {endpoints}\n"
+    ))
+}
+
+/// Reads only the settings that it needs: a file of Apache Kafka may have others that we refuse.
+fn add_request(settings: &Properties) -> Result<AddRaftVoterRequest> {
+    let list = |key: &str| split_list(settings.get(key).map_or("", String::as_str));
+    let first = |keys: &[&str]| {
+        let value = keys.iter().flat_map(|key| list(key)).next();
+        value.with_context(|| format!("{} must be set", keys.join(" or ")))
+    };
+    ensure!(
+        list("process.roles").iter().any(|role| role == "controller"),
+        "process.roles lacks 'controller': give the new controller's properties file"
+    );
+    let voter_id = first(&["node.id", "broker.id"])?.parse().context("node.id")?;
+    let directory = first(&["metadata.log.dir", "log.dirs", "log.dir"])?;
+    let meta = read_unresolved(&Path::new(&directory).join("meta.properties"))
+        .context("start the controller, and run this command on its machine")?;
+    let directory = meta.get("directory.id").context("meta.properties has no directory.id")?;
+    let addresses = [list("advertised.listeners"), list("listeners")].concat();
+    let mut listeners = Vec::new();
+    for name in list("controller.listener.names").iter().map(|name| name.to_uppercase()) {
+        let prefix = format!("{name}://");
+        let address = addresses.iter().find(|it| it.to_uppercase().starts_with(&prefix));
+        let address = address.with_context(|| format!("listeners has no address for {name}"))?;
+        let HostPort { host, port } =
+            HostPort::parse_server(address).map_err(anyhow::Error::msg)?;
+        listeners.push(Listener { name, host, port });
+    }
+    ensure!(!listeners.is_empty(), "controller.listener.names must be set");
+    Ok(AddRaftVoterRequest {
+        cluster_id: meta.get("cluster.id").cloned(),
+        timeout_ms: 30_000,
+        voter_id,
+        voter_directory_id: directory.parse::<DirectoryId>().context("directory.id")?.0,
+        listeners,
+        ack_when_committed: true,
+    })
+}
+
+async fn remove(connection: &NodeOptions, removal: &Removal) -> Result<String> {
+    ensure!(!removal.unregister, NO_CONTROLLER_REGISTRATIONS);
+    let (voter_id, directory) = (removal.controller_id, removal.controller_directory_id);
+    if !removal.dry_run {
+        let admin = connection.connect(TOOL).await?;
+        let request =
+            RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id: directory.0 };
+        cluster::call_controller(&admin, request.into(), |it: RemoveRaftVoterResponse| {
+            check_code(it.error_code, it.error_message.as_deref())
+        })
+        .await?;
+    }
+    let verb = if removal.dry_run { "DRY RUN of removing" } else { "Removed" };
+    Ok(format!("{verb} KRaft controller {voter_id} with directory id {directory}\n"))
+}
