@@ -67,6 +67,8 @@
 //!
 //! # Mirroring and failover
 //!
+//! [`ClusterBuilder::start_pair`] starts a [`MirroredPair`] in one call. These are the steps:
+//!
 //! ```
 //! use heliograph::{Cluster, MirroringState};
 //!
@@ -91,4 +93,5 @@ pub use embedded::client_files::ClientFiles;
 pub use embedded::cluster::Cluster;
 pub use embedded::error::{Error, Result};
 pub use embedded::mirrors::{MirrorListing, MirrorPartition, StartOptions};
+pub use embedded::pair::MirroredPair;
 pub use mirror::MirroringState;

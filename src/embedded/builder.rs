@@ -10,6 +10,7 @@ use protocol::ids::NodeId;
 use crate::cluster::{self, Cluster};
 use crate::directory::DataDirectory;
 use crate::error::{Error, Result};
+use crate::pair::MirroredPair;
 use crate::security::{Security, SecurityOptions};
 use crate::topics::NewTopic;
 
@@ -124,6 +125,16 @@ impl ClusterBuilder {
             cluster.block_on(async || cluster.wait_until_ready(&self.topics).await)?;
             Ok(cluster)
         })
+    }
+
+    /// Starts two clusters, one of which mirrors the other. The topics, the directory and the port
+    /// are the source's; the other options apply to both.
+    ///
+    /// # Errors
+    /// Those of [`start`](Self::start) and of [`MirroredPair::catch_up`].
+    pub fn start_pair(self) -> Result<MirroredPair> {
+        let empty = ClusterBuilder { topics: Vec::new(), dir: None, port: 0, ..self.clone() };
+        MirroredPair::connect(self.start()?, empty.start()?)
     }
 
     fn spec(&self, directory: &DataDirectory) -> anyhow::Result<(DevSpec, Security)> {

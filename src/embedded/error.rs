@@ -25,6 +25,9 @@ pub enum Error {
     /// the source has deleted, or all until they are copied again.
     #[error("a start would discard local records of {}: set discard_local_records", .0.join(", "))]
     LocalRecords(Vec<String>),
+    /// A mirrored pair cannot catch up or fail over.
+    #[error("{0}")]
+    Mirror(String),
     /// An admin request got no response. It may still have taken effect.
     #[error("{0}")]
     Unavailable(String),

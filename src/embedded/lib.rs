@@ -8,6 +8,7 @@ mod controls;
 pub mod directory;
 pub mod error;
 pub mod mirrors;
+pub mod pair;
 pub mod security;
 pub mod temporary;
 pub mod topics;

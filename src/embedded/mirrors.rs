@@ -193,7 +193,7 @@ impl Cluster {
 
     /// Each call opens new connections, so that none fails on a connection that chaos has broken
     /// earlier.
-    fn admin<T: Send>(
+    pub(super) fn admin<T: Send>(
         &self,
         call: impl AsyncFnOnce(&MirrorAdmin) -> client::Result<T> + Send,
     ) -> Result<T> {

@@ -1,0 +1,99 @@
+//! Two clusters, one of which mirrors the other.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use client::mirrors::request::{TopicRequest, TopicSelector};
+use client::mirrors::wait::WaitOptions;
+use client::mirrors::{catch_up, stop};
+
+use crate::cluster::Cluster;
+use crate::error::{Error, Result};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+const ALL_TOPICS: &str = ".*";
+
+/// A `source` cluster, and a `destination` that mirrors all its topics, also later ones; see
+/// [`start_pair`](crate::builder::ClusterBuilder::start_pair). Each wait ends after 60 seconds.
+#[derive(Debug)]
+#[must_use = "the clusters stop when the pair is dropped"]
+pub struct MirroredPair {
+    // Dropped first, so that it does not log the loss of its source.
+    pub destination: Cluster,
+    pub source: Cluster,
+    has_failed_over: AtomicBool,
+}
+
+impl MirroredPair {
+    /// The mirror's name: `destination.cut("mirror:standby", "source")` interrupts it.
+    pub const MIRROR: &str = "standby";
+
+    pub(super) fn connect(source: Cluster, destination: Cluster) -> Result<MirroredPair> {
+        let text = match source.client_files() {
+            Some(files) => std::fs::read_to_string(&files.java).map_err(Error::start)?,
+            None => format!("bootstrap.servers={}", source.bootstrap()),
+        };
+        let settings = config::parse_properties(&text).map_err(Error::start)?;
+        let settings = settings.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        destination.create_mirror_with(Self::MIRROR, &Vec::from_iter(settings))?;
+        let pair = MirroredPair { destination, source, has_failed_over: AtomicBool::new(false) };
+        pair.catch_up()?;
+        Ok(pair)
+    }
+
+    /// Waits until the destination has the topics and records that the source has now.
+    pub fn catch_up(&self) -> Result<()> {
+        if self.has_failed_over.load(Ordering::Relaxed) {
+            let why = "the pair has failed over, and mirrors nothing any more";
+            return Err(Error::Mirror(why.to_owned()));
+        }
+        let topics = self.destination.start_mirror_topics(Self::MIRROR, &[ALL_TOPICS])?;
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let failures = self.destination.admin(async |admin| {
+            let wait = catch_up::wait(admin, Self::MIRROR, &topics, WaitOptions::silent(DEADLINE));
+            let Some(caught_up) = Box::pin(wait).await? else { return Ok(None) };
+            let copy = catch_up::copy_group_offsets(admin, Self::MIRROR, &topics);
+            for warning in Box::pin(copy).await {
+                tracing::warn!("{warning}");
+            }
+            Ok(Some(caught_up.failures))
+        })?;
+        let late = || Error::TimedOut(format!("the mirror did not catch up within {DEADLINE:?}"));
+        check(&failures.ok_or_else(late)?)
+    }
+
+    /// Makes the destination's topics writable, even if the source is gone.
+    pub fn fail_over(&self) -> Result<()> {
+        self.stop_topics(false)
+    }
+
+    /// Waits until the source's clients have left, and all records and offsets of groups are
+    /// copied, and then fails over.
+    pub fn fail_over_after_drain(&self) -> Result<()> {
+        self.stop_topics(true)
+    }
+
+    fn stop_topics(&self, drain: bool) -> Result<()> {
+        let topics = TopicSelector::parse(ALL_TOPICS);
+        let request = TopicRequest::new(Self::MIRROR, &topics);
+        let failures = self.destination.admin(async |admin| {
+            let options = WaitOptions::silent(DEADLINE);
+            let stopped = if drain {
+                let of_drain = WaitOptions::silent(DEADLINE);
+                Box::pin(stop::after_drain(admin, &request, None, of_drain, options)).await?
+            } else {
+                stop::run(admin, &request, options).await?
+            };
+            Ok(stopped.outcome.failure_lines(Self::MIRROR))
+        })?;
+        check(&failures)?;
+        self.has_failed_over.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+fn check(failures: &[String]) -> Result<()> {
+    if failures.is_empty() { Ok(()) } else { Err(Error::Mirror(failures.join("\n"))) }
+}
