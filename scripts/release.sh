@@ -7,6 +7,7 @@
 #   archive   the stripped binary, links for the tools' names, shell completions, sample settings
 #   wheel     for Python: the binary, an API and pytest fixtures
 #   npm       for JavaScript: the binary and an API
+#   go        for Go: a module, which needs the binary of the archive
 #   image     a container image; only on Debian and Ubuntu
 #
 # Without a part it builds all that this system can. HELIOGRAPH_BIN names a binary to pack instead
@@ -16,7 +17,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 usage() {
-  sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+  sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
 }
 
 fail() {
@@ -31,7 +32,7 @@ case $(uname -s) in
 esac
 
 processor=$(uname -m)
-all='archive wheel npm'
+all='archive wheel npm go'
 [ ! -e /etc/debian_version ] || all="$all image"
 
 output="$root/target/dist"
@@ -40,7 +41,7 @@ while [ $# -gt 0 ]; do
   case $1 in
     --help | -h) usage; exit 0 ;;
     --output) [ $# -gt 1 ] || fail '--output needs a directory'; output=$2; shift ;;
-    archive | wheel | npm) parts="$parts $1" ;;
+    archive | wheel | npm | go) parts="$parts $1" ;;
     image) [[ $all == *image ]] || fail 'the image needs Debian or Ubuntu'; parts="$parts $1" ;;
     *) fail "'$1' is not a part; choose from: $all" ;;
   esac
@@ -52,7 +53,7 @@ parts=${parts:-$all}
 
 build_archive() {
   local name="heliograph-$version-$system-$processor" tool
-  local top="$work/$name" owner='--owner=0 --group=0'
+  local top="$work/$name"
   mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
   cp "$binary" "$top/bin"
   for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
@@ -65,9 +66,21 @@ build_archive() {
   cp "$root/LICENSE" "$root/README.md" "$top/share/doc/heliograph"
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
+  pack "$name" "$name.tar.gz"
+}
+
+build_go() {
+  cp -R "$root/src/packages/go" "$work/heliograph"
+  cp "$root/LICENSE" "$work/heliograph"
+  pack heliograph "heliograph-$version.go.tgz"
+}
+
+# pack DIRECTORY FILE
+pack() {
+  local owner='--owner=0 --group=0'
   [[ $(tar --version) != bsdtar* ]] || owner='--uid 0 --gid 0 --no-xattrs'
   # shellcheck disable=SC2086
-  COPYFILE_DISABLE=1 tar -czf "$built/$name.tar.gz" $owner -C "$work" "$name"
+  COPYFILE_DISABLE=1 tar -czf "$built/$2" $owner -C "$work" "$1"
 }
 
 # completions SHELL FILE

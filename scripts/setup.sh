@@ -102,7 +102,7 @@ choose() {
     rust) add needs cc cargo; add downloads crates ;;
     linters) add needs python npm shellcheck; add downloads ruff biome ;;
     java) add needs jdk mvn ;;
-    archive) add needs strip ;;
+    archive | go) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
     npm) add needs strip npm ;;
     image)

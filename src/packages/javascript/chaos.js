@@ -1,16 +1,22 @@
 // The faults of a cluster, as commands of its HTTP API.
 'use strict'
 
+const { Faults } = require('./commands.js')
+const { ChaosError } = require('./errors.js')
+
 // The API refuses unknown fields, so a misspelt option is an error and not ignored.
 function snakeCase(fields) {
+  if (typeof fields !== 'object' || fields === null) return fields
   const rename = name => name.replace(/[A-Z]/g, letter => `_${letter.toLowerCase()}`)
-  return Object.fromEntries(Object.entries(fields).map(([name, value]) => [rename(name), value]))
+  return Object.fromEntries(
+    Object.entries(fields).map(([name, value]) => [rename(name), snakeCase(value)]))
 }
 
-class Chaos {
+class Chaos extends Faults {
   #request
 
   constructor(request) {
+    super()
     this.#request = request
   }
 
@@ -19,24 +25,11 @@ class Chaos {
   }
 
   status() { return this.#request('/api/chaos') }
-  kill(actors) { return this.command('kill', { actors }) }
-  crash(node) { return this.command('crash', { node }) }
-  stop(node) { return this.command('stop', { node }) }
-  start(node) { return this.command('start', { node }) }
-  restart(node) { return this.command('restart', { node }) }
-  freeze(node) { return this.command('freeze', { node }) }
-  thaw(node) { return this.command('thaw', { node }) }
-  cut(from, to, options) { return this.command('cut', { from, to, ...options }) }
-  slow(from, to, options) { return this.command('slow', { from, to, ...options }) }
-  heal(from, to, options) { return this.command('heal', { from, to, ...options }) }
-  disk(node, fault, options) { return this.command('disk', { node, fault, ...options }) }
-  awaitRule(rule, options) { return this.command('await-rule', { rule, ...options }) }
-  undoAll(options) { return this.command('undo-all', options) }
 
-  async inject(api, effect, options) {
-    const fields = { api, effect: typeof effect === 'string' ? effect : snakeCase(effect) }
-    const [name] = await this.command('inject', { ...fields, ...options })
-    return name
+  async nodeId(node) {
+    const ids = await this.#request(`/api/chaos/resolve?node=${encodeURIComponent(node)}`)
+    if (ids.length !== 1) throw new ChaosError('invalid', `'${node}' is not a single node`)
+    return ids[0]
   }
 }
 

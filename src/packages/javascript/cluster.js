@@ -7,6 +7,7 @@ const { tmpdir } = require('node:os')
 const { join } = require('node:path')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { Chaos } = require('./chaos.js')
+const { Controls } = require('./commands.js')
 const { ChaosError, HeliographError } = require('./errors.js')
 const { binary, cannotRun, describeExit, runTool } = require('./program.js')
 
@@ -16,7 +17,7 @@ const STOP_MS = 30_000
 const REQUEST_MS = 120_000
 
 function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, acls, args = [],
-  ...unknown }) {
+  kafkaVersion, ...unknown }) {
   if (Object.keys(unknown).length > 0) {
     throw new TypeError(`unknown options of a cluster: ${Object.keys(unknown).join(', ')}`)
   }
@@ -29,11 +30,12 @@ function commandLine({ nodes = 3, topics = {}, settings = {}, tls, users = {}, a
   return [
     `--nodes=${nodes}`, '--port=0', '--until-stdin-closes',
     ...each('topic', topics, ':'), ...each('override', settings, '='), ...each('user', users, ':'),
+    ...(kafkaVersion ? [`--kafka-version=${kafkaVersion}`] : []),
     ...(tls ? ['--tls'] : []), ...(acls ? ['--acls'] : []), ...args,
   ]
 }
 
-class Cluster {
+class Cluster extends Controls {
   #child
   #exited
   // How the process has ended: { code, signal }, or { error } if it could not be run.

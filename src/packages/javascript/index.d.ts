@@ -1,5 +1,7 @@
 // Kafka-compatible clusters for tests, which start in milliseconds and break on purpose.
 
+import { Controls, Faults } from './commands.js'
+
 /** The path in HELIOGRAPH_BIN, else the binary of this package, else its name for the PATH. */
 export function binary(): string
 
@@ -24,6 +26,8 @@ export interface ClusterOptions {
   users?: Record<string, string>
   /** Enforces ACLs; the first user is a super user. */
   acls?: boolean
+  /** Offers only the API versions and features of this release of Kafka, such as `'3.9'`. */
+  kafkaVersion?: string
   /** Further options of `heliograph dev`. */
   args?: string[]
   /** Limits the start; one minute by default. */
@@ -41,7 +45,7 @@ export interface ClientConfig {
  * A running cluster on free ports of 127.0.0.1, with its data in a temporary directory. It ends at
  * `stop`, or with this process, even if that is killed.
  */
-export class Cluster {
+export class Cluster extends Controls {
   private constructor()
   /** Resolves once the cluster is ready. */
   static start(options?: ClusterOptions): Promise<Cluster>
@@ -52,7 +56,7 @@ export class Cluster {
   readonly clusterId: string
   /** The base URL of the HTTP API. */
   readonly http: string
-  /** `address` is for clients, `http` serves /metrics. */
+  /** Those that it started with. `address` is for clients, `http` serves /metrics. */
   readonly nodes: { id: number, address: string, http: string }[]
   /** With `tls`, the path of the CA's certificate. */
   readonly caCertificate: string | undefined
@@ -103,54 +107,15 @@ export type Endpoint = Target | 'clients' | `mirror:${string}` | 'source'
 
 export type Effect = 'close' | 'lose_response' | { error: string | number } | { delayMs: number }
 
-/** A request must match every filter that is set. */
-export interface RuleOptions {
-  /** How many requests are hit: by default one, or with `share` any number. */
-  count?: number
-  /** Above 0 and at most 1. */
-  share?: number
-  clientId?: string
-  node?: Target
-  topic?: string
-  partition?: number
-  group?: string
-}
-
 /** What a command has hit, such as `['node/2']`. If that is nothing, it rejects with ChaosError. */
 export type Hit = Promise<string[]>
 
 /** Breaks one cluster. `heliograph guide chaos` explains each fault. */
-export interface Chaos {
+export interface Chaos extends Faults {
   /** Sends any command of the HTTP API. */
   command(command: string, fields?: Record<string, unknown>): Hit
   /** The nodes, and the faults and rules in effect. */
   status(): Promise<Record<string, any>>
-  /** Kills actors, such as `node/2/partition/orders-0`. Their supervisors restart them. */
-  kill(actors: string): Hit
-  /** Ends a node like kill -9. */
-  crash(node: Target): Hit
-  /** Stops a node cleanly, after it has handed over its leaderships. */
-  stop(node: Target): Hit
-  /** Starts a node that is down, on its old ports. */
-  start(node: Target): Hit
-  restart(node: Target): Hit
-  /** Suspends a node like SIGSTOP: its sockets stay open. */
-  freeze(node: Target): Hit
-  thaw(node: Target): Hit
-  /**
-   * Cuts a link silently. With `reset` its connections fail at once. With `dial` the node `from`
-   * cannot call `to`, which can still call it.
-   */
-  cut(from: Endpoint, to: Endpoint,
-      options?: { oneWay?: boolean, reset?: boolean, dial?: boolean }): Hit
-  slow(from: Endpoint, to: Endpoint, options: { delayMs: number, oneWay?: boolean }): Hit
-  /** Removes the faults of a link. */
-  heal(from: Endpoint, to: Endpoint, options?: { oneWay?: boolean }): Hit
-  disk(node: Target, fault: 'full' | 'slow' | 'failing' | 'ok', options?: { delayMs?: number }): Hit
-  /** Adds a rule for the next request of an API, such as `Produce`, and returns its name. */
-  inject(api: string, effect: Effect, options?: RuleOptions): Promise<string>
-  /** Waits until a rule has hit, so that a test cannot pass without having met its fault. */
-  awaitRule(rule: string, options?: { hits?: number, timeoutMs?: number }): Hit
-  /** Removes every fault, starts the nodes that are down, and waits for the recovery. */
-  undoAll(options?: { timeoutMs?: number }): Hit
+  /** The id of the node that currently is, for example, `leader:orders-0`. */
+  nodeId(node: Target): Promise<number>
 }

@@ -9,6 +9,7 @@ import harness
 
 PYTHON = harness.ROOT / "src" / "packages" / "python"
 JAVASCRIPT = harness.ROOT / "src" / "packages" / "javascript"
+GO = harness.ROOT / "src" / "packages" / "go"
 EXAMPLES = harness.ROOT / "tests" / "interop" / "examples"
 
 

@@ -1,4 +1,4 @@
-"""The APIs of the Python and the npm package, from their sources."""
+"""The Python and the npm package, from their sources: what test_scenarios.py leaves out."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from confluent_kafka import Producer
 from harness import package_sources
 
 sys.path.append(str(package_sources.PYTHON))
-from heliograph import ChaosError, Cluster, HeliographError, MirroredPair  # noqa: E402
+from heliograph import Cluster, HeliographError, MirroredPair  # noqa: E402
 
 pytestmark = pytest.mark.mirroring
 
@@ -54,34 +54,14 @@ def test_stop_reports_a_cluster_that_has_died():
     cluster.stop()
 
 
-def test_every_chaos_command_reaches_the_cluster():
-    with Cluster(topics={"orders": 1}, settings={"auto.create.topics.enable": False}) as cluster:
-        chaos = cluster.chaos
-        assert chaos.kill("node/1/partition/orders-0") == ["node/1/partition/orders-0"]
-        for command, state in [(chaos.freeze, "frozen"), (chaos.thaw, "running"),
-                               (chaos.stop, "down"), (chaos.start, "running"),
-                               (chaos.restart, "running")]:
-            assert command(3) == ["node/3"]
-            assert chaos.status()["nodes"][2]["state"] == state
-        assert chaos.cut(1, "clients", one_way=True) == ["1 -> clients"]
-        assert len(chaos.slow(2, 3, delay_ms=1)) == 2
-        chaos.disk(2, "slow", delay_ms=1)
-        assert chaos.heal(1, "clients", one_way=True) == ["1 -> clients"]
-        rule = chaos.inject("ApiVersions", {"delay_ms": 1}, count=1)
-        cluster.run("kafka-features", "describe")
-        chaos.await_rule(rule, timeout_ms=30_000)
-        chaos.undo_all()
-        assert chaos.status()["faults"] == []
-
-        with pytest.raises(ChaosError) as refused:
-            chaos.crash(9)
-        assert refused.value.kind == "no-match"
+def test_failed_tool_and_stopped_cluster_are_reported():
+    with Cluster(1, settings={"auto.create.topics.enable": False}) as cluster:
         with pytest.raises(HeliographError, match="exit code 1:\n.*--nonsense"):
             cluster.run("kafka-mirrors", "--nonsense")
         with pytest.raises(HeliographError, match="did not end within"):
             cluster.run("kafka-mirrors", "--describe", "--watch", timeout=0.1)
     with pytest.raises(HeliographError, match="does not respond"):
-        chaos.status()
+        cluster.chaos.status()
 
 
 def test_secured_pair_mirrors_a_new_topic_and_drains():

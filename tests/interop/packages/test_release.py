@@ -107,6 +107,9 @@ import { ChaosError, Cluster, MirroredPair } from 'heliograph'
 const cluster: Cluster = (await MirroredPair.start({ topics: { orders: 1 } })).source
 export const hit: string[] = await cluster.chaos.crash('leader:orders-0')
 export const isRefusal = (error: unknown) => error instanceof ChaosError && error.kind === 'failed'
+await cluster.moveLeader('orders', 0, await cluster.addNode())
+await cluster.runRetention({ topic: 'orders' })
+await Cluster.start({ kafkaVersion: '3.9' })
 // @ts-expect-error
 await cluster.chaos.disk(1, 'melted')
 """
@@ -129,6 +132,23 @@ def test_npm_package_installs_into_an_empty_project_and_passes_its_examples(tmp_
     (project / "typed.mts").write_text(TYPED_USE)
     run("node_modules/.bin/tsc", "--strict", "--noEmit", "--module", "node16", "--target",
         "es2022", "typed.mts", **options)
+
+
+def test_go_module_installs_into_an_empty_project_and_passes_its_examples(tmp_path):
+    module = build("go", tmp_path)
+    environment = {**bare_environment(tmp_path, "go", "sh", "mkdir", "tar", "gzip"),
+                   "CGO_ENABLED": "0"}
+    project = shutil.copytree(EXAMPLES / "go", tmp_path / "project")
+    options = {"cwd": project, "env": environment}
+    run("go", "mod", "edit", "-dropreplace=heliograph", "-droprequire=heliograph", **options)
+    (install,) = [block for block in blocks_of_guide("sh") if "go mod" in block]
+    run("sh", "-ec", install.replace("CLONE/target/dist", str(module.parent)), **options)
+    assert "Apache License" in (project / "third_party/heliograph/LICENSE").read_text()
+
+    (project / "guide_test.go").write_text("\n".join(blocks_of_guide("go")))
+    (tmp_path / "path" / "heliograph").symlink_to(harness.heliograph_binary().resolve())
+    assert run("go", "test", "-v", **options).count("--- PASS") == 2
+    run("go", "vet", "heliograph", **options)
 
 
 def test_image_is_built_with_a_checksum(tmp_path):

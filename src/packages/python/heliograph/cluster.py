@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from .chaos import Chaos
+from .commands import Controls
 from .errors import ChaosError, HeliographError
 from .program import binary
 
@@ -34,7 +35,7 @@ class Node:
     http: str
 
 
-class Cluster:
+class Cluster(Controls):
     """A running cluster on free ports of 127.0.0.1, with its data in a temporary directory.
 
     It is ready when the constructor returns. It ends at `stop`, at the end of a `with` block, or
@@ -42,13 +43,15 @@ class Cluster:
 
     `topics` maps names to numbers of partitions, and `settings` are Kafka's broker settings.
     `users` maps names to passwords, and requires a login; with `acls` the first is a super user.
+    `kafka_version`, such as "3.9", offers only that release's API versions and features.
     `arguments` are further options of `heliograph dev`. `timeout` limits the start, in seconds.
     """
 
     def __init__(self, nodes: int = 3, *, topics: Mapping[str, int] | None = None,
                  settings: Mapping[str, str | int | bool] | None = None, tls: bool = False,
                  users: Mapping[str, str] | None = None, acls: bool = False,
-                 arguments: Sequence[str] = (), timeout: float = 60) -> None:
+                 kafka_version: str | None = None, arguments: Sequence[str] = (),
+                 timeout: float = 60) -> None:
         if topics is not None and not isinstance(topics, Mapping):
             raise TypeError("topics must map names to numbers of partitions, such as "
                             f"{{'orders': 1}}, but is a {type(topics).__name__}")
@@ -56,6 +59,7 @@ class Cluster:
         options += [f"--topic={name}:{count}" for name, count in (topics or {}).items()]
         options += [f"--override={key}={_text(value)}" for key, value in (settings or {}).items()]
         options += [f"--user={name}:{password}" for name, password in (users or {}).items()]
+        options += [f"--kafka-version={kafka_version}"] if kafka_version else []
         options += ["--tls"] * tls + ["--acls"] * acls + list(arguments)
         self._last_output: str | None = None
         self._ready = self._start(options, timeout)
@@ -64,6 +68,7 @@ class Cluster:
         self.cluster_id: str = self._ready["cluster_id"]
         #: The base URL of the HTTP API.
         self.http: str = self._ready["http"]
+        #: The nodes that it started with; `chaos.status()` also lists later ones.
         self.nodes = [Node(node["id"], node["address"], node["http"])
                       for node in self._ready["nodes"]]
         #: With `tls`, the path of the CA's certificate.
@@ -171,6 +176,9 @@ class Cluster:
 
     def _error(self, what: str) -> HeliographError:
         return HeliographError(f"heliograph dev {what}:\n{self.output}")
+
+    def _send(self, command: str, fields: dict[str, Any]) -> list[str]:
+        return self.chaos.command(command, **fields)
 
     def _request(self, path: str, body: dict[str, Any] | None) -> Any:
         headers = {"Content-Type": "application/json"}

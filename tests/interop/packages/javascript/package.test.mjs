@@ -1,7 +1,7 @@
 // The API of the npm package. test_packages.py runs this.
 import assert from 'node:assert/strict'
 import test from 'node:test'
-import { ChaosError, Cluster, HeliographError, MirroredPair } from 'heliograph'
+import { Cluster, HeliographError, MirroredPair } from 'heliograph'
 import kafkajs from 'kafkajs'
 
 function failsWith(promise, message) {
@@ -24,33 +24,14 @@ test('a binary that is missing or hangs is reported', async t => {
   await failsWith(Cluster.start({ timeoutMs: 50 }), /not ready within/)
 })
 
-test('every chaos command reaches the cluster', async t => {
-  const cluster = await Cluster.start({ topics: { orders: 1 } })
+test('a failed tool and a stopped cluster are reported', async t => {
+  const cluster = await Cluster.start({ nodes: 1 })
   t.after(() => cluster.stop())
-  const { chaos } = cluster
-  assert.deepEqual(await chaos.kill('node/1/partition/orders-0'), ['node/1/partition/orders-0'])
-  for (const [command, state] of [['freeze', 'frozen'], ['thaw', 'running'], ['stop', 'down'],
-    ['start', 'running'], ['restart', 'running']]) {
-    assert.deepEqual(await chaos[command](3), ['node/3'])
-    assert.equal((await chaos.status()).nodes[2].state, state)
-  }
-  assert.deepEqual(await chaos.cut(1, 'clients', { oneWay: true }), ['1 -> clients'])
-  assert.equal((await chaos.slow(2, 3, { delayMs: 1 })).length, 2)
-  await chaos.disk(2, 'slow', { delayMs: 1 })
-  assert.deepEqual(await chaos.heal(1, 'clients', { oneWay: true }), ['1 -> clients'])
-  const rule = await chaos.inject('ApiVersions', { delayMs: 1 }, { count: 1 })
-  await cluster.run('kafka-features', ['describe'])
-  await chaos.awaitRule(rule, { timeoutMs: 30_000 })
-  await chaos.undoAll()
-  assert.deepEqual((await chaos.status()).faults, [])
-
-  await assert.rejects(chaos.crash(9), error => error instanceof ChaosError &&
-    error.kind === 'no-match')
   await failsWith(cluster.run('kafka-mirrors', ['--nonsense']), /exit code 1:\n.*--nonsense/)
   await failsWith(cluster.run('kafka-mirrors', ['--describe', '--watch'], { timeoutMs: 100 }),
     /did not end within/)
   await cluster.stop()
-  await failsWith(chaos.status(), /does not respond/)
+  await failsWith(cluster.chaos.status(), /does not respond/)
 })
 
 test('a secured pair mirrors a new topic and drains', async t => {

@@ -1,0 +1,192 @@
+package heliograph
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Longer than a command waits by default.
+const requestTimeout = 2 * time.Minute
+
+// It uses no proxy, and keeps no goroutines that a check for leaks would find.
+var httpClient = http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+
+// Chaos breaks one cluster; "heliograph guide chaos" explains each fault. Commands return what they
+// hit, such as "node/2", and fail the test if that is nothing.
+type Chaos struct{ process *process }
+
+// ChaosError is the refusal of a command.
+type ChaosError struct {
+	// Kind is the reason, such as "no-match", "invalid" or "timed-out".
+	Kind    string
+	Message string
+}
+
+func (e *ChaosError) Error() string { return e.Kind + ": " + e.Message }
+
+// Target names nodes, or one end of a link. Text such as "leader:orders-0" is a Target too.
+type Target string
+
+const (
+	Controller Target = "controller" // the active controller
+	All        Target = "all"        // every node
+	Clients    Target = "clients"    // the far end of a node's link to its clients
+	Source     Target = "source"     // the far end of the link of a [Mirror]
+)
+
+// ID is the node with this id.
+func ID(id int) Target { return Target(strconv.Itoa(id)) }
+
+// Leader is the node that leads a partition when the command runs.
+func Leader(topic string, partition int) Target {
+	return Target(fmt.Sprintf("leader:%s-%d", topic, partition))
+}
+
+// Coordinator is the node that coordinates a group when the command runs.
+func Coordinator(group string) Target { return Target("coordinator:" + group) }
+
+// Mirror is the near end of a mirror's link to its [Source].
+func Mirror(name string) Target { return Target("mirror:" + name) }
+
+// Effect is what [Chaos.Inject] does to a request.
+type Effect struct{ value any }
+
+// ErrorCode responds with an error, such as "NOT_ENOUGH_REPLICAS", without executing the request.
+func ErrorCode(name string) Effect { return Effect{map[string]any{"error": name}} }
+
+// Delay executes the request after this time.
+func Delay(d time.Duration) Effect { return Effect{map[string]any{"delay_ms": d.Milliseconds()}} }
+
+// CloseConnection closes the connection without executing the request.
+func CloseConnection() Effect { return Effect{"close"} }
+
+// LoseResponse executes the request, and closes the connection in place of the response.
+func LoseResponse() Effect { return Effect{"lose_response"} }
+
+// MarshalJSON encodes the effect for the HTTP API.
+func (e Effect) MarshalJSON() ([]byte, error) { return json.Marshal(e.value) }
+
+// CommandOption is an option of a command. Each command lists its options, and refuses others.
+type CommandOption struct {
+	field string
+	value any
+}
+
+// Status lists the nodes of a cluster, and the faults and rules in effect.
+type Status struct {
+	Nodes   []NodeStatus `json:"nodes"`
+	Mirrors []string     `json:"mirrors"`
+	// Faults has a line for each paused actor, and each faulty link or disk.
+	Faults []string     `json:"faults"`
+	Rules  []RuleStatus `json:"rules"`
+}
+
+// NodeStatus is the condition of a node.
+type NodeStatus struct {
+	ID int `json:"id"`
+	// State is "running", "frozen" or "down".
+	State   string `json:"state"`
+	Address string `json:"address"`
+	// Voter is set for a member of the metadata quorum.
+	Voter bool `json:"voter"`
+	// Failure says why it ended by itself, if it has.
+	Failure string `json:"failure"`
+}
+
+// RuleStatus is a rule of [Chaos.Inject], with the number of requests that it has hit.
+type RuleStatus struct {
+	Rule map[string]any `json:"rule"`
+	Hits int            `json:"hits"`
+}
+
+// Command sends any command of the HTTP API, and returns what it hit. A refusal is a [*ChaosError].
+func (c *Chaos) Command(ctx context.Context, name string, fields map[string]any) ([]string, error) {
+	command := map[string]any{"command": name}
+	maps.Copy(command, fields)
+	body, err := json.Marshal(command)
+	if err != nil {
+		return nil, err
+	}
+	var report struct{ Hit []string }
+	err = c.request(ctx, http.MethodPost, "/api/chaos", body, &report)
+	return report.Hit, err
+}
+
+// Status returns the nodes, and the faults and rules in effect.
+func (c *Chaos) Status(t testing.TB) (status Status) {
+	t.Helper()
+	must(t, c.get("/api/chaos", &status))
+	return status
+}
+
+// NodeID returns the id of the node that currently is, for example, a partition's [Leader].
+func (c *Chaos) NodeID(t testing.TB, node Target) int {
+	t.Helper()
+	var ids []int
+	must(t, c.get("/api/chaos/resolve?node="+url.QueryEscape(string(node)), &ids))
+	if len(ids) != 1 {
+		t.Fatal(&ChaosError{"invalid", fmt.Sprintf("'%s' is not a single node", node)})
+	}
+	return ids[0]
+}
+
+func (c *Chaos) send(t testing.TB, name string, fields map[string]any, more ...CommandOption) []string {
+	t.Helper()
+	for _, option := range more {
+		fields[option.field] = option.value
+	}
+	waitMs, _ := fields["timeout_ms"].(int64)
+	timeout := requestTimeout + time.Duration(waitMs)*time.Millisecond
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	hit, err := c.Command(ctx, name, fields)
+	must(t, err)
+	return hit
+}
+
+func (c *Chaos) get(path string, result any) error {
+	ctx, cancel := context.WithTimeout(context.Background(), requestTimeout)
+	defer cancel()
+	return c.request(ctx, http.MethodGet, path, nil, result)
+}
+
+func (c *Chaos) request(ctx context.Context, method, path string, body []byte, result any) error {
+	ready := &c.process.ready
+	request, err := http.NewRequestWithContext(ctx, method, ready.HTTP+path, bytes.NewReader(body))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	if ready.HTTPToken != "" {
+		request.Header.Set("Authorization", "Bearer "+ready.HTTPToken)
+	}
+	response, err := httpClient.Do(request)
+	if err != nil {
+		return c.process.errorf("does not respond (%w)", err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode == http.StatusOK {
+		return json.NewDecoder(response.Body).Decode(result)
+	}
+	refusal := new(ChaosError)
+	if err := json.NewDecoder(response.Body).Decode(refusal); err != nil {
+		return c.process.errorf("responded with %s", response.Status)
+	}
+	return refusal
+}
+
+func idOf(t testing.TB, path string) int {
+	t.Helper()
+	id, err := strconv.Atoi(strings.TrimPrefix(path, "node/"))
+	must(t, err)
+	return id
+}

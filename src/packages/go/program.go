@@ -1,0 +1,50 @@
+package heliograph
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+)
+
+const howToGetIt = `Put it on the PATH, or set HELIOGRAPH_BIN to its absolute path.
+It is bin/heliograph in the archive heliograph-*.tar.gz. To build that, run
+"scripts/release.sh archive" in a clone of Heliograph, and look in target/dist.`
+
+// Binary returns the path in HELIOGRAPH_BIN, else that of heliograph on the PATH. If there is no
+// such program, the error says how to get it.
+func Binary() (string, error) {
+	name := os.Getenv("HELIOGRAPH_BIN")
+	if name == "" {
+		name = "heliograph"
+	}
+	path, err := exec.LookPath(name)
+	if err != nil {
+		return "", fmt.Errorf("no heliograph binary: %w\n%s", err, howToGetIt)
+	}
+	return filepath.Abs(path)
+}
+
+func runTool(binary string, args []string, input string, timeout time.Duration) (string, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	var stdout, stderr strings.Builder
+	tool := exec.CommandContext(ctx, binary, args...)
+	tool.Stdin, tool.Stdout, tool.Stderr = strings.NewReader(input), &stdout, &stderr
+	// To Linux, the parent is the thread that started the child.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	endWithParent(tool)
+	switch err := tool.Run(); {
+	case err == nil:
+		return stdout.String(), nil
+	case ctx.Err() != nil:
+		return "", fmt.Errorf("%s did not end within %v:\n%s%s", args[0], timeout, &stdout, &stderr)
+	default:
+		return "", fmt.Errorf("%s ended with %w:\n%s%s", args[0], err, &stdout, &stderr)
+	}
+}

@@ -1,0 +1,85 @@
+// What the scenarios leave out of the Go module. test_go_module.py runs this.
+package tests
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"heliograph"
+)
+
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		t.Fatalf("got %v, want an error with %q", err, text)
+	}
+}
+
+func TestMissingBinarySaysHowToGetIt(t *testing.T) {
+	t.Setenv("PATH", "")
+	for _, name := range []string{"", "/no/such/binary"} {
+		t.Setenv("HELIOGRAPH_BIN", name)
+		_, err := heliograph.NewCluster(heliograph.Options{})
+		wantError(t, err, "scripts/release.sh archive")
+	}
+}
+
+func TestStartThatHangsTimesOut(t *testing.T) {
+	hangs := filepath.Join(t.TempDir(), "hangs")
+	if err := os.WriteFile(hangs, []byte("#!/bin/sh\nexec cat\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("HELIOGRAPH_BIN", hangs)
+	_, err := heliograph.NewCluster(heliograph.Options{Timeout: 50 * time.Millisecond})
+	wantError(t, err, "not ready within 50ms")
+}
+
+func TestClusterStopsWithItsTest(t *testing.T) {
+	t.Parallel()
+	var cluster *heliograph.Cluster
+	crash := func() error {
+		_, err := cluster.Chaos.Command(context.Background(), "crash", map[string]any{"node": 9})
+		return err
+	}
+	t.Run("owner", func(t *testing.T) {
+		cluster = heliograph.Start(t, heliograph.Options{Nodes: 1})
+		var refusal *heliograph.ChaosError
+		if err := crash(); !errors.As(err, &refusal) || refusal.Kind != "no-match" {
+			t.Fatalf("got %v, want no-match", err)
+		}
+	})
+	wantError(t, crash(), "does not respond")
+}
+
+func TestClientsGetTheCAAndTheirLogin(t *testing.T) {
+	t.Parallel()
+	users := []heliograph.User{{Name: "zoe", Password: "a=b"}, {Name: "alice", Password: "c"}}
+	cluster := heliograph.Start(t, heliograph.Options{Nodes: 1, TLS: true, Users: users})
+	connection, err := tls.Dial("tcp", cluster.Brokers[0], cluster.TLSConfig(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	connection.Close()
+	for user, want := range map[string]string{"": "a=b", "alice": "c"} {
+		if got := cluster.ClientConfig(t, user)["sasl.password"]; got != want {
+			t.Errorf("user %q: got %q, want %q", user, got, want)
+		}
+	}
+}
+
+func TestEndsBadly(t *testing.T) {
+	if os.Getenv("ENDING") == "" {
+		t.Skip("test_go_module.py sets ENDING, and checks what is left")
+	}
+	cluster := heliograph.Start(t, heliograph.Options{Nodes: 1, Topics: map[string]int{"idle": 1}})
+	if os.Getenv("ENDING") == "fails" {
+		cluster.Chaos.Crash(t, heliograph.ID(9))
+	}
+	cluster.Run(t, "kafka-console-consumer", "--topic", "idle")
+}
