@@ -20,6 +20,7 @@ mod library;
 mod mirroring;
 mod mutation_quota;
 mod replication;
+mod scenarios;
 mod serving;
 mod supervision;
 mod topics;

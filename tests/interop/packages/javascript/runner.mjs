@@ -1,0 +1,30 @@
+// Runs the steps of scenarios.txt against the npm package; see test_scenarios.py.
+import { createInterface } from 'node:readline'
+import { ChaosError, Cluster, HeliographError, MirroredPair } from 'heliograph'
+
+const started = {}
+const camel = name => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase())
+const camelKeys = value => typeof value === 'object'
+  ? Object.fromEntries(Object.entries(value).map(([key, inner]) => [camel(key), inner]))
+  : value
+
+async function execute({ on, call, args, options }) {
+  if (on === 'new') {
+    started[call] = await { cluster: Cluster, pair: MirroredPair }[call].start(camelKeys(options))
+    return
+  }
+  const owner = on.split('.').reduce((outer, name) => outer[name], started)
+  const member = owner[camel(call)]
+  if (member === undefined) throw new TypeError(`the package lacks ${camel(call)}`)
+  if (typeof member !== 'function') return member
+  if (call === 'run') return owner.run(args[0], args.slice(1), options)
+  return member.apply(owner, [...args, options].map(camelKeys))
+}
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const response = await execute(JSON.parse(line)).then((result = null) => ({ result }), error => {
+    if (!(error instanceof HeliographError)) throw error
+    return { error: (error instanceof ChaosError ? `${error.kind}: ` : '') + error.message }
+  })
+  console.log(JSON.stringify(response))
+}

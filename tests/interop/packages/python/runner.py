@@ -1,0 +1,27 @@
+"""Runs the steps of scenarios.txt against the Python package; see test_scenarios.py."""
+
+import json
+import sys
+from operator import attrgetter
+from types import SimpleNamespace
+
+from heliograph import ChaosError, Cluster, HeliographError, MirroredPair
+
+started = SimpleNamespace()
+
+
+def execute(on, call, args, options):
+    if on == "new":
+        return setattr(started, call, {"cluster": Cluster, "pair": MirroredPair}[call](**options))
+    member = attrgetter(f"{on}.{call}")(started)
+    return member(*args, **options) if callable(member) else member
+
+
+for line in sys.stdin:
+    try:
+        response = {"result": execute(**json.loads(line))}
+    except ChaosError as error:
+        response = {"error": f"{error.kind}: {error}"}
+    except HeliographError as error:
+        response = {"error": str(error)}
+    print(json.dumps(response, default=vars), flush=True)

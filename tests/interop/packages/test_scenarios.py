@@ -1,0 +1,105 @@
+"""The packages have one API: each passes scenarios.txt, which covers the OpenAPI document.
+
+A language's runner reads a step from each line of its input, such as
+{"on": "cluster.chaos", "call": "cut", "args": [1, 2], "options": {"one_way": true}}, calls the
+package's method for it, and prints a line with {"result": VALUE} or {"error": MESSAGE}.
+"""
+
+import inspect
+import json
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import harness
+import pytest
+from harness import package_sources
+
+sys.path += [str(package_sources.PYTHON), str(package_sources.PYTHON.parent)]
+import generate  # noqa: E402
+import heliograph  # noqa: E402
+
+pytestmark = pytest.mark.mirroring
+
+HERE = Path(__file__).parent
+STEP = re.compile(r"(\S+)\.(\w+)( \[.*?\])?( \{.*?\})?(?: ([=!]> .*))?")
+
+# Each gets an empty directory, and returns the command line.
+RUNNERS = {
+    "python": lambda _: [sys.executable, HERE / "python" / "runner.py"],
+    "javascript": lambda directory: ["node", package_sources.javascript_project(
+        directory, [HERE / "javascript" / "runner.mjs"]) / "runner.mjs"],
+    "go": lambda directory: [
+        package_sources.build_go(directory / "runner", HERE / "go" / "runner" / "main.go")],
+}
+
+
+def parse_step(line):
+    on, call, args, options, expected = STEP.fullmatch(line).groups()
+    return {"on": on, "call": call, "args": json.loads(args or "[]"),
+            "options": json.loads(options or "{}")}, expected or "=> *"
+
+
+def read_scenarios():
+    text = (HERE / "scenarios.txt").read_text().replace("\n    ", " ")
+    for scenario in text.split("\n## ")[1:]:
+        name, *lines = scenario.splitlines()
+        yield name, [line for line in lines if line and not line.startswith("#")]
+
+
+SCENARIOS = dict(read_scenarios())
+STEPS = [parse_step(line)[0] for lines in SCENARIOS.values() for line in lines]
+
+
+@pytest.fixture(scope="module", params=RUNNERS)
+def runner(request, tmp_path_factory):
+    command = RUNNERS[request.param](tmp_path_factory.mktemp(request.param))
+    with subprocess.Popen(command, env=package_sources.environment(), text=True,
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+        yield process
+        process.kill()
+
+
+@pytest.fixture(scope="module")
+def commands():
+    return generate.read_commands(harness.heliograph_binary())
+
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_package_passes_the_scenario(runner, scenario):
+    for line in SCENARIOS[scenario]:
+        step, expected = parse_step(line)
+        print(json.dumps(step), file=runner.stdin, flush=True)
+        printed = runner.stdout.readline()
+        assert printed, f"the runner ended at {line}"
+        response = json.loads(printed)
+        outcome = f"!> {response['error']}" if "error" in response else (
+            "=> " + json.dumps(response["result"], sort_keys=True, separators=(",", ":")))
+        if not re.fullmatch(re.escape(expected).replace(r"\*", ".*"), outcome, re.DOTALL):
+            pytest.fail(f"{line}\nbut got {outcome}")
+
+
+def test_scenarios_use_every_command_and_option_of_the_http_api(commands):
+    for command in commands:
+        uses = [step for step in STEPS if step["call"] == command.name.replace("-", "_")
+                and step["on"].endswith(".chaos") != (command.name in generate.CONTROLS)]
+        assert uses, f"add {command.name} to scenarios.txt"
+        used = {option for step in uses for option in step["options"]}
+        assert used == {field.name for field in command.optional}, command.name
+
+
+def test_scenarios_use_every_method_and_option_of_the_python_package():
+    classes = [heliograph.Cluster, heliograph.Chaos, heliograph.MirroredPair]
+    methods = {name for it in classes for name, _ in inspect.getmembers(it, inspect.isfunction)
+               if not name.startswith("_")}
+    options = set(inspect.signature(heliograph.Cluster).parameters)
+    # The exceptions depend on a language's Kafka client, or on having a process.
+    assert methods - {step["call"] for step in STEPS} == {"client_config", "command"}
+    used = {option for step in STEPS if step["on"] == "new" for option in step["options"]}
+    assert options - used == {"arguments", "timeout"}
+
+
+def test_generated_code_is_up_to_date(commands):
+    for path, text in generate.render(commands).items():
+        assert path.read_text() == text, "run src/packages/generate.py"

@@ -1,0 +1,191 @@
+//! Runs the scenarios that the packages of all languages share against the Rust library. Their
+//! file explains its format.
+
+use std::io::{Seek, Write};
+use std::time::Duration;
+
+use heliograph::{Cluster, ClusterBuilder, Error, MirroredPair, Report, Result};
+use regex::Regex;
+use serde_json::{Value, from_value, json};
+
+const SCENARIOS: &str = include_str!("../interop/packages/scenarios.txt");
+
+struct Step<'a> {
+    on: &'a str,
+    call: &'a str,
+    args: Vec<Value>,
+    options: Value,
+}
+
+impl Step<'_> {
+    fn parse(text: &str) -> Step<'_> {
+        let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
+        let (on, call) = name.rsplit_once('.').unwrap();
+        let mut step = Step { on, call, args: Vec::new(), options: json!({}) };
+        for value in serde_json::Deserializer::from_str(rest).into_iter::<Value>() {
+            match value.unwrap() {
+                Value::Array(args) => step.args = args,
+                options => step.options = options,
+            }
+        }
+        step
+    }
+
+    /// The options, and the arguments under these names.
+    fn fields(&self, names: &[&str]) -> Value {
+        let mut fields = self.options.clone();
+        for (name, value) in names.iter().zip(&self.args) {
+            fields[*name] = value.clone();
+        }
+        fields
+    }
+}
+
+#[derive(Default)]
+struct Runner {
+    cluster: Option<Cluster>,
+    pair: Option<MirroredPair>,
+}
+
+impl Runner {
+    fn run(&mut self, step: &Step<'_>) -> Result<Value> {
+        let pair = || self.pair.as_ref().unwrap();
+        match (step.on, step.call) {
+            ("new", "cluster") => self.cluster = Some(builder(&step.options).start()?),
+            ("new", "pair") => self.pair = Some(builder(&step.options).start_pair()?),
+            ("cluster", "stop") => self.cluster = None,
+            ("pair", "stop") => self.pair = None,
+            ("pair", "catch_up") => pair().catch_up()?,
+            ("pair", "fail_over") if step.options["drain"] == true => {
+                pair().fail_over_after_drain()?;
+            }
+            ("pair", "fail_over") => pair().fail_over()?,
+            (on, _) if on.starts_with("pair.source") => return call(&pair().source, step),
+            (on, _) if on.starts_with("pair.") => return call(&pair().destination, step),
+            _ => return call(self.cluster.as_ref().unwrap(), step),
+        }
+        Ok(Value::Null)
+    }
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+fn builder(options: &Value) -> ClusterBuilder {
+    options.as_object().unwrap().iter().fold(Cluster::builder(), |builder, (option, value)| {
+        let entries = value.as_object().into_iter().flatten();
+        match option.as_str() {
+            "nodes" => builder.nodes(text(value).parse().unwrap()),
+            "tls" => builder.tls(*value == true),
+            "acls" => builder.acls(*value == true),
+            "kafka_version" => builder.kafka_version(value.as_str().unwrap()),
+            "topics" => entries
+                .fold(builder, |it, (name, count)| it.topic(name, text(count).parse().unwrap())),
+            "settings" => entries.fold(builder, |it, (key, value)| it.setting(key, text(value))),
+            "users" => entries.fold(builder, |it, (name, secret)| it.user(name, text(secret))),
+            _ => panic!("the library lacks the option {option}"),
+        }
+    })
+}
+
+fn call(cluster: &Cluster, step: &Step<'_>) -> Result<Value> {
+    let arg = |index: usize| text(&step.args[index]);
+    Ok(match step.call {
+        "bootstrap" => json!(cluster.bootstrap()),
+        "cluster_id" => json!(cluster.status().cluster_id),
+        "http" => json!(cluster.http_url()),
+        "nodes" => json!(cluster.status().nodes),
+        "ca_certificate" => json!(cluster.ca_certificate()),
+        "client_file" => json!(cluster.client_files_of(&arg(1)))[arg(0)].clone(),
+        "run" => json!(run_tool(cluster, step)?),
+        "status" => json!(cluster.status()),
+        "node_id" => json!(cluster.node_id(arg(0))?),
+        "add_node" => json!(cluster.add_node()?),
+        "inject" => json!(cluster.inject(from_value(step.fields(&["api", "effect"])).unwrap())?),
+        _ => json!(command(cluster, step)?.hit),
+    })
+}
+
+fn command(cluster: &Cluster, step: &Step<'_>) -> Result<Report> {
+    let arg = |index: usize| text(&step.args[index]);
+    let option = |name: &str| step.options[name].as_str();
+    let is_plain = step.options == json!({});
+    // For the options that the methods leave out.
+    let execute = |names: &[&str]| {
+        let mut fields = step.fields(names);
+        fields["command"] = json!(step.call.replace('_', "-"));
+        cluster.execute(from_value(fields).unwrap())
+    };
+    match step.call {
+        "kill" => cluster.kill(arg(0)),
+        "panic" => cluster.panic(arg(0)),
+        "pause" => cluster.pause(arg(0)),
+        "resume" => cluster.resume(arg(0)),
+        "crash" => cluster.crash(arg(0)),
+        "stop" => cluster.stop(arg(0)),
+        "start" => cluster.start(arg(0)),
+        "restart" => cluster.restart(arg(0)),
+        "freeze" => cluster.freeze(arg(0)),
+        "thaw" => cluster.thaw(arg(0)),
+        "cut" if is_plain => cluster.cut(arg(0), arg(1)),
+        "cut" if step.options["one_way"] == true => cluster.cut_one_way(arg(0), arg(1)),
+        "cut" if step.options["reset"] == true => cluster.cut_with_reset(arg(0), arg(1)),
+        "cut" if step.options["dial"] == true => cluster.cut_dial(arg(0), arg(1)),
+        "slow" if is_plain => {
+            cluster.slow(arg(0), arg(1), Duration::from_millis(arg(2).parse().unwrap()))
+        }
+        "heal" if is_plain => cluster.heal(arg(0), arg(1)),
+        "slow" | "heal" => execute(&["from", "to", "delay_ms"]),
+        "disk" if is_plain => cluster.disk(arg(0), from_value(step.args[1].clone()).unwrap()),
+        "disk" => execute(&["node", "fault"]),
+        "await_rule" if is_plain => cluster.await_rule(&arg(0)),
+        "await_rule" => execute(&["rule"]),
+        "remove_rule" => cluster.remove_rule(&arg(0)),
+        "undo_all" if is_plain => cluster.undo_all(),
+        "undo_all" => execute(&[]),
+        "reset" => cluster.reset(),
+        "run_retention" => cluster.run_retention(option("topic")),
+        "run_compaction" => cluster.run_compaction(option("topic")),
+        "expire_offsets" => cluster.expire_offsets(option("group")),
+        "expire_transactions" => cluster.expire_transactions(option("transactional_id")),
+        "move_leader" => cluster.move_leader(&arg(0), arg(1).parse().unwrap(), arg(2)),
+        "move_coordinator" => cluster.move_coordinator(&arg(0), arg(1)),
+        name => panic!("the library lacks {name}"),
+    }
+}
+
+/// The library comes without the binary, and so has no method for this.
+fn run_tool(cluster: &Cluster, step: &Step<'_>) -> Result<String> {
+    let mut input = tempfile::tempfile().unwrap();
+    input.write_all(step.options["input"].as_str().unwrap_or_default().as_bytes()).unwrap();
+    input.rewind().unwrap();
+    let mut tool = std::process::Command::new(env!("CARGO_BIN_EXE_heliograph"));
+    tool.arg(text(&step.args[0])).args(["--bootstrap-server", cluster.bootstrap()]);
+    if let Some(files) = cluster.client_files() {
+        tool.arg("--command-config").arg(&files.java);
+    }
+    let output = tool.args(step.args[1..].iter().map(text)).stdin(input).output().unwrap();
+    if !output.status.success() {
+        let printed = [output.stdout, output.stderr].concat();
+        return Err(Error::Unavailable(String::from_utf8(printed).unwrap()));
+    }
+    Ok(String::from_utf8(output.stdout).unwrap())
+}
+
+#[test]
+fn library_passes_the_scenarios_of_all_packages() {
+    let mut runner = Runner::default();
+    let joined = SCENARIOS.replace("\n    ", " ");
+    for line in joined.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let arrow = line.find(" => ").or_else(|| line.find(" !> "));
+        let (step, expected) = arrow.map_or((line, " => *"), |index| line.split_at(index));
+        let outcome = match runner.run(&Step::parse(step)) {
+            Ok(result) => format!(" => {result}"),
+            Err(Error::Chaos(error)) => format!(" !> {}: {error}", text(&json!(error.kind))),
+            Err(error) => format!(" !> {error}"),
+        };
+        let pattern = format!("(?s)^{}$", regex::escape(expected).replace(r"\*", ".*"));
+        assert!(Regex::new(&pattern).unwrap().is_match(&outcome), "{line}\nbut got{outcome}");
+    }
+}
