@@ -2,7 +2,7 @@
 //! handles it. The handlers are in their own files. What an API's items are, and where its errors
 //! go, is marked in its schema (see `protocol::items`).
 
-mod admin;
+pub(crate) mod admin;
 mod audit;
 pub mod authorization;
 pub(crate) mod cluster;

@@ -363,12 +363,13 @@ async fn begin(
         let charge = Charge { owner: context.session.owner(), is_large, _held: held };
         Ok(InFlight { key: api, version, correlation_id, since, started, charge })
     };
-    if api == ApiKey::ApiVersions && !api.versions().contains(&version) {
+    if api == ApiKey::ApiVersions && !context.has_version(api, version) {
         // A future version: respond in version 0, so that the client can downgrade.
-        let started = StartedRequest::Done(api_versions::unsupported_version().into());
+        let response = api_versions::unsupported_version(context.kafka_release());
+        let started = StartedRequest::Done(response.into());
         return in_flight(0, started, false, None);
     }
-    if !api.versions().contains(&version) {
+    if !context.has_version(api, version) {
         return Err(not_served());
     }
     let broker = &context.broker;

@@ -10,7 +10,7 @@ pub mod mirror_states;
 pub(crate) mod served_states;
 
 mod coordinator_shard;
-mod shard_machine;
+pub(crate) mod shard_machine;
 
 mod appends;
 mod current_image;

@@ -10,6 +10,7 @@ pub(crate) mod demotions;
 pub mod directory;
 pub mod drains;
 pub(crate) mod faults;
+pub mod kafka_release;
 pub(crate) mod leader_client;
 pub mod peers;
 pub(crate) mod ports;

@@ -6,7 +6,7 @@
 
 mod edge;
 mod lifecycle;
-mod log_manager;
+pub(crate) mod log_manager;
 pub(crate) mod metrics;
 pub mod readiness;
 mod wiring;

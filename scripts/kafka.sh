@@ -4,7 +4,7 @@
 #   scripts/kafka.sh fetch            downloads the jars to .kafka/libs/<version>, once, those of
 #                                     Kafka Connect to .kafka/libs/connect, and those of Kafka's
 #                                     own tests, whose class path is in .kafka/tests
-#   scripts/kafka.sh old VERSION      downloads a Kafka that runs with ZooKeeper, for long tests
+#   scripts/kafka.sh old VERSION      downloads an earlier release of Kafka, for long tests
 #   scripts/kafka.sh flink|debezium   downloads it to .kafka/libs/<name>, for long tests
 #   scripts/kafka.sh mirrormaker      the same for MirrorMaker 2, for benchmarks
 #   scripts/kafka.sh run CLASS ARGS   runs a class, e.g. org.apache.kafka.tools.TopicCommand
@@ -161,7 +161,7 @@ fetch() {
 case "${1:-}" in
   fetch) fetch ;;
   old)
-    [[ $old =~ ^[23]\.[0-9]+\.[0-9]+$ ]] || { echo "kafka.sh: old needs a version" >&2; exit 1; }
+    [[ $old =~ ^[234]\.[0-9]+\.[0-9]+$ ]] || { echo "kafka.sh: old needs a version" >&2; exit 1; }
     is_complete old_broker "$root/.kafka/libs/$old" || resolve old_broker
     copy old_broker "$root/.kafka/libs/$old"
     ;;

@@ -157,6 +157,9 @@ impl Worker for ControllerLeaderState {
             let cluster_id = chosen.unwrap_or_else(|| random_cluster_id(&host.entropy));
             let instance_id = super::older_cluster::new_instance_id(&host);
             let mut records = raft::bootstrap_records(&cluster_id, instance_id);
+            if let Some(release) = host.peers.neighbours().kafka_release.get() {
+                records.extend(release.feature_records());
+            }
             records.push(raft::default_min_isr_record(decide::own_min_isr(&host.config)));
             records.extend(host.identity.initial_users.records());
             consensus.propose_in_term(term, records).await.map_err(not_elected)?;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use config::HostPort;
@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::error::Error;
 use crate::host::faults::{InjectedFaults, Party};
+use crate::host::kafka_release::KafkaRelease;
 use crate::host::ports::Ports;
 use crate::host::security::LinkSecurity;
 use crate::runtime::runtimes::RuntimeHandles;
@@ -85,6 +86,8 @@ pub struct Neighbours {
     pub ports: Ports,
     /// What chaos commands have done to links, disks and requests.
     pub injected: InjectedFaults,
+    /// The release that a development cluster presents to clients, if one was chosen.
+    pub kafka_release: OnceLock<KafkaRelease>,
     /// The nodes that belong to this process, whether or not they run.
     hosted: Mutex<BTreeSet<NodeId>>,
     source_connector: Mutex<Option<Arc<dyn net::Connector>>>,

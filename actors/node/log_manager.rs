@@ -136,7 +136,7 @@ fn sync_timer(host: Weak<Host>) -> StartSyncTimer {
     })
 }
 
-fn cleanup(config: &CleanerConfig) -> CleanupConfig {
+pub(crate) fn cleanup(config: &CleanerConfig) -> CleanupConfig {
     CleanupConfig {
         retention_check_ms: millis(config.retention_check_interval),
         compacts: config.enable,

@@ -2,6 +2,7 @@
 //! the HTTP API and `heliograph chaos` all end here.
 
 mod actors;
+mod controls;
 mod disks;
 mod links;
 mod nodes;
@@ -15,8 +16,10 @@ use std::time::Duration;
 use chaos::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
 use protocol::ids::NodeId;
 use raft::MetadataImage;
+use storage::CleaningKind;
 
 use crate::process::cluster::ClusterHandle;
+use controls::Controls;
 use links::LinkAction;
 use nodes::{NodeAction, Nodes};
 
@@ -31,12 +34,14 @@ const DELAY_MS_MAX: u32 = 3_600_000;
 pub struct Chaos {
     cluster: ClusterHandle,
     nodes: Arc<Nodes>,
+    /// Only a development cluster has them.
+    controls: Option<Arc<Controls>>,
 }
 
 impl Chaos {
     /// Must be called on the runtime of the cluster's actor, once all nodes are described.
     pub(crate) fn new(cluster: ClusterHandle) -> Chaos {
-        Chaos { nodes: Arc::new(Nodes::new(cluster.clone())), cluster }
+        Chaos { nodes: Arc::new(Nodes::new(cluster.clone())), cluster, controls: None }
     }
 
     /// The cluster that it breaks.
@@ -49,7 +54,9 @@ impl Chaos {
     /// # Errors
     /// See [`ErrorKind`].
     pub async fn execute(&self, command: Command) -> Result<Report, Error> {
-        self.cluster.expect_failures(true);
+        if command.can_break_nodes() {
+            self.cluster.expect_failures(true);
+        }
         tracing::info!(?command, "chaos");
         let rules = &self.cluster.neighbours().injected.rules;
         let hit = match command {
@@ -83,6 +90,24 @@ impl Chaos {
             }
             Command::RemoveRule { rule } => rules::remove(rules, &rule)?,
             Command::UndoAll { timeout_ms } => self.undo_all(timeout_ms).await?,
+            Command::Reset {} => Box::pin(self.controls()?.reset(self)).await?,
+            Command::RunRetention { topic } => {
+                self.controls()?.clean(CleaningKind::Retention, topic.as_deref()).await?
+            }
+            Command::RunCompaction { topic } => {
+                self.controls()?.clean(CleaningKind::Compaction, topic.as_deref()).await?
+            }
+            Command::ExpireOffsets { group } => self.controls()?.expire_offsets(group).await?,
+            Command::ExpireTransactions { transactional_id } => {
+                self.controls()?.expire_transactions(transactional_id.as_deref()).await?
+            }
+            Command::AddNode {} => Box::pin(self.controls()?.add_node(self)).await?,
+            Command::MoveLeader { topic, partition, node } => {
+                self.controls()?.move_leader(&topic, partition, &node).await?
+            }
+            Command::MoveCoordinator { group, node } => {
+                self.controls()?.move_coordinator(&group, &node).await?
+            }
         };
         Ok(Report { hit })
     }
@@ -128,6 +153,7 @@ impl Chaos {
         // A start in progress may be waiting for its disk.
         disks::end_delays(&self.cluster);
         self.nodes.close().await;
+        self.controls.iter().for_each(|controls| controls.close());
     }
 
     async fn undo_all(&self, timeout_ms: Option<u32>) -> Result<Vec<String>, Error> {

@@ -166,6 +166,11 @@ impl ClusterHandle {
         self.failures_expected.store(expected, Ordering::Relaxed);
     }
 
+    /// Whether something may be broken: a fault was injected, and not undone since.
+    pub(crate) fn expects_failures(&self) -> bool {
+        self.failures_expected.load(Ordering::Relaxed)
+    }
+
     /// Whether any node could take over from the `leaving` ones, here or in another process.
     pub(crate) fn stop_scope(&self, leaving: &[NodeId]) -> StopScope {
         let members = self.members();
@@ -257,7 +262,7 @@ impl ClusterHandle {
             tokio::time::sleep(ENDED_POLL).await;
             for node in nodes {
                 if let Some(why) = self.why_ended(*node).await
-                    && !self.failures_expected.load(Ordering::Relaxed)
+                    && !self.expects_failures()
                 {
                     return why;
                 }
@@ -273,7 +278,7 @@ impl ClusterHandle {
     /// Waits until the last running node has ended by itself, and returns the reason.
     pub async fn last_ended(&self) -> String {
         while let Some(why) = self.call(|reply| ClusterMsg::AwaitLast { reply }).await {
-            if !self.failures_expected.load(Ordering::Relaxed) {
+            if !self.expects_failures() {
                 return why;
             }
             tokio::time::sleep(ENDED_POLL).await;

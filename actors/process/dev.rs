@@ -12,6 +12,7 @@ use raft::consensus::{MemoryStore, Store};
 use storage::Driver;
 use storage::disk::{Disk, SYNCS_ARE_SLOW};
 
+use crate::host::kafka_release::KafkaRelease;
 use crate::host::peers::LinkMode;
 use crate::node::{NodeArgs, StopScope};
 use crate::process::ProcessHandle;
@@ -22,8 +23,11 @@ use crate::request::broker::Broker;
 use crate::runtime::clock::Clock;
 use crate::runtime::entropy::Entropy;
 
+/// Maximum number of nodes.
+pub const NODES_MAX: usize = 100;
+
 /// Maximum number of nodes that vote on metadata; the others only fetch it.
-const VOTERS_MAX: usize = 3;
+pub(super) const VOTERS_MAX: usize = 3;
 
 /// A voter syncs several times before it responds, and an election must not time out meanwhile.
 const ELECTION_MS_WITH_SLOW_SYNCS: u32 = 600;
@@ -77,6 +81,8 @@ pub struct ClientAccess {
     pub containers: Option<HostPort>,
     /// What a client needs to get in.
     pub security: DevSecurity,
+    /// Limits the API versions and features that clients are offered.
+    pub kafka_release: Option<KafkaRelease>,
 }
 
 /// The security of all listeners. By default there is none.
@@ -219,10 +225,13 @@ impl DevCluster {
         if let World::Simulation { sources, .. } = &spec.world {
             cluster.neighbours().set_source_connector(Arc::clone(sources));
         }
+        if let Some(release) = spec.clients.kafka_release {
+            cluster.neighbours().kafka_release.get_or_init(|| release);
+        }
         for id in node_ids(spec) {
             cluster.describe(node_args(spec, id, &cluster)?);
         }
-        let chaos = Chaos::new(cluster.clone());
+        let chaos = Chaos::new(cluster.clone()).with_controls(spec);
         Ok(DevCluster { cluster, brokers: BTreeMap::new(), chaos, _http: HttpPorts::default() })
     }
 
@@ -312,7 +321,11 @@ fn node_ids(spec: &DevSpec) -> impl Iterator<Item = NodeId> + use<> {
     (first..first.saturating_add(nodes)).map(NodeId)
 }
 
-fn node_args(spec: &DevSpec, id: NodeId, cluster: &ClusterHandle) -> Result<NodeArgs, Error> {
+pub(super) fn node_args(
+    spec: &DevSpec,
+    id: NodeId,
+    cluster: &ClusterHandle,
+) -> Result<NodeArgs, Error> {
     let dir = spec.dir.join(format!("node-{id}"));
     let log_path = dir.join("data");
     let config = Arc::new(node_config(spec, id, &log_path)?);

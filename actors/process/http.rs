@@ -99,7 +99,7 @@ impl HttpPorts {
     }
 }
 
-async fn open_port(
+pub(super) async fn open_port(
     chaos: Chaos,
     console: Option<BuildConsole>,
     config: &Arc<BrokerConfig>,

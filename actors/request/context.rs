@@ -2,8 +2,10 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use protocol::api::ApiKey;
 use protocol::ids::{NodeId, TopicId};
 use tokio_util::sync::CancellationToken;
 
@@ -14,6 +16,7 @@ use super::listener_purpose::ListenerPurpose;
 use super::login::Login;
 use super::session::Session;
 use crate::host::controller_client::Forwarding;
+use crate::host::kafka_release::KafkaRelease;
 
 /// The caller, its connection and its request's version.
 #[derive(Debug, Clone)]
@@ -24,6 +27,9 @@ pub struct RequestContext {
     pub(crate) access_cache: Option<Arc<Mutex<AccessCache>>>,
     /// Shared by the requests of a connection; `None` on a local link.
     pub(crate) arrival: Option<Arc<Arrival>>,
+    /// Whether the connection's client has named Heliograph as its software. `None` unless the
+    /// cluster presents a Kafka release.
+    pub(crate) is_heliograph: Option<Arc<AtomicBool>>,
     /// The listener the request came in on.
     pub listener: ListenerPurpose,
     /// That listener's name: responses give the brokers' endpoints on listeners of this name.
@@ -59,6 +65,13 @@ impl RequestContext {
         RequestContext {
             access_cache: broker.host.config.authorizer.is_some().then(Arc::default),
             arrival: Some(Arrival::new(broker.host.clock.now())),
+            is_heliograph: broker
+                .host
+                .peers
+                .neighbours()
+                .kafka_release
+                .get()
+                .map(|_| Arc::default()),
             broker,
             listener,
             listener_name,
@@ -82,6 +95,7 @@ impl RequestContext {
             listener_name: Arc::from(listener_name),
             access_cache: None,
             arrival: None,
+            is_heliograph: None,
             broker,
             version,
             login: None,
@@ -143,6 +157,20 @@ impl RequestContext {
     /// would skip its Metadata request, and learn an epoch above that of the other cluster.
     pub(crate) fn may_name_leader(&self, topic: TopicId) -> bool {
         self.demotion([topic]).is_none_or(|it| !self.broker.displaced_clients.must_leave(it))
+    }
+
+    /// The Kafka release that limits this caller. None limits our own nodes, mirrors and tools.
+    pub(crate) fn kafka_release(&self) -> Option<KafkaRelease> {
+        let is_own = self.is_heliograph.as_ref()?.load(Ordering::Relaxed)
+            || self.session.internal
+            || self.claimed_node.is_some();
+        self.broker.host.peers.neighbours().kafka_release.get().copied().filter(|_| !is_own)
+    }
+
+    /// Whether the caller may use this version of an API.
+    pub(crate) fn has_version(&self, key: ApiKey, version: i16) -> bool {
+        key.versions().contains(&version)
+            && self.kafka_release().is_none_or(|it| it.max_version(key) >= Some(version))
     }
 
     /// Whether the caller may act as a broker: it is a peer, or not on a client listener.

@@ -10,6 +10,8 @@ use crate::target::{Endpoint, NodeRef};
 ///
 /// `actors` is a path of the supervision tree, in which `*` matches any part of one segment:
 /// `node/2/partition/orders-0`, `node/*/mirror-fetcher/*`.
+///
+/// `reset` and the commands after it work only in a development cluster.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 #[serde(tag = "command", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Command {
@@ -90,6 +92,44 @@ pub enum Command {
         /// 60 seconds by default; 0 does not wait.
         timeout_ms: Option<u32>,
     },
+    /// Removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
+    /// Topics that were given at the start are created again.
+    Reset {},
+    /// Deletes the segments that are past their retention, in one topic or in all.
+    RunRetention { topic: Option<String> },
+    /// Compacts one topic or all, including the active segments.
+    RunCompaction { topic: Option<String> },
+    /// Expires the offsets of one group or of all, as if their retention time had passed.
+    ExpireOffsets { group: Option<String> },
+    /// Aborts one open transaction or all, as if they had timed out.
+    ExpireTransactions { transactional_id: Option<String> },
+    /// Adds a broker with the next id.
+    AddNode {},
+    /// Makes a node the preferred and current leader of a partition. If it has no replica, it gets
+    /// that of the old leader.
+    MoveLeader { topic: String, partition: i32, node: NodeRef },
+    /// Makes a node the coordinator of a group, and of those that share its partition.
+    MoveCoordinator { group: String, node: NodeRef },
+}
+
+impl Command {
+    /// Whether the cluster may have to recover afterwards. Rules affect only clients.
+    pub fn can_break_nodes(&self) -> bool {
+        !matches!(
+            self,
+            Command::Inject(_)
+                | Command::AwaitRule { .. }
+                | Command::RemoveRule { .. }
+                | Command::Reset {}
+                | Command::RunRetention { .. }
+                | Command::RunCompaction { .. }
+                | Command::ExpireOffsets { .. }
+                | Command::ExpireTransactions { .. }
+                | Command::AddNode {}
+                | Command::MoveLeader { .. }
+                | Command::MoveCoordinator { .. }
+        )
+    }
 }
 
 /// The condition of a disk.

@@ -188,7 +188,8 @@ mod tests {
 
     #[test]
     fn json_commands_in_the_guide_parse() {
-        let lines = include_str!("../guides/chaos.md").lines();
+        let controls = include_str!("../guides/controls.md").lines();
+        let lines = include_str!("../guides/chaos.md").lines().chain(controls);
         let commands: Vec<&str> = lines.filter(|line| line.starts_with('{')).collect();
         assert!(commands.len() > 5);
         for command in commands {

@@ -10,6 +10,7 @@ use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use actors::host::kafka_release::KafkaRelease;
 use actors::host::peers::LinkMode;
 use actors::process::dev::{ClientAccess, DevCluster, DevSpec, World};
 use actors::runtime::crash_point::crash_point;
@@ -36,6 +37,7 @@ Examples:
       --topic orders:6 --until-stdin-closes
   heliograph dev --dir ./cluster --override num.partitions=6 \\
       --override log.segment.bytes=1048576
+  heliograph dev --kafka-version 3.9
   heliograph dev --tls --user admin:secret --user alice:secret --acls
   heliograph dev --listen 0.0.0.0 --advertise my-laptop
   heliograph dev --container-listener host.docker.internal:29092
@@ -107,6 +109,9 @@ pub struct Arguments {
     /// Create this topic before the cluster is ready, unless it exists; can be repeated
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS]")]
     new_topics: Vec<NewTopic>,
+    /// Offer clients only the API versions and features of this Kafka release, 3.6 to 4.4
+    #[arg(long, value_name = "RELEASE")]
+    kafka_version: Option<KafkaRelease>,
     /// Stop at the end of standard input. Give it a pipe, and the cluster ends with its parent
     /// process, even if that is killed
     #[arg(long)]
@@ -341,6 +346,7 @@ fn spec(
             listen: arguments.listen.clone(),
             advertise: arguments.advertise.clone(),
             containers: arguments.container_listener.clone(),
+            kafka_release: arguments.kafka_version,
             ..ClientAccess::default()
         },
         dir: directory.path().to_owned(),

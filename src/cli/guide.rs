@@ -53,6 +53,8 @@ enum Guide {
     Applications,
     /// Break a cluster on purpose, by hand or from a test.
     Chaos,
+    /// Reset a test cluster, skip its timers, move leaders, and act as an older Kafka.
+    Controls,
     /// Watch and operate a cluster in a browser.
     Console,
     /// Monitor a cluster with metrics and health checks.
@@ -96,6 +98,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::PushBack => include_str!("../guides/push-back.md"),
         Guide::Applications => include_str!("../guides/applications.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),
+        Guide::Controls => include_str!("../guides/controls.md"),
         Guide::Console => include_str!("../guides/console.md"),
         Guide::Metrics => include_str!("../guides/metrics.md"),
         Guide::StandbyProperties => include_str!("../../config/samples/standby.properties"),

@@ -397,6 +397,10 @@ impl Machine for GroupMachine {
                 self.on_delete_group(now, request, &group_id)
             }
             GroupCommand::DeleteOffsets(body) => self.on_delete_offsets(now, request, body),
+            GroupCommand::ExpireOffsets { group_id } => {
+                self.on_expire_offsets(now, request, group_id.as_deref())
+            }
+            GroupCommand::DeleteAll => self.on_delete_all(now, request),
             GroupCommand::TopicsDeleted { topics, until } => {
                 self.on_topics_deleted(now, request, &topics, until)
             }

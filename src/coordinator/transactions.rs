@@ -377,6 +377,10 @@ impl Machine for TransactionMachine {
             TransactionCommand::List(request) => {
                 self.reply(to, listing::list(&self.transactions, now, &request));
             }
+            TransactionCommand::Expire { transactional_id } => {
+                self.abort(now, &transactional_id);
+                self.reply(to, TransactionResponse::Aborting);
+            }
             TransactionCommand::AbortMirrored => {
                 self.abort_mirrored(now);
                 self.reply(to, TransactionResponse::Aborting);

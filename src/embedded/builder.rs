@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use actors::host::peers::LinkMode;
-use actors::process::dev::{ClientAccess, DevSpec, World};
+use actors::process::dev::{ClientAccess, DevSpec, NODES_MAX, World};
 use config::{Credentials, Properties, Secret};
 use protocol::ids::NodeId;
 
@@ -14,7 +14,6 @@ use crate::security::{Security, SecurityOptions};
 use crate::topics::NewTopic;
 
 pub const NODES_DEFAULT: usize = 3;
-const NODES_MAX: usize = 100;
 
 /// Settings that must differ between the nodes of a process: one value for all of them would break
 /// the cluster.
@@ -43,6 +42,7 @@ pub struct ClusterBuilder {
     settings: Properties,
     topics: Vec<NewTopic>,
     links: LinkMode,
+    kafka_version: Option<String>,
     security: SecurityOptions,
 }
 
@@ -53,7 +53,7 @@ impl ClusterBuilder {
         ClusterBuilder { nodes: Some(nodes), ..self }
     }
 
-    /// Creates a topic during the start, unless it exists.
+    /// Creates a topic during the start, unless it exists, and again at each [`Cluster::reset`].
     pub fn topic(mut self, name: impl Into<String>, partitions: u32) -> Self {
         self.topics.push(NewTopic { name: name.into(), partitions: Some(partitions) });
         self
@@ -63,6 +63,11 @@ impl ClusterBuilder {
     pub fn setting(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.settings.insert(key.into(), value.to_string());
         self
+    }
+
+    /// Offers clients only the API versions and features of a Kafka release, `"3.6"` to `"4.4"`.
+    pub fn kafka_version(self, release: impl Into<String>) -> Self {
+        ClusterBuilder { kafka_version: Some(release.into()), ..self }
     }
 
     /// Keeps the data in this directory, for a later cluster to continue with. By default a
@@ -138,13 +143,14 @@ impl ClusterBuilder {
             anyhow::bail!("'{key}' cannot be set: each node gets its own");
         }
         directory.check_nodes(1, nodes)?;
+        let kafka_release = self.kafka_version.as_deref().map(str::parse).transpose()?;
         let mut spec = DevSpec {
             name: self.name.clone().unwrap_or_else(|| "test".to_owned()),
             nodes,
             first_id: NodeId(1),
             port: self.port,
             http_port: 0,
-            clients: ClientAccess::default(),
+            clients: ClientAccess { kafka_release, ..ClientAccess::default() },
             dir: directory.path().to_owned(),
             overrides: self.settings.clone(),
             links: self.links,

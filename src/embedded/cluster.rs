@@ -52,7 +52,7 @@ impl Cluster {
         ClusterBuilder::default()
     }
 
-    /// The addresses of all nodes, for `bootstrap.servers`. A restarted node keeps its address.
+    /// The addresses of the initial nodes, for `bootstrap.servers`. Restarts do not change them.
     pub fn bootstrap(&self) -> &str {
         &self.bootstrap
     }
@@ -135,6 +135,7 @@ impl Cluster {
         if let Some(broker) = brokers.first() {
             topics::create_missing(&broker.host, topics).await?;
         }
+        self.nodes.chaos().set_initial_topics(topics.iter().map(NewTopic::creatable).collect());
         actors::node::readiness::wait_for_partitions(&brokers).await;
         Ok(())
     }

@@ -174,6 +174,54 @@ impl Cluster {
     }
 }
 
+/// # Test controls
+///
+/// Each returns once its work is done. Where a name is optional, `None` means all, and a name that
+/// matches nothing is an error.
+impl Cluster {
+    /// Removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
+    /// The builder's topics are created again, empty.
+    pub fn reset(&self) -> Result<Report> {
+        self.execute(Command::Reset {})
+    }
+
+    /// Deletes the segments that are past their topic's `retention.ms` or `retention.bytes`.
+    pub fn run_retention<'a>(&self, topic: impl Into<Option<&'a str>>) -> Result<Report> {
+        self.execute(Command::RunRetention { topic: topic.into().map(str::to_owned) })
+    }
+
+    /// Compacts topics with `cleanup.policy=compact`, including their active segments.
+    pub fn run_compaction<'a>(&self, topic: impl Into<Option<&'a str>>) -> Result<Report> {
+        self.execute(Command::RunCompaction { topic: topic.into().map(str::to_owned) })
+    }
+
+    /// Expires committed offsets, except those of topics that the group's members subscribe to.
+    pub fn expire_offsets<'a>(&self, group: impl Into<Option<&'a str>>) -> Result<Report> {
+        self.execute(Command::ExpireOffsets { group: group.into().map(str::to_owned) })
+    }
+
+    /// Aborts open transactions as if they had timed out. `id` is a `transactional.id`.
+    pub fn expire_transactions<'a>(&self, id: impl Into<Option<&'a str>>) -> Result<Report> {
+        let transactional_id = id.into().map(str::to_owned);
+        self.execute(Command::ExpireTransactions { transactional_id })
+    }
+
+    /// Adds a broker without partitions, and returns its id.
+    pub fn add_node(&self) -> Result<i32> {
+        self.node_id(self.execute(Command::AddNode {})?.hit.concat())
+    }
+
+    /// Makes a node the leader of a partition. If it has no replica, it gets the old leader's.
+    pub fn move_leader(&self, topic: &str, partition: i32, node: impl Display) -> Result<Report> {
+        self.execute(Command::MoveLeader { topic: topic.into(), partition, node: parse(node)? })
+    }
+
+    /// Makes a node the coordinator of a group, which need not exist yet.
+    pub fn move_coordinator(&self, group: &str, node: impl Display) -> Result<Report> {
+        self.execute(Command::MoveCoordinator { group: group.into(), node: parse(node)? })
+    }
+}
+
 fn parse<T: FromStr<Err = chaos::Error>>(name: impl Display) -> Result<T> {
     Ok(name.to_string().parse()?)
 }

@@ -8,6 +8,7 @@ use actors::host::peers::Plane;
 use client::admin::topics::new_topic;
 use client::text::plural;
 use protocol::error_code::ErrorCode;
+use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::error::{Error, Result};
@@ -20,6 +21,13 @@ pub struct NewTopic {
     pub name: String,
     /// `num.partitions` if absent.
     pub partitions: Option<u32>,
+}
+
+impl NewTopic {
+    pub(crate) fn creatable(&self) -> CreatableTopic {
+        let partitions = self.partitions.map_or(-1, |it| it.try_into().unwrap_or(i32::MAX));
+        new_topic(&self.name, partitions, -1, &[])
+    }
 }
 
 impl FromStr for NewTopic {
@@ -54,11 +62,7 @@ pub async fn create_missing(host: &Host, topics: &[NewTopic]) -> Result<()> {
 
 /// Creates topics in one request.
 pub async fn create(host: &Host, topics: &[NewTopic]) -> Result<()> {
-    let creatable = |topic: &NewTopic| {
-        let partitions = topic.partitions.map_or(-1, |it| it.try_into().unwrap_or(i32::MAX));
-        new_topic(&topic.name, partitions, -1, &[])
-    };
-    let topics = topics.iter().map(creatable).collect();
+    let topics = topics.iter().map(NewTopic::creatable).collect();
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
     let link = host.peers.link(host.node_id(), Plane::Data);
     let response = link.call(request.into(), DEADLINE).await.map_err(unavailable)?;

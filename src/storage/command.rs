@@ -8,6 +8,7 @@ use parking_lot::{Condvar, Mutex};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use crate::background::Outcome;
+use crate::cleaning::Cleaning;
 use crate::config::{CleanupConfig, LogConfig};
 use crate::error::Error;
 use crate::lease::{Append, Appended, Follows, Lease, Reply, Truncated};
@@ -42,6 +43,8 @@ pub(crate) enum Command {
     SyncDue(Duration),
     /// Run the periodic work due at `now`: retention, compaction, checkpoints, removals, expiry.
     Tick { now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()> },
+    /// Run retention or compaction on one log, whether or not it is due.
+    Clean { cleaning: Box<Cleaning>, reply: Reply<bool> },
     /// Stop; a clean stop leaves nothing to recover.
     Close { clean: bool, reply: Reply<()> },
 }
@@ -102,6 +105,7 @@ impl QueueState {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::Clean { .. }
             | Command::Tick { .. } => self.commands.push_back(command),
         }
     }
@@ -174,6 +178,7 @@ impl Command {
             | Command::StartLeaderEpoch { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::Clean { .. }
             | Command::Tick { .. }
             | Command::Close { .. } => None,
         }
@@ -195,6 +200,7 @@ impl Command {
             | Command::SetAside { .. }
             | Command::Done(_)
             | Command::SyncDue(_)
+            | Command::Clean { .. }
             | Command::Tick { .. }
             | Command::Close { .. } => None,
         }
@@ -221,6 +227,7 @@ impl Command {
             Command::Truncate { reply, .. }
             | Command::Reset { reply, .. }
             | Command::DropDamaged { reply, .. } => reply(Err(error)),
+            Command::Clean { reply, .. } => reply(Err(error)),
             Command::SetLogStart { reply, .. } => reply(Err(error)),
             Command::Configure { reply, .. }
             | Command::Settle { reply, .. }

@@ -13,6 +13,7 @@ pub mod config;
 pub mod error;
 
 mod background;
+mod cleaning;
 mod command;
 mod compaction;
 mod last_use;
@@ -43,6 +44,7 @@ pub mod disk;
 pub mod open_files;
 mod reserve;
 
+pub use cleaning::{Cleaning, CleaningKind};
 pub use compaction::reach::CompactionReach;
 pub use config::{CleanupConfig, CompactionConfig, LogConfig, RetentionConfig, TimestampKind};
 pub use disk::{Disk, MemoryDisk, ReadMode, Remains};

@@ -23,6 +23,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use protocol::ids::{BrokerEpoch, LeaderEpoch, Offset, TimestampMs, TopicPartition};
 
+use crate::cleaning::Cleaning;
 use crate::command::{Command, Queue};
 use crate::config::{CleanupConfig, LogConfig};
 use crate::disk::Disk;
@@ -281,6 +282,12 @@ impl LogDir {
     /// expiry of producers. Nothing happens more often than this is called.
     pub fn tick(&self, now: TimestampMs, cleanup: CleanupConfig, reply: Reply<()>) {
         self.push(Command::Tick { now, cleanup, reply });
+    }
+
+    /// Runs retention or compaction on a log now. Replies whether that is complete; if not, the
+    /// log was not ready or needs another pass, and the caller repeats the request.
+    pub fn clean(&self, cleaning: Cleaning, reply: Reply<bool>) {
+        self.push(Command::Clean { cleaning: Box::new(cleaning), reply });
     }
 
     /// Reports that the timer started with `delay` has expired, see [`StartSyncTimer`].

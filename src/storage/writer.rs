@@ -264,6 +264,10 @@ impl Writer {
             }
             Command::Done(outcome) => self.on_done(outcome),
             Command::SyncDue(delay) => self.on_sync_due(delay),
+            Command::Clean { cleaning, reply } => {
+                self.flush();
+                self.on_clean(&cleaning, reply);
+            }
             Command::Tick { now, cleanup, reply } => {
                 self.flush();
                 reply(self.on_tick(now, cleanup));

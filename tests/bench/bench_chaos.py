@@ -1,5 +1,6 @@
 """Measures how soon three nodes with development timing recover from a fault, as seen by a client
-that retries at once. Each time counts from before the chaos command is sent."""
+that retries at once. Each time counts from before the chaos command is sent. Also measures
+the reset between two tests."""
 
 import contextlib
 import itertools
@@ -9,9 +10,10 @@ import random
 import time
 
 import harness
-from harness import batches, wire
+from harness import batches, confluent, transactions, wire
 
 ROUNDS = int(os.environ.get("BENCH_CHAOS_ROUNDS", 100))
+RESETS = 20
 TOPIC = "orders"
 INCREMENTAL_ALTER_CONFIGS, TOPIC_RESOURCE, SET = 44, b"\2", b"\0"
 
@@ -55,7 +57,27 @@ ROWS = [
 ]
 
 
+def reset_ms(cluster):
+    """Resets what a small test leaves: 12 partitions, two groups and an open transaction."""
+    for topic in ("payments", "refunds"):
+        harness.create_topic(cluster, topic, 3)
+        confluent.produce(cluster, topic, 100)
+        confluent.commit(cluster, topic, topic, [1, 1, 1])
+    transactions.begin(transactions.producer(cluster, "payer"), "key", TOPIC)
+    began = time.monotonic()
+    assert len(cluster.chaos("reset")) == 6
+    return 1000 * (time.monotonic() - began)
+
+
+def measure_reset(report):
+    with harness.Heliograph(nodes=3, arguments=["--topic", f"{TOPIC}:6"]) as cluster:
+        times = sorted(reset_ms(cluster) for _ in range(RESETS))
+    report.line("reset of 3 topics and 2 groups, p50", times[RESETS // 2], "ms", None, 100, True)
+    report.line(f"the same, slowest of {RESETS}", times[-1], "ms")
+
+
 def measure(report):
+    measure_reset(report)
     for what, target_ms, attempt, fault in ROWS:
         times = []
         # A crashed node returns as a follower, so on one cluster the leader's node would hardly

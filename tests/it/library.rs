@@ -40,6 +40,21 @@ fn secured_clusters_mirror_with_the_generated_client_file() {
 }
 
 #[test]
+fn single_node_grows_moves_its_leaders_and_resets() {
+    let cluster = builder("grown", 1).kafka_version("3.9").topic("orders", 1).start().unwrap();
+    assert_eq!([cluster.add_node(), cluster.add_node()], [Ok(2), Ok(3)]);
+    cluster.move_leader("orders", 0, 2).unwrap();
+    cluster.move_coordinator("billing", 3).unwrap();
+    assert_eq!(cluster.node_id("leader:orders-0"), Ok(2));
+    assert_eq!(cluster.node_id("coordinator:billing"), Ok(3));
+    cluster.create_topic("later", 1).unwrap();
+    assert_eq!(cluster.reset().unwrap().hit, ["topic/later", "topic/orders"]);
+    assert_eq!(cluster.run_retention(None).unwrap().hit, ["orders-0"]);
+    assert_eq!(chaos_error(cluster.run_compaction("orders")), ChaosErrorKind::NoMatch);
+    assert!(matches!(builder("old", 1).kafka_version("3").start(), Err(Error::Start(_))));
+}
+
+#[test]
 fn controls_work_without_a_runtime() {
     let cluster = builder("plain", 1).topic("orders", 2).start().unwrap();
     assert_eq!(cluster.node_id("leader:orders-1"), Ok(1));

@@ -1,6 +1,8 @@
 //! ApiVersions: the APIs this listener serves and the features of the cluster. Clients send it
 //! first on every connection, so it depends on nothing but the image.
 
+use std::sync::atomic::Ordering;
+
 use protocol::api::{ApiKey, SOFTWARE_NAME};
 use protocol::error_code::ErrorCode;
 use protocol::messages::api_versions_response::{
@@ -9,6 +11,7 @@ use protocol::messages::api_versions_response::{
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use raft::{MetadataImage, SUPPORTED_FEATURES};
 
+use crate::host::kafka_release::KafkaRelease;
 use crate::request::context::RequestContext;
 
 /// First version with features whose minimum level is 0: older clients cannot parse them.
@@ -43,6 +46,9 @@ pub fn api_versions(
     }
     // Our followers and mirrors compare logs through the KIP's Fetch, over whichever listener.
     let is_heliograph = request.client_software_name == SOFTWARE_NAME;
+    if let Some(noted) = &context.is_heliograph {
+        noted.fetch_or(is_heliograph, Ordering::Relaxed);
+    }
     let offers_mirroring = is_heliograph || context.administers_mirrors();
     let listed = served.iter().copied().filter(|key| is_heliograph || !key.is_private());
     let offered = |key| match net::last_version_without_mirroring(key) {
@@ -52,23 +58,48 @@ pub fn api_versions(
         Some(_) | None => supported_versions(key),
     };
     let epoch = context.broker.host.image_version();
-    ApiVersionsResponse {
+    let response = ApiVersionsResponse {
         api_keys: listed.map(offered).collect(),
         supported_features: supported_features(context.version),
         finalized_features_epoch: i64::try_from(epoch).unwrap_or(i64::MAX),
         finalized_features: finalized_features(&image),
         ..ApiVersionsResponse::default()
-    }
+    };
+    limited(response, context.kafka_release())
+}
+
+/// Removes from a response what the release, if any, does not have.
+fn limited(
+    mut response: ApiVersionsResponse,
+    release: Option<KafkaRelease>,
+) -> ApiVersionsResponse {
+    let Some(release) = release else { return response };
+    let lower = |own: &mut i16, limit: Option<i16>| {
+        *own = limit.unwrap_or(*own).min(*own);
+        limit.is_some()
+    };
+    response.api_keys.retain_mut(|api| {
+        let limit = ApiKey::from_i16(api.api_key).and_then(|key| release.max_version(key));
+        lower(&mut api.max_version, limit)
+    });
+    let supported = &mut response.supported_features;
+    supported.retain_mut(|it| lower(&mut it.max_version, release.supported_level(&it.name)));
+    response.finalized_features.retain_mut(|it| {
+        let limit = release.supported_level(&it.name);
+        lower(&mut it.min_version_level, limit) && lower(&mut it.max_version_level, limit)
+    });
+    response
 }
 
 /// The response to an unknown ApiVersions version, always encoded as version 0: the error, and the
 /// supported versions (KIP-511).
-pub fn unsupported_version() -> ApiVersionsResponse {
-    ApiVersionsResponse {
+pub fn unsupported_version(release: Option<KafkaRelease>) -> ApiVersionsResponse {
+    let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
         api_keys: vec![supported_versions(ApiKey::ApiVersions)],
         ..ApiVersionsResponse::default()
-    }
+    };
+    limited(response, release)
 }
 
 fn supported_versions(key: ApiKey) -> ApiVersion {
@@ -148,7 +179,7 @@ mod tests {
 
     #[test]
     fn unsupported_version_gets_the_supported_versions() {
-        let response = unsupported_version();
+        let response = unsupported_version(None);
         assert_eq!(response.error_code, 35);
         let range = ApiKey::ApiVersions.versions();
         assert_eq!(response.api_keys[0].max_version, *range.end());

@@ -46,14 +46,14 @@ pub struct Nodes {
     cluster: ClusterHandle,
     runtime: Handle,
     /// One lock per node, held while changing it: a start must not overtake the stop before it.
-    turns: BTreeMap<NodeId, Arc<Mutex<()>>>,
+    turns: parking_lot::Mutex<BTreeMap<NodeId, Arc<Mutex<()>>>>,
     is_closed: AtomicBool,
 }
 
 impl Nodes {
     /// Its actions will run on the current runtime.
     pub fn new(cluster: ClusterHandle) -> Nodes {
-        let turns = cluster.node_ids().into_iter().map(|id| (id, Arc::default())).collect();
+        let turns = parking_lot::Mutex::default();
         Nodes { cluster, runtime: Handle::current(), turns, is_closed: AtomicBool::new(false) }
     }
 
@@ -66,9 +66,10 @@ impl Nodes {
     /// Always in the order of the ids, so that two commands cannot deadlock.
     async fn take_turns(&self, ids: &[NodeId]) -> Vec<OwnedMutexGuard<()>> {
         let mut taken = Vec::new();
-        for (id, turn) in &self.turns {
-            if ids.contains(id) {
-                taken.push(Arc::clone(turn).lock_owned().await);
+        for id in self.cluster.node_ids() {
+            if ids.contains(&id) {
+                let turn = Arc::clone(self.turns.lock().entry(id).or_default());
+                taken.push(turn.lock_owned().await);
             }
         }
         taken

@@ -103,6 +103,53 @@ pub enum Action {
         #[arg(long, value_name = "TIME", value_parser = millis, default_value = "60s")]
         timeout: u32,
     },
+    /// Delete all topics, groups and mirrors of a dev cluster
+    #[command(after_help = help::RESET)]
+    Reset,
+    /// Delete the segments that are past their retention now
+    #[command(after_help = help::CLEANING)]
+    RunRetention {
+        /// The topic [default: all but internal ones]
+        topic: Option<String>,
+    },
+    /// Compact topics now, including their active segments
+    #[command(after_help = help::CLEANING)]
+    RunCompaction {
+        /// The topic [default: all but internal ones]
+        topic: Option<String>,
+    },
+    /// Expire committed offsets that no member uses
+    #[command(after_help = help::EXPIRY)]
+    ExpireOffsets {
+        /// The group [default: all]
+        group: Option<String>,
+    },
+    /// Abort open transactions as if they had timed out
+    #[command(after_help = help::EXPIRY)]
+    ExpireTransactions {
+        /// The producer's transactional.id [default: all]
+        transactional_id: Option<String>,
+    },
+    /// Add a broker to a dev cluster
+    #[command(after_help = help::MOVES)]
+    AddNode,
+    /// Make a node the leader of a partition
+    #[command(after_help = help::MOVES)]
+    MoveLeader {
+        /// Such as orders-0
+        #[arg(value_name = "TOPIC-PARTITION", value_parser = partition)]
+        partition: (String, i32),
+        /// An id, leader:TOPIC-PARTITION, coordinator:GROUP or controller
+        node: NodeRef,
+    },
+    /// Make a node the coordinator of a group
+    #[command(after_help = help::MOVES)]
+    MoveCoordinator {
+        /// The group, which need not exist yet
+        group: String,
+        /// An id, leader:TOPIC-PARTITION, coordinator:GROUP or controller
+        node: NodeRef,
+    },
 }
 
 #[derive(Args, Debug)]
@@ -219,6 +266,18 @@ impl Action {
             }
             Action::Remove { rule } => Command::RemoveRule { rule },
             Action::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
+            Action::Reset => Command::Reset {},
+            Action::RunRetention { topic } => Command::RunRetention { topic },
+            Action::RunCompaction { topic } => Command::RunCompaction { topic },
+            Action::ExpireOffsets { group } => Command::ExpireOffsets { group },
+            Action::ExpireTransactions { transactional_id } => {
+                Command::ExpireTransactions { transactional_id }
+            }
+            Action::AddNode => Command::AddNode {},
+            Action::MoveLeader { partition: (topic, partition), node } => {
+                Command::MoveLeader { topic, partition, node }
+            }
+            Action::MoveCoordinator { group, node } => Command::MoveCoordinator { group, node },
         }
     }
 }
@@ -254,6 +313,12 @@ pub fn millis(text: &str) -> Result<u32, String> {
         .map_err(|_| "expected a time with its unit, such as 250ms, 1.5s or 10m")?;
     let millis = u32::try_from(time.as_nanos().div_ceil(1_000_000)).ok();
     millis.filter(|millis| *millis <= 86_400_000).ok_or_else(|| "the maximum is 24h".to_owned())
+}
+
+fn partition(text: &str) -> Result<(String, i32), &'static str> {
+    text.rsplit_once('-')
+        .and_then(|(topic, index)| Some((topic.to_owned(), index.parse().ok()?)))
+        .ok_or("expected a topic and a partition, such as orders-0")
 }
 
 fn share(text: &str) -> Result<f64, &'static str> {

@@ -14,7 +14,8 @@ Examples:
 Chaos is on in `heliograph dev`. `heliograph server` needs chaos.enable=true and
 chaos.token; put that token into the environment variable HELIOGRAPH_TOKEN.
 The token and the login of your own `dev --user` are found automatically.
-Each command has its own --help, and `heliograph guide chaos` explains them all.
+Each command has its own --help, and `heliograph guide chaos` explains faults.
+For reset, run-*, expire-*, add-node and move-*: `heliograph guide controls`.
 
 Exit codes:
   0    done; also --help
@@ -121,6 +122,39 @@ auto.leader.rebalance.enable is false.
 Examples:
   heliograph chaos undo --all
   heliograph chaos undo --all --timeout 0s    # do not wait";
+
+pub const RESET: &str = "\
+Also removes every fault, aborts open transactions and evicts the members of
+groups. Topics from `dev --topic` are created again, empty. Nodes, users, ACLs
+and quotas stay. `heliograph server` always refuses this command.
+
+Examples:
+  heliograph chaos reset";
+
+pub const CLEANING: &str = "\
+Returns once all in-sync replicas are done. The topic's own settings apply, such
+as cleanup.policy, retention.ms and min.compaction.lag.ms. Only in `dev`.
+
+Examples:
+  heliograph chaos run-retention orders
+  heliograph chaos run-compaction";
+
+pub const EXPIRY: &str = "\
+Acts as if offsets.retention.minutes or transaction.timeout.ms had passed. A
+group keeps the offsets of topics that its members subscribe to. Only in `dev`.
+
+Examples:
+  heliograph chaos expire-offsets billing
+  heliograph chaos expire-transactions";
+
+pub const MOVES: &str = "\
+A move returns once the node serves. If it has no replica of the partition, it
+gets that of the old leader. A new node has no partitions. Only in `dev`.
+
+Examples:
+  heliograph chaos add-node
+  heliograph chaos move-leader orders-0 4
+  heliograph chaos move-coordinator billing leader:orders-0";
 
 pub const RUN: &str = "\
 A run begins and ends with `undo --all`, also after Ctrl-C. The same seed and

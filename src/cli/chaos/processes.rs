@@ -248,6 +248,8 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
         | Command::Restart { node }
         | Command::Freeze { node }
         | Command::Thaw { node }
+        | Command::MoveLeader { node, .. }
+        | Command::MoveCoordinator { node, .. }
         | Command::Disk { node, .. } => vec![node],
         Command::Cut { from, to, .. }
         | Command::Slow { from, to, .. }
@@ -262,6 +264,12 @@ fn node_references(command: &mut Command) -> Vec<&mut NodeRef> {
         | Command::Resume { .. }
         | Command::AwaitRule { .. }
         | Command::RemoveRule { .. }
+        | Command::Reset {}
+        | Command::RunRetention { .. }
+        | Command::RunCompaction { .. }
+        | Command::ExpireOffsets { .. }
+        | Command::ExpireTransactions { .. }
+        | Command::AddNode {}
         | Command::UndoAll { .. } => Vec::new(),
     }
 }

@@ -29,10 +29,17 @@ pub fn report(command: &Command, report: &Report) -> String {
         Command::Disk { fault: DiskFault::Slow, .. } => "disk slow:",
         Command::Disk { fault: DiskFault::Failing, .. } => "disk failing:",
         Command::Disk { fault: DiskFault::Ok, .. } => "disk ok:",
-        Command::Inject(_) => "added",
+        Command::Inject(_) | Command::AddNode {} => "added",
         Command::AwaitRule { .. } => "triggered",
         Command::RemoveRule { .. } => "removed",
         Command::UndoAll { .. } => "undone:",
+        Command::Reset {} => "cleared",
+        Command::RunRetention { .. } => "ran retention on",
+        Command::RunCompaction { .. } => "ran compaction on",
+        Command::ExpireOffsets { .. } => "expired offsets of",
+        Command::ExpireTransactions { .. } => "aborted",
+        Command::MoveLeader { .. } => "the leader is",
+        Command::MoveCoordinator { .. } => "the coordinator is",
     };
     let mut lines: Vec<String> = report.hit.iter().map(|hit| format!("{verb} {hit}")).collect();
     if lines.is_empty() {

@@ -106,6 +106,13 @@ pub enum GroupCommand {
     },
     /// OffsetDelete.
     DeleteOffsets(OffsetDeleteRequest),
+    /// Expires offsets as if their retention time had passed.
+    ExpireOffsets {
+        /// The group, or all.
+        group_id: Option<String>,
+    },
+    /// Evicts all members, and deletes all groups with their offsets.
+    DeleteAll,
     /// Topics were deleted: their offsets are removed.
     TopicsDeleted {
         /// Their names and ids.
@@ -149,6 +156,8 @@ pub enum GroupResponse {
     DeleteGroup(ErrorCode),
     /// To DeleteOffsets.
     DeleteOffsets(OffsetDeleteResponse),
+    /// To ExpireOffsets and DeleteAll: the groups that were deleted or have lost offsets.
+    Removed(Result<BTreeSet<String>, ErrorCode>),
     /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
     /// retries.
     TopicsDeleted(ErrorCode),

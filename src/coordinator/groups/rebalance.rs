@@ -50,6 +50,23 @@ impl Group {
         }
     }
 
+    /// Removes all members, static and pending ones too. The group is empty at once.
+    pub(super) fn evict_all(&mut self, cx: &mut Context<'_>) {
+        for member_id in std::mem::take(&mut self.pending_members) {
+            cx.cancel_timer(self.member_timer(&member_id));
+        }
+        for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
+            self.remove_member(cx, &member_id, ErrorCode::UnknownMemberId);
+        }
+        match self.state {
+            GroupState::Empty => {}
+            GroupState::PreparingRebalance { .. } => self.complete_join(cx),
+            GroupState::CompletingRebalance { .. } | GroupState::Stable { .. } => {
+                self.prepare_rebalance(cx)
+            }
+        }
+    }
+
     fn all_joined(&self) -> bool {
         self.pending_members.is_empty()
             && self.members.values().all(super::group::Member::is_joining)

@@ -35,6 +35,7 @@ pub(super) enum RemovalReply {
     DeleteGroup(RequestId),
     DeleteOffsets(RequestId, OffsetDeleteResponse),
     TopicsDeleted(RequestId),
+    Removed(RequestId, BTreeSet<String>),
 }
 
 impl RemovalReply {
@@ -48,6 +49,10 @@ impl RemovalReply {
                         OffsetDeleteResponse { error_code: code.code(), ..Default::default() };
                 }
                 cx.reply(to, GroupResponse::DeleteOffsets(response));
+            }
+            RemovalReply::Removed(to, group_ids) => {
+                let result = if code == ErrorCode::None { Ok(group_ids) } else { Err(code) };
+                cx.reply(to, GroupResponse::Removed(result));
             }
             RemovalReply::TopicsDeleted(to) => cx.reply(to, GroupResponse::TopicsDeleted(code)),
         }
@@ -83,6 +88,13 @@ impl Context<'_> {
         self.append(records, Pending::Removal { removal, reply });
     }
 
+    /// Like [`Context::remove`], and responds with the groups that are affected.
+    fn remove_and_list(&mut self, removal: Removal, to: RequestId) {
+        let of_offsets = removal.offsets.iter().map(|(group_id, ..)| group_id);
+        let group_ids = of_offsets.chain(removal.groups.keys()).cloned().collect();
+        self.remove(removal, RemovalReply::Removed(to, group_ids));
+    }
+
     /// Offsets that wait for their transaction or their append, in the order of the log.
     pub(super) fn pending_offsets(&self) -> Vec<(OffsetName, &CommittedOffset)> {
         let offsets = self.pending.values().flat_map(|pending| match pending {
@@ -116,13 +128,15 @@ impl Context<'_> {
         &self,
         group_id: &str,
         Retention { emptied, subscriptions }: &Retention,
+        retention_ms: i64,
         pending: &BTreeSet<OffsetName>,
     ) -> Vec<OffsetName> {
         let is_expired = |place: &Place, committed: &CommittedOffset| {
             let unused_since = emptied.map_or(committed.commit_timestamp, |since| since.0);
             let id = partition_id(committed.topic_id, place.1);
-            let unused_since = unused_since.max(self.mirrored.last_mirrored(id, self.now).0);
-            self.now.0.saturating_sub(unused_since) >= self.config.offsets_retention_ms
+            let mirrored = self.mirrored.last_mirrored(id, self.now);
+            self.now.0.saturating_sub(unused_since.max(mirrored.0)) >= retention_ms
+                && mirrored < self.now
                 && !subscriptions.contain(&place.0)
                 && !pending.contains(&name_of(group_id, place))
         };
@@ -209,28 +223,65 @@ impl GroupMachine {
     pub(super) fn on_expiry_check(&mut self, now: TimestampMs) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         cx.set_timer(GroupTimer::Expiry, cx.config.offsets_retention_check_interval_ms);
+        let retention_ms = cx.config.offsets_retention_ms;
+        let removal = groups.expire(&mut cx, retention_ms, None);
+        cx.remove(removal, RemovalReply::Nobody);
+        cx.out
+    }
+
+    pub(super) fn on_expire_offsets(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        group_id: Option<&str>,
+    ) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        let removal = groups.expire(&mut cx, 0, group_id);
+        cx.remove_and_list(removal, to);
+        cx.out
+    }
+
+    pub(super) fn on_delete_all(&mut self, now: TimestampMs, to: RequestId) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        let mut removal = Removal { offsets: cx.pending_names(), ..Removal::default() };
+        removal.offsets.extend(cx.offsets.iter().map(|(id, place, _)| name_of(id, place)));
+        for group_id in groups.ids().cloned().collect::<Vec<_>>() {
+            if let Some(group) = groups.classic.get_mut(&group_id) {
+                group.evict_all(&mut cx);
+            }
+            groups.delete_consumer_group(&mut cx, &group_id);
+            let generation = groups.generation(&group_id);
+            removal.groups.insert(group_id, generation);
+        }
+        cx.remove_and_list(removal, to);
+        cx.out
+    }
+}
+
+impl Groups {
+    /// Decides what has expired, in one group or in all. Consumer groups are deleted at once.
+    fn expire(&mut self, cx: &mut Context<'_>, retention_ms: i64, only: Option<&str>) -> Removal {
         let pending = cx.pending_names();
         let mut removal = Removal::default();
-        let ids: BTreeSet<&String> = groups.ids().chain(cx.offsets.group_ids()).collect();
-        for group_id in ids {
-            let Some(retention) = groups.retention(group_id) else { continue };
-            let expired = cx.expired_offsets(group_id, &retention, &pending);
+        let ids: BTreeSet<&String> = self.ids().chain(cx.offsets.group_ids()).collect();
+        for group_id in ids.into_iter().filter(|id| only.is_none_or(|only| only == *id)) {
+            let Some(retention) = self.retention(group_id) else { continue };
+            let expired = cx.expired_offsets(group_id, &retention, retention_ms, &pending);
             let keeps_none = expired.len() == cx.offsets.of(group_id).count()
                 && !pending.iter().any(|(id, ..)| id == group_id);
-            let generation = groups.generation(group_id);
+            let generation = self.generation(group_id);
             let is_stored = generation > 0
                 || cx.offsets.has_group(group_id)
-                || groups.consumer.contains_key(group_id);
-            if !groups.has_members(group_id) && keeps_none && is_stored {
+                || self.consumer.contains_key(group_id);
+            if !self.has_members(group_id) && keeps_none && is_stored {
                 removal.groups.insert(group_id.clone(), generation);
             }
             removal.offsets.extend(expired);
         }
         for group_id in removal.groups.keys() {
-            groups.delete_consumer_group(&mut cx, group_id);
+            self.delete_consumer_group(cx, group_id);
         }
-        cx.remove(removal, RemovalReply::Nobody);
-        cx.out
+        removal
     }
 }
 

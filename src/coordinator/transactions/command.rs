@@ -79,6 +79,11 @@ pub enum TransactionCommand {
     List(ListTransactionsRequest),
     /// Abort the open transactions that include a partition which a mirror has taken over.
     AbortMirrored,
+    /// Abort an open transaction as if it had timed out.
+    Expire {
+        /// Its id.
+        transactional_id: String,
+    },
 }
 
 /// A producer's request. `fresh_id` is an unused producer id; the caller supplies one only after
@@ -134,6 +139,6 @@ pub enum TransactionResponse {
     Described(describe_transactions_response::TransactionState),
     /// To List.
     Listed(Vec<list_transactions_response::TransactionState>),
-    /// To AbortMirrored. The machine repeats aborts that fail.
+    /// To AbortMirrored and Expire. The machine repeats aborts that fail.
     Aborting,
 }

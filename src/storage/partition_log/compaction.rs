@@ -169,6 +169,23 @@ impl PartitionLog {
             .then_some(CompactionNeed { is_overdue, dirty_ratio })
     }
 
+    /// Seals the records below `end`. Returns whether a compaction that covers them can begin:
+    /// their segments are durable and committed, and no other is running.
+    pub(crate) fn seal_for_compaction(&mut self, end: Offset) -> Result<bool, Error> {
+        if self.active.segment.base < end {
+            self.roll(self.next_offset)?;
+        }
+        let settled = self.recovery_point.min(self.view.high_watermark());
+        Ok(settled >= self.active.segment.base && !self.compaction.is_running)
+    }
+
+    /// Where a compaction would end; `None` if no segment may be compacted.
+    pub(crate) fn compactable_end(&self, now: TimestampMs) -> Option<Offset> {
+        let segments = self.view.segments();
+        let count = self.compactable(&segments, now);
+        (count > 0 && self.config.compaction.is_some()).then(|| segments[count].base)
+    }
+
     /// How many of the first segments may be compacted: they are sealed and durable, every
     /// transaction in them is decided, and none is younger than `min.compaction.lag.ms`.
     fn compactable(&self, segments: &[Arc<Segment>], now: TimestampMs) -> usize {

@@ -1,20 +1,21 @@
 //! Deletes the oldest segments of a log, by age and by size. Never deletes what is not committed.
 
-use protocol::ids::TimestampMs;
+use protocol::ids::{Offset, TimestampMs};
 
 use super::PartitionLog;
 
 impl PartitionLog {
-    /// Deletes the segments that are past their retention. Returns whether there were any.
-    pub(crate) fn delete_expired(&mut self, now: TimestampMs) -> bool {
-        let Some(retention) = self.config.retention.filter(|_| self.closed.is_none()) else {
-            return false;
-        };
+    /// Where the log would start without the segments past their retention, if there are any.
+    pub(crate) fn expired_below(&self, now: TimestampMs) -> Option<Offset> {
+        let retention = self.config.retention.filter(|_| self.closed.is_none())?;
         let ends = (self.view.high_watermark(), self.next_offset);
         let start = self.view.retained_from(retention, now, ends, |it, _| it.max_timestamp());
-        if start <= self.view.log_start() {
-            return false;
-        }
+        (start > self.view.log_start()).then_some(start)
+    }
+
+    /// Deletes the segments that are past their retention. Returns whether there were any.
+    pub(crate) fn delete_expired(&mut self, now: TimestampMs) -> bool {
+        let Some(start) = self.expired_below(now) else { return false };
         // Compaction is putting new segments in place. The next check deletes these, too.
         let sealed = self.sealed.clone();
         let Some(_sealed) = sealed.try_lock() else { return false };

@@ -5,14 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use protocol::ids::{BrokerEpoch, TimestampMs};
+use protocol::ids::{BrokerEpoch, Offset, TimestampMs};
 
 use super::Writer;
 use crate::background::Job;
+use crate::cleaning::{Cleaning, CleaningKind};
 use crate::compaction::pace::Pace;
-use crate::compaction::{CompactionMemory, CompactionOutcome};
+use crate::compaction::{CompactionMemory, CompactionOutcome, Interruption};
 use crate::config::CleanupConfig;
 use crate::error::Error;
+use crate::lease::Reply;
 use crate::partition_log::PartitionLog;
 use crate::{set_aside, strays};
 
@@ -32,6 +34,8 @@ pub(super) struct Upkeep {
     compaction_checked_at: Option<TimestampMs>,
     /// The threads that are compacting a log.
     compacting: BTreeSet<usize>,
+    /// Requested compactions by thread: how far each must get, and who waits for it.
+    requested: BTreeMap<usize, (Offset, Reply<bool>)>,
     /// Files and directories to remove, by time.
     removals: BTreeMap<TimestampMs, Vec<Job>>,
 }
@@ -77,6 +81,43 @@ impl Writer {
             }
         }
         Ok(())
+    }
+
+    pub(super) fn on_clean(&mut self, cleaning: &Cleaning, reply: Reply<bool>) {
+        let &Cleaning { kind, end, now, cleanup, .. } = cleaning;
+        (self.upkeep.now, self.upkeep.cleanup) = (now, cleanup);
+        let Some(&slot) = self.slots.get(&cleaning.id.key()) else { return reply(Ok(false)) };
+        let ready = self.logs[slot].as_mut().filter(|log| {
+            log.id.is_same_log(&cleaning.id)
+                && log.closed_because().is_none()
+                && log.config == cleaning.config
+                && log.view.high_watermark() >= end
+        });
+        let Some(log) = ready else { return reply(Ok(false)) };
+        match kind {
+            CleaningKind::Retention => {
+                reply(Ok(log.expired_below(now).is_none() || log.delete_expired(now)));
+            }
+            CleaningKind::Compaction => {
+                match (log.seal_for_compaction(end), log.compactable_end(now)) {
+                    (Ok(true), Some(last)) => self.compact_on_request(slot, last.min(end), reply),
+                    (sealed, _) => reply(sealed),
+                }
+            }
+        }
+        self.sync_sealed(slot);
+    }
+
+    fn compact_on_request(&mut self, slot: usize, end: Offset, reply: Reply<bool>) {
+        let threads = self.upkeep.cleanup.threads.max(1);
+        let free = (0..threads).find(|thread| !self.upkeep.compacting.contains(thread));
+        let Some(thread) = free else { return reply(Ok(false)) };
+        self.upkeep.requested.insert(thread, (end, reply));
+        if let Err(error) = self.start_compaction(slot, thread, threads)
+            && let Some((_, reply)) = self.upkeep.requested.remove(&thread)
+        {
+            reply(Err(error));
+        }
     }
 
     fn finish_deletions(&mut self) {
@@ -173,6 +214,15 @@ impl Writer {
     /// Handles the end of a compaction, and looks for the next log at once if it was of use.
     pub(super) fn on_compacted(&mut self, outcome: CompactionOutcome) {
         self.upkeep.compacting.remove(&outcome.thread);
+        if let Some((end, reply)) = self.upkeep.requested.remove(&outcome.thread) {
+            reply(match &outcome.result {
+                Ok(compacted) => Ok(compacted.end >= end),
+                Err(Interruption::Cancelled) => Ok(false),
+                Err(Interruption::Failed(error) | Interruption::Incomplete(error)) => {
+                    Err(error.clone())
+                }
+            });
+        }
         let now = self.upkeep.now;
         let log = self.logs.get_mut(outcome.slot).and_then(Option::as_mut);
         if log.is_some_and(|log: &mut PartitionLog| log.on_compacted(outcome, now)) {

@@ -172,8 +172,13 @@ impl Groups {
         Some(group)
     }
 
-    /// Deletes a consumer group, if there is one with this id. It must have no members.
+    /// Deletes a consumer group, if there is one with this id, and evicts its members.
     pub(in crate::groups) fn delete_consumer_group(&mut self, cx: &mut Context<'_>, id: &str) {
+        if let Some(group) = self.consumer.get_mut(id) {
+            for member_id in group.members().keys().cloned().collect::<Vec<_>>() {
+                group.remove_member(cx, &member_id);
+            }
+        }
         if self.take_consumer_group(id).is_some() {
             self.append_now(cx, id);
         }

@@ -316,6 +316,7 @@ impl Script {
                 api_version: words.version(6),
             },
             "delete" => GroupCommand::DeleteGroup { group_id: words.at(0) },
+            "delete-all" => GroupCommand::DeleteAll,
             "delete-offsets" => delete_offsets(words),
             "topic-deleted" => GroupCommand::TopicsDeleted {
                 topics: BTreeSet::from([(words.at(0), words.topic_id())]),
@@ -509,6 +510,7 @@ fn show(response: GroupResponse) -> String {
             let codes: Vec<String> = partitions.map(|p| code(p.error_code)).collect();
             format!("delete offsets {} [{}]", code(deleted.error_code), codes.join(", "))
         }
+        GroupResponse::Removed(groups) => format!("removed {groups:?}"),
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
     }

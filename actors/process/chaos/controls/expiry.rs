@@ -1,0 +1,126 @@
+//! Has the coordinators expire offsets and transactions now.
+
+use chaos::{Error, ErrorKind};
+use coordinator::{
+    GroupCommand, GroupMachine, GroupResponse, TransactionCommand, TransactionMachine,
+    TransactionResponse,
+};
+use futures_util::future::try_join_all;
+use protocol::ids::PartitionIndex;
+use protocol::messages::ListTransactionsRequest;
+
+use super::{Controls, DEADLINE, not_yet, retry};
+use crate::coordinators::shard_machine::ShardMachine;
+use crate::coordinators::{ShardId, ShardKind, locate};
+
+const ONGOING: &str = "Ongoing";
+
+/// The states of a transaction whose markers are not all written.
+const UNFINISHED: [&str; 3] = [ONGOING, "PrepareAbort", "PrepareCommit"];
+
+impl Controls {
+    /// Expires the offsets of one group or of all, and returns the groups that are affected.
+    pub async fn expire_offsets(&self, group: Option<String>) -> Result<Vec<String>, Error> {
+        let command = GroupCommand::ExpireOffsets { group_id: group.clone() };
+        let hit = self.remove_from_groups(&command).await?;
+        let Some(group) = group.filter(|_| hit.is_empty()) else { return Ok(hit) };
+        let why = format!("group '{group}' has no offsets, or its consumers must be closed first");
+        Err(ErrorKind::NoMatch.because(why))
+    }
+
+    /// Sends a command to all group coordinators, and returns the groups that are affected.
+    pub(super) async fn remove_from_groups(
+        &self,
+        command: &GroupCommand,
+    ) -> Result<Vec<String>, Error> {
+        let remove = |shard| {
+            retry(move || async move {
+                let response = self.call::<GroupMachine>(shard, command.clone()).await?;
+                let GroupResponse::Removed(removed) = response else { return Err(unexpected()) };
+                removed.map_err(|code| not_yet(code.message()))
+            })
+        };
+        let removed = try_join_all(self.shards(ShardKind::Group)?.into_iter().map(remove)).await?;
+        Ok(paths("group", removed.into_iter().flatten()))
+    }
+
+    /// Aborts one open transaction or all, waits for their markers, and returns them.
+    pub async fn expire_transactions(&self, only: Option<&str>) -> Result<Vec<String>, Error> {
+        let shards = self.shards(ShardKind::Transaction)?.into_iter();
+        let aborted = try_join_all(shards.map(|shard| self.abort_in_shard(shard, only))).await?;
+        let hit = paths("transaction", aborted.into_iter().flatten());
+        let Some(id) = only.filter(|_| hit.is_empty()) else { return Ok(hit) };
+        let why = format!("'{id}' has no open transaction; one opens when a record is sent");
+        Err(ErrorKind::NoMatch.because(why))
+    }
+
+    async fn abort_in_shard(
+        &self,
+        shard: PartitionIndex,
+        only: Option<&str>,
+    ) -> Result<Vec<String>, Error> {
+        let state_filters = UNFINISHED.map(str::to_owned).into();
+        let request = ListTransactionsRequest { state_filters, ..Default::default() };
+        let list = TransactionCommand::List(request);
+        let response = retry(|| self.call::<TransactionMachine>(shard, list.clone())).await?;
+        let TransactionResponse::Listed(mut listed) = response else { return Err(unexpected()) };
+        listed.retain(|it| only.is_none_or(|only| only == it.transactional_id));
+        for transaction in &listed {
+            self.finish_transaction(shard, &transaction.transactional_id).await?;
+        }
+        listed.retain(|it| it.transaction_state == ONGOING);
+        Ok(listed.into_iter().map(|it| it.transactional_id).collect())
+    }
+
+    /// Ends the id's current transaction, but not the next one of a busy producer.
+    async fn finish_transaction(&self, shard: PartitionIndex, id: &str) -> Result<(), Error> {
+        let start_time = move || async move {
+            let command = TransactionCommand::Describe { transactional_id: id.to_owned() };
+            let response = self.call::<TransactionMachine>(shard, command).await?;
+            let TransactionResponse::Described(it) = response else { return Ok(None) };
+            let is_unfinished = UNFINISHED.contains(&it.transaction_state.as_str());
+            Ok::<_, Error>(is_unfinished.then_some(it.transaction_start_time_ms))
+        };
+        let Some(started) = retry(start_time).await? else { return Ok(()) };
+        retry(|| async move {
+            if start_time().await? != Some(started) {
+                return Ok(());
+            }
+            let command = TransactionCommand::Expire { transactional_id: id.to_owned() };
+            self.call::<TransactionMachine>(shard, command).await?;
+            Err(not_yet(format!("the markers of '{id}' are not written")))
+        })
+        .await
+    }
+
+    fn shards(&self, kind: ShardKind) -> Result<Vec<PartitionIndex>, Error> {
+        let count = locate::partition_count(&*self.image()?, kind).unwrap_or(0);
+        Ok((0..count).map(PartitionIndex).collect())
+    }
+
+    async fn call<M: ShardMachine>(
+        &self,
+        partition: PartitionIndex,
+        command: M::Command,
+    ) -> Result<M::Response, Error> {
+        let leader = locate::leader(&*self.image()?, ShardId { kind: M::KIND, partition });
+        let offline = || not_yet(format!("{}-{partition} has no leader", M::KIND.topic()));
+        let node = self.node(leader.ok_or_else(offline)?)?;
+        let shard = locate::shard::<M>(&node.shards, partition).map_err(not_yet)?;
+        shard.call(command, DEADLINE).await.map_err(not_yet)
+    }
+}
+
+/// Sorted entries of a report, such as `group/billing`.
+pub(super) fn paths(
+    kind: &str,
+    names: impl Iterator<Item = impl std::fmt::Display>,
+) -> Vec<String> {
+    let mut paths: Vec<_> = names.map(|name| format!("{kind}/{name}")).collect();
+    paths.sort();
+    paths
+}
+
+fn unexpected() -> Error {
+    ErrorKind::Failed.because("a coordinator sent an unexpected response")
+}

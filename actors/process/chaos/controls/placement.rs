@@ -1,0 +1,152 @@
+//! Adds nodes, and moves leaders and coordinators by a reassignment and a preferred election.
+
+use chaos::{Error, ErrorKind, NodeRef};
+use protocol::ids::{NodeId, PartitionIndex, TopicIdPartition};
+use protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use protocol::messages::elect_leaders_request::TopicPartitions;
+use protocol::messages::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
+    ElectLeadersResponse,
+};
+use raft::MetadataImage;
+
+use super::{Controls, DEADLINE, accepted, not_yet, retry};
+use crate::api::cluster::await_topics::is_ready;
+use crate::coordinators::{ShardKind, locate};
+use crate::process::chaos::nodes::NodeAction;
+use crate::process::chaos::{Chaos, resolve};
+use crate::process::dev::{self, DevSpec, NODES_MAX, VOTERS_MAX, World};
+use crate::process::{cluster, http};
+
+impl Controls {
+    /// Starts a broker with the next id, and returns its path once the others know it.
+    pub async fn add_node(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
+        let _turn = self.turn.lock().await;
+        let id = self.next_id()?;
+        let mut started = self.start_node(chaos, &self.spec, id).await;
+        if started.is_err() && self.spec.port != 0 {
+            // Nothing has reserved the next port, and clients learn any from the metadata.
+            started = self.start_node(chaos, &DevSpec { port: 0, ..self.spec.clone() }, id).await;
+        }
+        let (hit, node) = (started?, self.node(id)?);
+        let config = &node.host.config;
+        if let Some(address) = &config.http_listener {
+            match http::open_port(chaos.clone(), None, config, address).await {
+                Ok(port) => self.http_ports.lock().push(port),
+                Err(error) => tracing::warn!(%error, "node {id} runs without an HTTP port"),
+            }
+        }
+        if !cluster::wait_until_ready(&[node], DEADLINE).await {
+            return Err(not_yet(format!("node {id} runs, but no controller has registered it")));
+        }
+        self.await_images(|image| image.cluster.is_active(id)).await;
+        Ok(hit)
+    }
+
+    fn next_id(&self) -> Result<NodeId, Error> {
+        let ids = self.cluster.node_ids();
+        if ids.len() >= NODES_MAX {
+            return Err(ErrorKind::Failed.because(format!("the limit is {NODES_MAX} nodes")));
+        }
+        // The next start would take all three for voters.
+        let is_kept = matches!(self.spec.world, World::Machine { temporary: false, .. });
+        if is_kept && ids.len() + 1 == VOTERS_MAX {
+            let why = "with --dir, a cluster cannot grow from two nodes to three: create it with \
+                       three nodes, or without --dir";
+            return Err(ErrorKind::Failed.because(why));
+        }
+        Ok(ids.last().map_or(self.spec.first_id, |last| NodeId(last.0 + 1)))
+    }
+
+    async fn start_node(
+        &self,
+        chaos: &Chaos,
+        spec: &DevSpec,
+        id: NodeId,
+    ) -> Result<Vec<String>, Error> {
+        let invalid = |error: dev::Error| ErrorKind::Failed.because(error.to_string());
+        self.cluster.describe(dev::node_args(spec, id, &self.cluster).map_err(invalid)?);
+        chaos.nodes.apply(NodeAction::Start, &NodeRef::Id(id.0)).await
+    }
+
+    /// Moves the leader of the group's partition of `__consumer_offsets`.
+    pub async fn move_coordinator(
+        &self,
+        group: &str,
+        node: &NodeRef,
+    ) -> Result<Vec<String>, Error> {
+        let kind = ShardKind::Group;
+        self.on_any_node(|node| async move {
+            Ok(locate::ensure_topic(&node.host, kind, DEADLINE).await?)
+        })
+        .await?;
+        self.await_images(|image| image.topics.by_name(kind.topic()).is_some()).await;
+        let partition = locate::group_partition(&*self.image()?, group);
+        self.move_leader(kind.topic(), partition.map_or(0, |it| it.0), node).await
+    }
+
+    /// Returns the node's path once it serves as the leader. It also becomes the preferred leader,
+    /// or the controller would soon move the leadership back.
+    pub async fn move_leader(
+        &self,
+        topic: &str,
+        index: i32,
+        node: &NodeRef,
+    ) -> Result<Vec<String>, Error> {
+        let _turn = self.turn.lock().await;
+        let [node] = resolve::in_process(&self.cluster, node).await?[..] else {
+            return Err(ErrorKind::Invalid.because(format!("'{node}' is not a single node")));
+        };
+        let down = |why| ErrorKind::Failed.because(format!("{why}: start or thaw it first"));
+        self.node(node).map_err(down)?;
+        let (image, partition) = (self.image()?, PartitionIndex(index));
+        let found =
+            image.topics.by_name(topic).filter(|it| it.partitions.contains_key(&partition));
+        let unknown =
+            || ErrorKind::NoMatch.because(format!("there is no partition {topic}-{index}"));
+        let id = TopicIdPartition { topic_id: found.ok_or_else(unknown)?.id, partition };
+        retry(|| self.prefer(topic, id, node)).await?;
+        let is_moved = |image: &MetadataImage| {
+            image.topics.partition(id).is_some_and(|it| {
+                it.leader == Some(node) && it.replicas[0] == node && it.reassignment.is_none()
+            })
+        };
+        retry(|| async move {
+            let target = self.node(node)?;
+            if is_moved(&target.host.image()) && is_ready(&target, id).await {
+                return Ok(());
+            }
+            if self.partition(id)?.leader != Some(node) {
+                let named = TopicPartitions { topic: topic.to_owned(), partitions: vec![index] };
+                let topic_partitions = Some(vec![named]);
+                let request = ElectLeadersRequest { topic_partitions, ..Default::default() };
+                // It is refused until the node is in sync.
+                self.submit::<ElectLeadersResponse>(request).await?;
+            }
+            Err(not_yet(format!("node {node} has not caught up with {topic}-{index}")))
+        })
+        .await?;
+        self.await_images(is_moved).await;
+        Ok(vec![format!("node/{node}")])
+    }
+
+    /// Makes the node the first replica. If it is none so far, it replaces the leader.
+    async fn prefer(&self, topic: &str, id: TopicIdPartition, node: NodeId) -> Result<(), Error> {
+        let partition = self.partition(id)?;
+        let mut replicas: Vec<i32> = partition.target_replicas().iter().map(|it| it.0).collect();
+        let place = |of: NodeId| replicas.iter().position(|it| *it == of.0);
+        let replaced = place(node).or(partition.leader.and_then(place)).unwrap_or(0);
+        replicas.remove(replaced);
+        replicas.insert(0, node.0);
+        let (partition_index, replicas) = (id.partition.0, Some(replicas));
+        let partitions = vec![ReassignablePartition { partition_index, replicas }];
+        let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
+        let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+        let response: AlterPartitionReassignmentsResponse = self.submit(request).await?;
+        accepted(response.error_code, response.error_message.as_deref())?;
+        let mut results = response.responses.iter().flat_map(|it| &it.partitions);
+        results.try_for_each(|it| accepted(it.error_code, it.error_message.as_deref()))
+    }
+}

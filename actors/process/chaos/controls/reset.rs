@@ -1,0 +1,113 @@
+//! Empties a cluster between two tests, whose clients may stay connected.
+//!
+//! Transactions end first, so that no marker reaches a new topic with an old name. Groups are
+//! deleted last, so that no member can commit an old offset for a new topic. Transactional ids
+//! stay, so that idle producers can continue.
+
+use chaos::Error;
+use coordinator::GroupCommand;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TopicId;
+use protocol::messages::delete_topics_request::DeleteTopicState;
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use protocol::messages::{
+    CreateTopicsRequest, CreateTopicsResponse, DeleteMirrorRequest, DeleteMirrorResponse,
+    DeleteTopicsRequest, DeleteTopicsResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+use raft::{MetadataImage, ResourceKind};
+
+use super::expiry::paths;
+use super::{Controls, DEADLINE, accepted, not_yet, retry};
+use crate::api::cluster::await_topics::wait_until_served;
+use crate::process::chaos::Chaos;
+
+/// The operation of IncrementalAlterConfigs that deletes a setting.
+const DELETE_SETTING: i8 = 1;
+
+impl Controls {
+    /// Returns what it has deleted or aborted.
+    pub async fn reset(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
+        let _turn = self.turn.lock().await;
+        // Proof of a recovery takes a heartbeat of each node, which is longer than all the rest.
+        let is_intact = !self.cluster.expects_failures()
+            && self.running().len() == self.cluster.node_ids().len();
+        chaos.undo_all(is_intact.then_some(0)).await?;
+        let transactions = self.expire_transactions(None).await?;
+        let image = self.image()?;
+        let topics = user_topics(&image).into_iter().filter_map(|id| image.topics.name_of(id));
+        let (topics, mirrors) = (paths("topic", topics), paths("mirror", image.mirror_names()));
+        retry(|| self.replace_topics()).await?;
+        let groups = self.remove_from_groups(&GroupCommand::DeleteAll).await?;
+        Ok([topics, groups, transactions, mirrors].concat())
+    }
+
+    /// Must be repeated if a mirror or a client creates a topic that gets in the way.
+    async fn replace_topics(&self) -> Result<(), Error> {
+        let image = self.image()?;
+        self.delete_topics(&user_topics(&image)).await?;
+        let mirrors: Vec<String> = image.mirror_names().map(|name| name.to_string()).collect();
+        for mirror in &mirrors {
+            self.delete_mirror(mirror).await?;
+        }
+        self.create_initial_topics().await
+    }
+
+    async fn delete_topics(&self, ids: &[TopicId]) -> Result<(), Error> {
+        let topics =
+            ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 }).collect();
+        let request = DeleteTopicsRequest { topics, ..Default::default() };
+        for topic in self.submit::<DeleteTopicsResponse>(request).await?.responses {
+            accepted(topic.error_code, topic.error_message.as_deref()).map_err(not_yet)?;
+        }
+        self.await_images(|image| ids.iter().all(|id| image.topics.by_id(*id).is_none())).await;
+        Ok(())
+    }
+
+    async fn delete_mirror(&self, name: &str) -> Result<(), Error> {
+        if self.image()?.bootstrap_port(name).is_some() {
+            let resources = vec![AlterConfigsResource {
+                resource_type: ResourceKind::Mirror.code(),
+                resource_name: name.to_owned(),
+                configs: vec![AlterableConfig {
+                    name: config::BOOTSTRAP_PORT.to_owned(),
+                    config_operation: DELETE_SETTING,
+                    value: None,
+                }],
+            }];
+            let request = IncrementalAlterConfigsRequest { resources, validate_only: false };
+            self.submit::<IncrementalAlterConfigsResponse>(request).await?;
+        }
+        let request = DeleteMirrorRequest { mirror_name: name.to_owned() };
+        let response: DeleteMirrorResponse = self.submit(request).await?;
+        accepted(response.error_code, response.error_message.as_deref()).map_err(not_yet)?;
+        self.await_images(|image| !image.mirror_exists(name)).await;
+        Ok(())
+    }
+
+    async fn create_initial_topics(&self) -> Result<(), Error> {
+        let mut topics = self.initial_topics.lock().clone();
+        topics.retain(|topic| !raft::is_internal(&topic.name));
+        let request = CreateTopicsRequest { topics, ..Default::default() };
+        let topics = self.submit::<CreateTopicsResponse>(request).await?.topics;
+        for topic in &topics {
+            let created = accepted(topic.error_code, topic.error_message.as_deref());
+            let is_taken = topic.error_code == ErrorCode::TopicAlreadyExists.code();
+            created.map_err(|error| if is_taken { not_yet(error) } else { error })?;
+        }
+        self.await_images(|it| topics.iter().all(|new| it.topics.by_name(&new.name).is_some()))
+            .await;
+        self.on_any_node(|node| async move {
+            let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+            wait_until_served(&node.host, &names, DEADLINE).await;
+            Ok(())
+        })
+        .await
+    }
+}
+
+fn user_topics(image: &MetadataImage) -> Vec<TopicId> {
+    image.topics.iter().filter(|it| !raft::is_internal(&it.name)).map(|it| it.id).collect()
+}
