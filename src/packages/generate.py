@@ -209,7 +209,9 @@ def go(commands):
         return local(field.name) + ".Milliseconds()" * field.name.endswith("_ms")
 
     def prose(doc):
-        return (doc[:1].lower() + doc[1:]).replace("`", '"').replace("milliseconds", "the time")
+        # Go takes a duration where the API takes milliseconds.
+        doc = re.sub(r"milliseconds(.*\d)", r"the time\1 ms", doc)
+        return (doc[:1].lower() + doc[1:]).replace("`", '"')
 
     yield f'// {HEAD}\n\npackage heliograph\n\nimport (\n\t"testing"\n\t"time"\n)'
     for _, owner, members in classes(commands):

@@ -100,7 +100,7 @@ func (c *Chaos) Heal(t testing.TB, from Target, to Target, options ...CommandOpt
 // Disk sets the condition of the disk that holds a node's logs.
 //
 // Its options:
-//   - [WithDelay]: for "slow": the time for each write or sync, 100 by default.
+//   - [WithDelay]: for "slow": the time for each write or sync, 100 ms by default.
 func (c *Chaos) Disk(t testing.TB, node Target, fault DiskFault, options ...CommandOption) []string {
 	t.Helper()
 	return c.send(t, "disk", map[string]any{"node": node, "fault": fault}, options...)
@@ -149,6 +149,68 @@ func (c *Chaos) UndoAll(t testing.TB, options ...CommandOption) []string {
 	return c.send(t, "undo-all", map[string]any{}, options...)
 }
 
+// Reset removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
+// Topics that were given at the start are created again.
+func (c *Cluster) Reset(t testing.TB) []string {
+	t.Helper()
+	return c.Chaos.send(t, "reset", map[string]any{})
+}
+
+// RunRetention deletes the segments that are past their retention, in one topic or in all.
+//
+// Its options:
+//   - [WithTopic]
+func (c *Cluster) RunRetention(t testing.TB, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "run-retention", map[string]any{}, options...)
+}
+
+// RunCompaction compacts one topic or all, including the active segments.
+//
+// Its options:
+//   - [WithTopic]
+func (c *Cluster) RunCompaction(t testing.TB, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "run-compaction", map[string]any{}, options...)
+}
+
+// ExpireOffsets expires the offsets of one group or of all, as if their retention time had passed.
+//
+// Its options:
+//   - [WithGroup]
+func (c *Cluster) ExpireOffsets(t testing.TB, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "expire-offsets", map[string]any{}, options...)
+}
+
+// ExpireTransactions aborts one open transaction or all, as if they had timed out.
+//
+// Its options:
+//   - [WithTransactionalID]
+func (c *Cluster) ExpireTransactions(t testing.TB, options ...CommandOption) []string {
+	t.Helper()
+	return c.Chaos.send(t, "expire-transactions", map[string]any{}, options...)
+}
+
+// AddNode adds a broker with the next id. Returns its id.
+func (c *Cluster) AddNode(t testing.TB) int {
+	t.Helper()
+	return idOf(t, c.Chaos.send(t, "add-node", map[string]any{})[0])
+}
+
+// MoveLeader makes a node the preferred and current leader of a partition. If it has no replica,
+// it gets that of the old leader.
+func (c *Cluster) MoveLeader(t testing.TB, topic string, partition int, node Target) []string {
+	t.Helper()
+	return c.Chaos.send(t, "move-leader", map[string]any{"topic": topic, "partition": partition, "node": node})
+}
+
+// MoveCoordinator makes a node the coordinator of a group, and of those that share its partition.
+func (c *Cluster) MoveCoordinator(t testing.TB, group string, node Target) []string {
+	t.Helper()
+	return c.Chaos.send(t, "move-coordinator", map[string]any{"group": group, "node": node})
+}
+
 // WithClientID is an option of [Chaos.Inject].
 func WithClientID(clientID string) CommandOption {
 	return CommandOption{"client_id", clientID}
@@ -169,7 +231,7 @@ func WithDial() CommandOption {
 	return CommandOption{"dial", true}
 }
 
-// WithGroup is an option of [Chaos.Inject].
+// WithGroup is an option of [Chaos.Inject], [Cluster.ExpireOffsets].
 func WithGroup(group string) CommandOption {
 	return CommandOption{"group", group}
 }
@@ -214,9 +276,14 @@ func WithTimeout(timeout time.Duration) CommandOption {
 	return CommandOption{"timeout_ms", timeout.Milliseconds()}
 }
 
-// WithTopic is an option of [Chaos.Inject].
+// WithTopic is an option of [Chaos.Inject], [Cluster.RunRetention], [Cluster.RunCompaction].
 func WithTopic(topic string) CommandOption {
 	return CommandOption{"topic", topic}
+}
+
+// WithTransactionalID is an option of [Cluster.ExpireTransactions].
+func WithTransactionalID(transactionalID string) CommandOption {
+	return CommandOption{"transactional_id", transactionalID}
 }
 
 // DiskFault is one of the constants below.

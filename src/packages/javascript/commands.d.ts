@@ -84,4 +84,30 @@ export class Faults {
 }
 
 export class Controls {
+  /** Removes every fault, aborts open transactions, and deletes all mirrors, topics and groups.
+   * Topics that were given at the start are created again. */
+  reset(): Hit
+  /** Deletes the segments that are past their retention, in one topic or in all. */
+  runRetention(options?: {
+    topic?: string
+  }): Hit
+  /** Compacts one topic or all, including the active segments. */
+  runCompaction(options?: {
+    topic?: string
+  }): Hit
+  /** Expires the offsets of one group or of all, as if their retention time had passed. */
+  expireOffsets(options?: {
+    group?: string
+  }): Hit
+  /** Aborts one open transaction or all, as if they had timed out. */
+  expireTransactions(options?: {
+    transactionalId?: string
+  }): Hit
+  /** Adds a broker with the next id. Returns its id. */
+  addNode(): Promise<number>
+  /** Makes a node the preferred and current leader of a partition. If it has no replica, it gets
+   * that of the old leader. */
+  moveLeader(topic: string, partition: number, node: Target): Hit
+  /** Makes a node the coordinator of a group, and of those that share its partition. */
+  moveCoordinator(group: string, node: Target): Hit
 }

@@ -59,6 +59,30 @@ class Faults {
 }
 
 class Controls {
+  reset() {
+    return this.chaos.command('reset')
+  }
+  runRetention(options) {
+    return this.chaos.command('run-retention', { ...options })
+  }
+  runCompaction(options) {
+    return this.chaos.command('run-compaction', { ...options })
+  }
+  expireOffsets(options) {
+    return this.chaos.command('expire-offsets', { ...options })
+  }
+  expireTransactions(options) {
+    return this.chaos.command('expire-transactions', { ...options })
+  }
+  addNode() {
+    return this.chaos.command('add-node').then(([path]) => Number(path.replace('node/', '')))
+  }
+  moveLeader(topic, partition, node) {
+    return this.chaos.command('move-leader', { topic, partition, node })
+  }
+  moveCoordinator(group, node) {
+    return this.chaos.command('move-coordinator', { group, node })
+  }
 }
 
 module.exports = { Controls, Faults }

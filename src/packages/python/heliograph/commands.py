@@ -140,3 +140,37 @@ class Faults(_Sender):
 
 class Controls(_Sender):
     """The commands of `Cluster`."""
+
+    def reset(self) -> list[str]:
+        """Removes every fault, aborts open transactions, and deletes all mirrors, topics and
+        groups. Topics that were given at the start are created again."""
+        return self._send("reset", {})
+
+    def run_retention(self, topic: str | None = None) -> list[str]:
+        """Deletes the segments that are past their retention, in one topic or in all."""
+        return self._send("run-retention", {"topic": topic})
+
+    def run_compaction(self, topic: str | None = None) -> list[str]:
+        """Compacts one topic or all, including the active segments."""
+        return self._send("run-compaction", {"topic": topic})
+
+    def expire_offsets(self, group: str | None = None) -> list[str]:
+        """Expires the offsets of one group or of all, as if their retention time had passed."""
+        return self._send("expire-offsets", {"group": group})
+
+    def expire_transactions(self, transactional_id: str | None = None) -> list[str]:
+        """Aborts one open transaction or all, as if they had timed out."""
+        return self._send("expire-transactions", {"transactional_id": transactional_id})
+
+    def add_node(self) -> int:
+        """Adds a broker with the next id. Returns its id."""
+        return int(self._send("add-node", {})[0].removeprefix("node/"))
+
+    def move_leader(self, topic: str, partition: int, node: Target) -> list[str]:
+        """Makes a node the preferred and current leader of a partition. If it has no replica, it
+        gets that of the old leader."""
+        return self._send("move-leader", {"topic": topic, "partition": partition, "node": node})
+
+    def move_coordinator(self, group: str, node: Target) -> list[str]:
+        """Makes a node the coordinator of a group, and of those that share its partition."""
+        return self._send("move-coordinator", {"group": group, "node": node})
