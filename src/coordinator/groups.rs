@@ -187,6 +187,8 @@ struct Groups {
     consumer: BTreeMap<String, ConsumerGroup>,
     /// Only for groups whose records are out of date.
     journals: BTreeMap<String, Journal>,
+    /// Whether a consumer group was deleted with its members, which may still heartbeat.
+    has_evicted: bool,
 }
 
 impl Groups {

@@ -57,6 +57,15 @@ ROWS = [
 ]
 
 
+class Temporary(harness.Heliograph):
+    """Without --dir, as the fixtures for tests run it."""
+
+    def command(self, ready_file):
+        command = super().command(ready_file)
+        at = command.index("--dir")
+        return command[:at] + command[at + 2:]
+
+
 def reset_ms(cluster):
     """Resets what a small test leaves: 12 partitions, two groups and an open transaction."""
     for topic in ("payments", "refunds"):
@@ -70,8 +79,9 @@ def reset_ms(cluster):
 
 
 def measure_reset(report):
-    with harness.Heliograph(nodes=3, arguments=["--topic", f"{TOPIC}:6"]) as cluster:
+    with Temporary(nodes=3, arguments=["--topic", f"{TOPIC}:6"]) as cluster:
         times = sorted(reset_ms(cluster) for _ in range(RESETS))
+        cluster.process.stop()
     report.line("reset of 3 topics and 2 groups, p50", times[RESETS // 2], "ms", None, 100, True)
     report.line(f"the same, slowest of {RESETS}", times[-1], "ms")
 

@@ -194,8 +194,7 @@ def test_names_that_match_nothing_are_errors(cluster):
 
 
 def test_a_server_cannot_be_reset_even_with_chaos_enabled():
-    settings = {"chaos.enable": "true", "chaos.token": "only-for-this-test"}
-    with servers.Cluster([servers.COMBINED], settings) as server:
+    with servers.Cluster([servers.COMBINED], servers.CHAOS) as server:
         for command in ("reset", "expire-offsets", "run-retention", "add-node"):
             with pytest.raises(harness.ChaosError, match="forbidden: .*heliograph dev"):
                 server.chaos(command)

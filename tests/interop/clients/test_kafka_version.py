@@ -1,8 +1,8 @@
 """`dev --kafka-version`: clients get what that release has, and our own software all it needs."""
 
 import json
+import re
 import urllib.request
-from contextlib import closing
 
 import harness
 import pytest
@@ -43,10 +43,12 @@ def test_clients_tools_console_and_mirrors_work(old):
         assert "readers" in json.dumps(json.load(response))
     with dev("3.9", "--mirror-from", old.bootstrap, "--topics", "orders", nodes=1) as standby:
         harness.eventually(lambda: transactions.committed(standby, "orders") == ["a", "0"])
-        # 3.9 lists the API of the new group protocol, but has it disabled.
-        with closing(confluent.consumer(standby, "new", **{"group.protocol": "consumer"})) as new:
-            new.subscribe(["orders"])
-            assert "not supported" in new.poll(30).error().str()
+
+
+def test_newer_features_are_disabled_and_not_only_hidden(old):
+    shown = servers.run("kafka-features", "--bootstrap-server", old.bootstrap, "describe").stdout
+    assert re.findall(r"Feature: (\S+) .* FinalizedVersionLevel: 0", shown) == [
+        "eligible.leader.replicas.version", "group.version", "transaction.version"]
 
 
 def test_an_unknown_release_is_refused():

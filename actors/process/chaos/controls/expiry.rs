@@ -7,7 +7,7 @@ use coordinator::{
 };
 use futures_util::future::try_join_all;
 use protocol::ids::PartitionIndex;
-use protocol::messages::ListTransactionsRequest;
+use protocol::messages::{ListGroupsRequest, ListTransactionsRequest};
 
 use super::{Controls, DEADLINE, not_yet, retry};
 use crate::coordinators::shard_machine::ShardMachine;
@@ -26,6 +26,20 @@ impl Controls {
         let Some(group) = group.filter(|_| hit.is_empty()) else { return Ok(hit) };
         let why = format!("group '{group}' has no offsets, or its consumers must be closed first");
         Err(ErrorKind::NoMatch.because(why))
+    }
+
+    /// All groups, as entries of a report.
+    pub(super) async fn list_groups(&self) -> Result<Vec<String>, Error> {
+        let list = |shard| {
+            retry(move || async move {
+                let command = GroupCommand::ListGroups(ListGroupsRequest::default());
+                let response = self.call::<GroupMachine>(shard, command).await?;
+                let GroupResponse::ListGroups(listed) = response else { return Err(unexpected()) };
+                Ok(listed.groups)
+            })
+        };
+        let listed = try_join_all(self.shards(ShardKind::Group)?.into_iter().map(list)).await?;
+        Ok(paths("group", listed.into_iter().flatten().map(|group| group.group_id)))
     }
 
     /// Sends a command to all group coordinators, and returns the groups that are affected.

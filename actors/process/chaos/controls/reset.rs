@@ -35,12 +35,14 @@ impl Controls {
         let is_intact = !self.cluster.expects_failures()
             && self.running().len() == self.cluster.node_ids().len();
         chaos.undo_all(is_intact.then_some(0)).await?;
-        let transactions = self.expire_transactions(None).await?;
+        // A group that has only offsets disappears with its topics, so it is listed first.
+        let (transactions, groups) =
+            tokio::try_join!(self.expire_transactions(None), self.list_groups())?;
         let image = self.image()?;
         let topics = user_topics(&image).into_iter().filter_map(|id| image.topics.name_of(id));
         let (topics, mirrors) = (paths("topic", topics), paths("mirror", image.mirror_names()));
         retry(|| self.replace_topics()).await?;
-        let groups = self.remove_from_groups(&GroupCommand::DeleteAll).await?;
+        self.remove_from_groups(&GroupCommand::DeleteAll).await?;
         Ok([topics, groups, transactions, mirrors].concat())
     }
 

@@ -195,7 +195,9 @@ impl Groups {
         }
         let Some(group) = self.consumer.get_mut(&request.group_id) else {
             // Clients give up on GROUP_ID_NOT_FOUND, but rejoin after this.
-            if request.member_epoch > JOIN_EPOCH && heartbeat.follows_a_mirror(cx) {
+            if self.has_evicted
+                || (request.member_epoch > JOIN_EPOCH && heartbeat.follows_a_mirror(cx))
+            {
                 let (id, group_id) = (&request.member_id, &request.group_id);
                 let message = format!("Member {id} must join group {group_id} in this cluster.");
                 return Err(Refusal(ErrorCode::UnknownMemberId, message));

@@ -175,6 +175,7 @@ impl Groups {
     /// Deletes a consumer group, if there is one with this id, and evicts its members.
     pub(in crate::groups) fn delete_consumer_group(&mut self, cx: &mut Context<'_>, id: &str) {
         if let Some(group) = self.consumer.get_mut(id) {
+            self.has_evicted |= !group.is_empty();
             for member_id in group.members().keys().cloned().collect::<Vec<_>>() {
                 group.remove_member(cx, &member_id);
             }

@@ -62,6 +62,7 @@ enum Step {
     TopicDeleted {
         topic_id: u128,
     },
+    DeleteAll,
     DeleteGroup {
         group: usize,
     },
@@ -90,6 +91,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(group, member, generation)| Step::Heartbeat { group, member, generation }),
         1 => (group.clone(), member.clone())
             .prop_map(|(group, member)| Step::Leave { group, member }),
+        1 => Just(Step::DeleteAll),
         1 => group.clone().prop_map(|group| Step::DeleteGroup { group }),
         1 => group.clone().prop_map(|group| Step::DeleteOffsets { group }),
         4 => (
@@ -229,6 +231,9 @@ impl World {
                 self.send(commit(GROUPS[group], member_id, generation, at, topic_id));
             }
             Step::TopicDeleted { topic_id } => self.delete_topic(topic_id),
+            Step::DeleteAll => {
+                self.send(GroupCommand::DeleteAll);
+            }
             Step::DeleteGroup { group } => {
                 self.send(GroupCommand::DeleteGroup { group_id: GROUPS[group].into() });
             }
