@@ -165,6 +165,30 @@ async fn a_certificate_must_name_the_host_unless_that_is_switched_off() {
 }
 
 #[tokio::test]
+async fn subject_does_not_escape_the_name_constraints_of_a_root_or_an_intermediate() {
+    let (root, key) = (Authority::new(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new(vec![]).unwrap();
+    params.distinguished_name.push(DnType::CommonName, "constrained");
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.name_constraints = Some(rcgen::NameConstraints {
+        permitted_subtrees: vec![rcgen::GeneralSubtree::DnsName("example.com".to_owned())],
+        excluded_subtrees: Vec::new(),
+    });
+    let certificate = params.signed_by(&key, &root.issuer).unwrap();
+    let (pem, der) = (certificate.pem(), certificate.der().clone());
+    let constrained = Authority { issuer: Issuer::new(params, key), pem, der };
+    let mut identity = constrained.identity("localhost", &[]);
+    identity.chain.push(constrained.der.clone());
+    let (port, _task) = echo(&identity, None).await;
+    for trusted in [root, constrained] {
+        let (address, mut config) = (format!("localhost:{port}"), config(trusted.truststore()));
+        assert!(connect(&address, &config).await.is_err());
+        config.check_hostname = false;
+        assert_eq!(connect(&address, &config).await, Ok(()));
+    }
+}
+
+#[tokio::test]
 async fn a_client_presents_the_certificate_in_its_keystore() {
     let (authority, other) = (Authority::new(), Authority::new());
     let server = authority.identity("", &["localhost"]);

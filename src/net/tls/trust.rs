@@ -35,19 +35,19 @@ impl Trust {
         Trust { trusted, authorities }
     }
 
-    /// Checks a peer's chain, but not its host name.
+    /// Checks a peer's chain, but not its host name. Returns whether it has name constraints.
     pub(super) fn verify(
         &self,
         own: &CertificateDer<'_>,
         issuers: &[CertificateDer<'_>],
         now: UnixTime,
         usage: KeyUsage,
-    ) -> Result<(), Error> {
+    ) -> Result<bool, Error> {
         if let Some(advice) = parse(own).as_ref().and_then(weak_key) {
             return Err(refusal(advice).into());
         }
         if self.trusted.contains(own) {
-            return Ok(());
+            return Ok(false);
         }
         let leaf = &Leaf::new(own);
         let adapted = Vec::from_iter(
@@ -57,7 +57,10 @@ impl Trust {
             Vec::from_iter(adapted.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
         let roots = &self.authorities.roots;
         let verified = EndEntityCert::try_from(&leaf.der).and_then(|leaf| {
-            leaf.verify_for_usage(&algorithms, roots, issuers, now, usage, None, None).map(drop)
+            let path =
+                leaf.verify_for_usage(&algorithms, roots, issuers, now, usage, None, None)?;
+            let is_constrained = path.intermediate_certificates().any(|it| constrains(&it.der()));
+            Ok(is_constrained || path.anchor().name_constraints.is_some())
         });
         verified.map_err(|error| self.explain(&error, own, issuers).into())
     }
@@ -117,6 +120,10 @@ fn is_authority(certificate: &X509Certificate<'_>) -> bool {
     }
     let usage = certificate.key_usage();
     certificate.is_ca() && usage.is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()))
+}
+
+fn constrains(issuer: &[u8]) -> bool {
+    parse(issuer).is_none_or(|it| !matches!(it.name_constraints(), Ok(None)))
 }
 
 fn is_root(certificate: &X509Certificate<'_>) -> bool {

@@ -32,12 +32,15 @@ impl ServerCertVerifier for Verifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.trust.verify(end_entity, intermediates, now, webpki::KeyUsage::server_auth())?;
+        let is_constrained =
+            self.trust.verify(end_entity, intermediates, now, webpki::KeyUsage::server_auth())?;
         if self.check_hostname {
             let leaf = Leaf::new(end_entity);
             let certificate = ParsedCertificate::try_from(&leaf.der)?;
             verify_server_name(&certificate, server_name).or_else(|error| {
-                if is_subject(end_entity, server_name) { Ok(()) } else { Err(error) }
+                // webpki applies name constraints only to the listed names.
+                let is_named = !is_constrained && is_subject(end_entity, server_name);
+                if is_named { Ok(()) } else { Err(error) }
             })?;
         }
         Ok(ServerCertVerified::assertion())
