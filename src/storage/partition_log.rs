@@ -48,6 +48,7 @@ mod aborts;
 mod append;
 mod breaks;
 mod compaction;
+mod comparisons;
 mod open;
 mod producer_state;
 mod recover;
@@ -77,6 +78,7 @@ pub(crate) struct PartitionLog {
     staged: Vec<(Reply<Appended>, Appended)>,
     /// Transactions aborted by staged markers, for the active segment's index.
     staged_aborts: Vec<AbortedTransaction>,
+    comparisons: comparisons::Comparisons,
     closed: Option<Arc<str>>,
     /// Whether a sync has failed: recovery must write again what was not durable.
     sync_failed: bool,

@@ -86,7 +86,7 @@ impl PartitionLog {
     /// The earlier append of a client's batch. Producer ids are unique only within a cluster, so
     /// across a reset the records must match too.
     fn find_duplicate(
-        &self,
+        &mut self,
         sent: &RecordBatch,
         is_reset_due: bool,
     ) -> Result<Option<SequencedBatch>, Error> {
@@ -98,11 +98,13 @@ impl PartitionLog {
         }
         let copied = current.or(retired).filter(|it| it.last_offset >= self.view.log_start());
         let Some(copied) = copied else { return Ok(None) };
-        let read =
-            self.view.read(copied.last_offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
-        let Some(Ok(stored)) = batch::split(read.bytes).next() else { return Ok(None) };
-        let is_same = stored.header.base_offset == copied.first_offset()
-            && (stored.header.crc == sent.header.crc || has_records_of(&stored, sent));
+        let (view, offset) = (&self.view, copied.last_offset);
+        let is_same = self.comparisons.is_retry(view.truncations(), offset, sent, || {
+            let read = view.read(offset, 1, ReadUpTo::LogEnd, true, ReadMode::MayBlock)?;
+            let Some(Ok(stored)) = batch::split(read.bytes).next() else { return Ok(false) };
+            Ok(stored.header.base_offset == copied.first_offset()
+                && (stored.header.crc == sent.header.crc || has_records_of(&stored, sent)))
+        })?;
         Ok(is_same.then_some(copied))
     }
 
