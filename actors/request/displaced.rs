@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::mem::take;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use protocol::batch::crc32c;
@@ -37,6 +37,8 @@ pub struct Arrival {
     /// When its client was first sent back after the latest start.
     sent_back_at: Mutex<Option<TimestampMs>>,
     is_dismissed: AtomicBool,
+    /// The only client that is remembered for it, though each request may have another id.
+    client: OnceLock<(IpAddr, u32)>,
     refresh_due_at: Mutex<Option<TimestampMs>>,
     /// [`Client::has_disconnected`], once the connection is known as one of a displaced client.
     has_disconnected: Mutex<Option<Arc<AtomicBool>>>,
@@ -57,6 +59,7 @@ impl Arrival {
             opened_at: now,
             sent_back_at: Mutex::default(),
             is_dismissed: AtomicBool::new(false),
+            client: OnceLock::new(),
             refresh_due_at: Mutex::default(),
             has_disconnected: Mutex::default(),
         })
@@ -158,6 +161,9 @@ impl DisplacedClients {
             let old = all.get(&client).filter(|it| it.has_disconnected.load(Ordering::Relaxed))?;
             return old.connected.contains(&started_at).then_some(*old.connected.end());
         }
+        if *arrival.client.get_or_init(|| client) != client {
+            return Some(now);
+        }
         let is_current = |it: &Client| now.0 - it.connected.end().0 < GRACE_MS;
         let mut known = all.remove(&client).filter(is_current).unwrap_or_else(|| Client {
             connected: now..=now,
@@ -199,5 +205,21 @@ mod tests {
         assert!(!grants("b", &new, 10, 40));
         assert!(!grants("a", &new, 25, 40), "it was gone before that start");
         assert!(!grants("a", &new, 10, 10 + GRACE_MS));
+    }
+
+    #[test]
+    fn connection_with_many_client_ids_takes_one_entry() {
+        let (all, arrival) = (DisplacedClients::default(), &Arrival::new(TimestampMs(1)));
+        let (address, now) = ([127, 0, 0, 1].into(), TimestampMs(2));
+        for client_id in ["a", "b", "c"] {
+            assert!(all.must_leave(Demotion {
+                arrival,
+                address,
+                client_id,
+                started_at: now,
+                now
+            }));
+        }
+        assert_eq!(all.0.lock().len(), 1);
     }
 }
