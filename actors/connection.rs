@@ -155,7 +155,7 @@ impl InFlight {
     async fn finish(self: Box<Self>, broker: &Broker) -> InFlight<Reply> {
         let InFlight { key, version, correlation_id, since, started, charge } = *self;
         let started = if charge.is_large {
-            cost::run_large(broker, started.finish()).await
+            cost::run_large(broker, charge.owner.clone(), started.finish()).await
         } else {
             started.finish().await
         };
@@ -309,8 +309,10 @@ async fn read_requests<R: AsyncRead + Unpin>(
         };
         // A response may have muted the connection while this frame was awaited.
         throttle.until_unmuted().await;
+        let is_queued = queue.capacity() + 1 < CONNECTION_REQUESTS_MAX;
         // Boxed, so that an idle connection does not hold the space of the largest handler.
-        let request = Box::new(Box::pin(begin(frame, &context, &holding, throttle)).await?);
+        let request = Box::pin(begin(frame, &context, &holding, throttle, is_queued));
+        let request = Box::new(request.await?);
         is_closing = matches!(request.started, StartedRequest::Closing(_));
         place.send(request);
         drop(waiting);
@@ -345,6 +347,7 @@ async fn begin(
     context: &RequestContext,
     holding: &Holding,
     throttle: &Throttle,
+    is_queued: bool,
 ) -> Result<InFlight, Error> {
     let (since, frame_bytes) = (Instant::now(), frame.bytes.len());
     let mut grant = frame.grant.sibling();
@@ -375,17 +378,20 @@ async fn begin(
     broker.request_totals.on_request(api, frame_bytes);
     let context = context.with_request(version, client_id);
     let metered = throttle.meter(&context, api, frame_bytes).await;
-    let (request, price) = match cost::decode(&context, api, reader, &mut grant).await {
-        Ok(decoded) => decoded,
-        Err(protocol::Error::UnregisterController) => {
-            let started = StartedRequest::Done(unregister_controller());
-            return in_flight(version, started, false, None);
-        }
-        Err(error) => return Err(Error::Malformed { key, version, error }),
-    };
+    let is_charged = api == ApiKey::Produce || frame_users.is_some();
+    let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
+    let (request, price) =
+        match cost::decode(&context, api, reader, queued_bytes, &mut grant).await {
+            Ok(decoded) => decoded,
+            Err(protocol::Error::UnregisterController) => {
+                let started = StartedRequest::Done(unregister_controller());
+                return in_flight(version, started, false, None);
+            }
+            Err(error) => return Err(Error::Malformed { key, version, error }),
+        };
     let is_large = cost::is_large(&context, price);
     let started = if is_large {
-        cost::run_large(broker, injection::begin(context, request)).await
+        cost::run_large(broker, context.session.owner(), injection::begin(context, request)).await
     } else {
         injection::begin(context, request).await
     };

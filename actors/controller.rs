@@ -12,6 +12,7 @@ mod metadata_publisher;
 mod mutation_quotas;
 mod observer;
 mod older_cluster;
+mod pattern_work;
 pub(crate) mod requests;
 mod sessions;
 mod transport;

@@ -36,6 +36,10 @@ const PARTS_BYTES_UNGRANTED: usize = 256 * 1024;
 const FREE_PARTS_BYTES: usize = 16 * 1024;
 const FREE_ENTRIES: usize = 512;
 
+/// A client's request that queues behind others is free only below this price: many connections
+/// with full queues would add up.
+const FREE_QUEUED_PRICE: usize = 16 * 1024;
+
 /// From this price on, a client's request would hold up an async thread for milliseconds.
 const LARGE_PRICE: usize = 4 * 1024 * 1024;
 
@@ -97,17 +101,20 @@ pub(super) fn is_large(context: &RequestContext, price: usize) -> bool {
 }
 
 /// Decodes a request, and returns it with its price in bytes once `grant` covers that.
+/// `queued_bytes` is set if it has to queue behind others: what its frame holds without a grant.
 pub(super) async fn decode(
     context: &RequestContext,
     api: ApiKey,
     reader: Reader,
+    queued_bytes: Option<usize>,
     grant: &mut Grant,
 ) -> Result<(Request, usize), protocol::Error> {
     let legal = reader.legal_budget();
     let attempt = move |bytes: usize| {
         let mut reader = reader.clone().with_budget(bytes);
         let request = Request::decode_first(api, context.version, &mut reader)?;
-        let price = price(context, &request, bytes - reader.budget(), reader.entries());
+        let (parts, entries) = (bytes - reader.budget(), reader.entries());
+        let price = price(context, &request, parts, entries, queued_bytes);
         Ok::<_, protocol::Error>((request, price))
     };
     let mut decoded = attempt(legal.min(PARTS_BYTES_UNGRANTED));
@@ -115,7 +122,7 @@ pub(super) async fn decode(
         let bytes = legal.min(PARTS_BYTES_MAX);
         grant.grow(bytes).await;
         decoded = if is_large(context, bytes) {
-            run_large(&context.broker, async { attempt(bytes) }).await
+            run_large(&context.broker, context.session.owner(), async { attempt(bytes) }).await
         } else {
             attempt(bytes)
         };
@@ -127,11 +134,28 @@ pub(super) async fn decode(
     Ok((request, price))
 }
 
-fn price(context: &RequestContext, request: &Request, parts: usize, entries: usize) -> usize {
-    if parts < FREE_PARTS_BYTES && entries < FREE_ENTRIES {
+fn price(
+    context: &RequestContext,
+    request: &Request,
+    parts: usize,
+    mut entries: usize,
+    queued_bytes: Option<usize>,
+) -> usize {
+    if let Request::Fetch(fetch) = request
+        && fetch.session_id != 0
+    {
+        entries +=
+            context.broker.fetch_sessions.implied_entries(fetch.session_id, fetch.session_epoch);
+    }
+    let whole = parts * PARTS_COPIES + entries * ENTRY_BYTES + queued_bytes.unwrap_or(0);
+    let is_free = match queued_bytes {
+        Some(_) => whole < FREE_QUEUED_PRICE,
+        None => parts < FREE_PARTS_BYTES && entries < FREE_ENTRIES,
+    };
+    if is_free {
         0
     } else if !is_between_nodes(context) {
-        parts * PARTS_COPIES + entries * ENTRY_BYTES
+        whole
     } else if parts < FREE_PARTS_BYTES || request.api_key() == ApiKey::Fetch {
         // Followers must not queue behind requests that wait for them.
         0
@@ -144,12 +168,14 @@ fn price(context: &RequestContext, request: &Request, parts: usize, entries: usi
 /// The permit for that is not held in between, so a request that waits holds up no other.
 pub(super) fn run_large<T>(
     broker: &Broker,
+    owner: Owner,
     work: impl Future<Output = T>,
 ) -> impl Future<Output = T> {
     // Boxed, so that small requests and idle connections do not hold the space.
     let (mut work, mut turn) = (Box::pin(work), None);
     poll_fn(move |waker| {
-        let acquire = turn.get_or_insert_with(|| Box::pin(broker.large_requests.acquire()));
+        let acquire =
+            turn.get_or_insert_with(|| Box::pin(broker.large_requests.acquire(owner.clone())));
         let _permit = std::task::ready!(acquire.as_mut().poll(waker));
         turn = None;
         let mut polled = Poll::Pending;
@@ -172,7 +198,8 @@ mod tests {
     #[tokio::test]
     async fn large_request_blocks_neither_its_runtime_nor_others_while_it_waits() {
         let nodes = TestNodes::start(1, "").await;
-        let wait = |_| Box::pin(run_large(nodes.node(1), std::future::pending::<()>()));
+        let wait =
+            |_| Box::pin(run_large(nodes.node(1), Owner::Process, std::future::pending::<()>()));
         let mut waiting = Vec::from_iter((0..10).map(wait));
         assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
         let (runtimes, node) = (NodeRuntimes::start("large", 1).unwrap(), nodes.node(1).clone());
@@ -181,7 +208,9 @@ mod tests {
             tokio::spawn(async move { done.send(()) });
             other_task.recv_timeout(PATIENCE).unwrap();
         };
-        let large = runtimes.handles().spawn_data(async move { run_large(&node, work).await });
+        let large = runtimes
+            .handles()
+            .spawn_data(async move { run_large(&node, Owner::Process, work).await });
         tokio::time::timeout(PATIENCE, large).await.unwrap().unwrap();
     }
 

@@ -61,7 +61,7 @@ impl<W: AsyncWrite + Unpin> ResponseWriter<'_, W> {
             admitted
         };
         let admitted = if charge.is_large {
-            cost::run_large(broker, async { encode() }).await
+            cost::run_large(broker, charge.owner.clone(), async { encode() }).await
         } else {
             encode()
         };

@@ -117,7 +117,7 @@ async fn respond(
             login.fail(LoginFailure::OutOfOrder);
             let error_code = ErrorCode::IllegalSaslState.code();
             let refusal = ApiVersionsResponse { error_code, ..Default::default() }.into();
-            let request = begin(frame, context, holding, &unthrottled).await?;
+            let request = begin(frame, context, holding, &unthrottled, false).await?;
             return Ok(Some(InFlight { started: StartedRequest::Done(refusal), ..request }));
         }
         (stage, _) => {
@@ -126,7 +126,7 @@ async fn respond(
             return Ok(None);
         }
     }
-    let request = begin(frame, context, holding, &unthrottled).await?;
+    let request = begin(frame, context, holding, &unthrottled, false).await?;
     let Reply::Response(response) = request.started.finish().await else { return Ok(None) };
     let version = if is_bare { BARE_VERSION } else { request.version };
     Ok(Some(InFlight { version, started: StartedRequest::Done(response), ..request }))

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use config::{BrokerConfig, DynamicConfig};
+use net::Owner;
 use protocol::Reader;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::ids::{
@@ -82,6 +83,12 @@ impl IncomingRequest {
     /// What the forwarding broker added; `None` if the request was not forwarded.
     pub fn envelope(&self) -> Option<&ForwardRequest> {
         self.forward.as_ref()
+    }
+
+    /// Whose account pays for it.
+    pub(super) fn owner(&self) -> Owner {
+        let principal = self.envelope().and_then(|it| it.principal.as_deref());
+        principal.map_or(Owner::Process, |it| Owner::Principal(it.into()))
     }
 
     /// How many new topic ids it may need: one for each of its topics, and one for an internal

@@ -18,12 +18,14 @@ use tokio::time::Instant;
 
 use super::decide::{self, IncomingRequest, Inputs};
 use super::mutation_quotas::MutationQuotas;
+use super::pattern_work::PatternWork;
 use super::sessions::Sessions;
 use crate::error::{Error, Refusal};
 use crate::host::Host;
 use crate::host::directory::random_cluster_id;
 use crate::host::peers::Plane;
 use crate::host::reachability;
+use crate::limits::admission::LongWork;
 use crate::runtime::mailbox::{self, NoReply, respond};
 use crate::runtime::runtimes::AbortOnDrop;
 use crate::supervision::children::NotReady;
@@ -37,6 +39,9 @@ const IN_FLIGHT_MAX: usize = 10_000;
 /// The longest pause between two checks that the other voters can call this one.
 const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
+/// Maximum number of threads that work on the patterns of requests at a time.
+const PATTERN_THREADS_MAX: usize = 2;
+
 type Reply = RpcReplyPort<Result<Response, Error>>;
 
 /// Messages to the leader.
@@ -46,6 +51,13 @@ pub enum ControllerLeaderMsg {
     Request {
         /// Any of the controller's requests.
         request: Box<Request>,
+        /// Receives the response after the commit.
+        reply: Reply,
+    },
+    /// The patterns of a request no longer delay its decision.
+    Prepared {
+        /// The request and their results.
+        work: Box<PatternWork>,
         /// Receives the response after the commit.
         reply: Reply,
     },
@@ -121,6 +133,7 @@ pub struct ControllerLeaderState {
     committed: u64,
     sessions: Sessions,
     mutation_quotas: MutationQuotas,
+    pattern_threads: Arc<LongWork>,
     /// When automatic leader elections were last considered.
     balanced_at: Instant,
     /// Whether none was needed then and nothing has changed since.
@@ -178,6 +191,7 @@ impl Worker for ControllerLeaderState {
             term,
             working: WorkingImage::new((*image).clone()),
             waiting: VecDeque::new(),
+            pattern_threads: Arc::new(LongWork::new(PATTERN_THREADS_MAX)),
             proposed: 0,
             committed: 0,
             sessions,
@@ -194,6 +208,9 @@ impl Worker for ControllerLeaderState {
             ControllerLeaderMsg::Committed { sequence, result } => {
                 self.on_committed(sequence, result)
             }
+            // Its sender has given up, and may have made later changes since.
+            ControllerLeaderMsg::Prepared { reply, .. } if reply.is_closed() => Ok(()),
+            ControllerLeaderMsg::Prepared { work, reply } => self.process(work, reply),
             ControllerLeaderMsg::Tick => self.on_tick(),
             ControllerLeaderMsg::Reachable(at) => {
                 self.sessions.on_reachable(at);
@@ -231,7 +248,7 @@ impl ControllerLeaderState {
                 return Ok(());
             }
         }
-        self.process(&incoming, reply)
+        self.process(PatternWork::new(incoming), reply)
     }
 
     /// Whether a broker returns with its directory but vouches for none of its logs. A broker
@@ -245,9 +262,14 @@ impl ControllerLeaderState {
         known.is_some_and(|known| known.directory_id == decide::directory_of(registration))
     }
 
-    fn process(&mut self, incoming: &IncomingRequest, reply: Reply) -> ActorResult {
-        let inputs = self.inputs(incoming);
-        match decide::decide(self.working.image(), incoming, &inputs) {
+    fn process(&mut self, mut work: Box<PatternWork>, reply: Reply) -> ActorResult {
+        let inputs = self.inputs(&work.incoming);
+        let Some(decided) = work.decide_if_quick(self.working.image(), &inputs) else {
+            self.prepare(work, inputs, reply);
+            return Ok(());
+        };
+        let incoming = &work.incoming;
+        match decided {
             Ok(decision)
                 if !may_be_split(incoming.request())
                     && !consensus::fits_one_entry(&decision.records) =>
@@ -265,6 +287,19 @@ impl ControllerLeaderState {
                 Ok(())
             }
         }
+    }
+
+    /// Has other threads work on a request's patterns, for as long as its sender waits.
+    fn prepare(&self, mut work: Box<PatternWork>, inputs: Inputs, reply: Reply) {
+        let (threads, myself) = (Arc::clone(&self.pattern_threads), self.myself.clone());
+        let image = self.working.image().clone();
+        tokio::spawn(async move {
+            let mut is_done = false;
+            while !is_done && !reply.is_closed() {
+                (work, is_done) = work.prepare(&threads, image.clone(), inputs.clone()).await?;
+            }
+            myself.cast(ControllerLeaderMsg::Prepared { work, reply }).ok()
+        });
     }
 
     fn record_heartbeat(&mut self, request: &Request) {

@@ -25,7 +25,11 @@ impl MutationQuotas {
         incoming: &IncomingRequest,
     ) -> MutationAllowance {
         quota_of(image, incoming).map_or(MutationAllowance::UNLIMITED, |(quota, is_strict)| {
-            MutationAllowance::new(self.0.balance(quota), quota.value, is_strict)
+            MutationAllowance::new(
+                self.0.balance(&incoming.owner(), quota),
+                quota.value,
+                is_strict,
+            )
         })
     }
 
@@ -44,7 +48,7 @@ impl MutationQuotas {
             }
             _ => 0,
         });
-        self.0.spend(quota, partitions.map(f64::from).sum());
+        self.0.spend(&incoming.owner(), quota, partitions.map(f64::from).sum());
     }
 }
 

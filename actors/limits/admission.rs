@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use net::{Account, FairSemaphore, Grant, Owner};
 use storage::OpenFiles;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 
 /// Maximum requests in progress per connection.
 pub(crate) const CONNECTION_REQUESTS_MAX: usize = 16;
 
-/// Maximum bytes of produced records that a node holds between socket and log.
+/// Maximum bytes of produced records that one account has between socket and log.
 pub(crate) const NODE_APPEND_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// Maximum bytes of requests in progress for one account, unless the settings set a limit.
@@ -38,45 +39,27 @@ const RECORD_COUNTS_MAX: usize = 2;
 /// Samples of source logs that a node holds at a time. Each has at least one batch.
 const SOURCE_SAMPLES_MAX: usize = 128;
 
-/// Permits count kibibytes: a semaphore holds at most 2^61, one acquisition at most 2^32.
-const UNIT: usize = 1024;
-
-/// Limits the bytes in the mailboxes of a node's partitions.
-#[derive(Debug, Clone)]
-pub struct AppendBudget {
-    semaphore: Arc<Semaphore>,
-    capacity: usize,
-}
+/// What the smallest append costs: its messages take memory too.
+const APPEND_BYTES_MIN: usize = 1024;
 
 /// Held by an append from its admission to its response.
 #[derive(Debug)]
 pub struct AppendPermit {
-    _permit: Option<OwnedSemaphorePermit>,
+    _grant: Option<Grant>,
 }
 
 impl AppendPermit {
     /// For the node's own small writes (coordinators, markers), which their actors limit
     /// themselves.
     pub fn internal() -> AppendPermit {
-        AppendPermit { _permit: None }
-    }
-}
-
-impl AppendBudget {
-    /// A budget of `bytes_max` bytes.
-    pub(crate) fn new(bytes_max: usize) -> AppendBudget {
-        let capacity = (bytes_max / UNIT).max(1);
-        AppendBudget { semaphore: Arc::new(Semaphore::new(capacity)), capacity }
+        AppendPermit { _grant: None }
     }
 
-    /// Waits until `bytes` more bytes fit. An append above the whole budget takes all of it.
-    pub async fn acquire(&self, bytes: usize) -> AppendPermit {
-        let units = bytes.div_ceil(UNIT).clamp(1, self.capacity);
-        let units = u32::try_from(units).unwrap_or(u32::MAX);
-        // The semaphore is never closed; if it were, admitting without a permit would do less
-        // harm.
-        let permit = Arc::clone(&self.semaphore).acquire_many_owned(units).await.ok();
-        AppendPermit { _permit: permit }
+    /// Waits until the account has room for `bytes` more.
+    pub(crate) async fn acquire(account: Account, bytes: usize) -> AppendPermit {
+        let mut grant = account.grant();
+        grant.grow(bytes.max(APPEND_BYTES_MIN)).await;
+        AppendPermit { _grant: Some(grant) }
     }
 }
 
@@ -92,7 +75,7 @@ pub struct MirrorPermits {
 impl Default for MirrorPermits {
     fn default() -> MirrorPermits {
         MirrorPermits {
-            record_counts: LongWork { semaphore: Arc::new(Semaphore::new(RECORD_COUNTS_MAX)) },
+            record_counts: LongWork::new(RECORD_COUNTS_MAX),
             source_samples: Arc::new(Semaphore::new(SOURCE_SAMPLES_MAX)),
         }
     }
@@ -102,22 +85,27 @@ impl Default for MirrorPermits {
 /// blocking threads: only a few at a time, because each may hold a whole batch in memory.
 #[derive(Debug)]
 pub struct LongWork {
-    semaphore: Arc<Semaphore>,
+    semaphore: FairSemaphore,
 }
 
 impl Default for LongWork {
     fn default() -> LongWork {
-        LongWork { semaphore: Arc::new(Semaphore::new(LONG_WORK_MAX)) }
+        LongWork::new(LONG_WORK_MAX)
     }
 }
 
 impl LongWork {
+    pub(crate) fn new(threads: usize) -> LongWork {
+        LongWork { semaphore: FairSemaphore::new(threads) }
+    }
+
     /// Waits for its turn and for the result; `None` if the work panicked or the node is stopping.
     pub async fn run<T: Send + 'static>(
         &self,
+        owner: Owner,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let permit = Arc::clone(&self.semaphore).acquire_owned().await.ok()?;
+        let permit = self.semaphore.acquire(owner).await;
         let running = crate::runtime::runtimes::run_blocking(move || {
             let done = work();
             // Dropped here, so that the permit is held even if the request was cancelled.

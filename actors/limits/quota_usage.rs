@@ -6,12 +6,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use config::QuotaWindows;
+use net::{Budget, Grant, Owner};
 use parking_lot::Mutex;
 use raft::{Quota, QuotaKey};
 use tokio::time::Instant;
 
-/// Clients choose their ids, so their number needs a limit. Beyond it, new groups with the same
-/// quota share one bucket.
+/// Clients choose their ids, so each bucket is charged to the account that first uses it. Beyond
+/// its share of this number, an account's new groups with the same quota share one bucket.
 const BUCKETS_MAX: usize = 50_000;
 
 /// Minimum interval between searches for buckets that can be dropped.
@@ -26,6 +27,7 @@ pub struct QuotaUsage {
     windows: QuotaWindows,
     /// Buckets are found by a keyed hash, because a client id may have 32 KiB.
     hasher: RandomState,
+    budget: Budget,
     buckets: Mutex<Buckets>,
 }
 
@@ -40,6 +42,7 @@ struct Bucket {
     balance: f64,
     rate: f64,
     updated_at: Instant,
+    _grant: Option<Grant>,
 }
 
 impl Bucket {
@@ -51,17 +54,18 @@ impl Bucket {
 impl QuotaUsage {
     /// A bucket starts with the quota of a single window, and holds at most that of all windows.
     pub(crate) fn new(windows: QuotaWindows) -> QuotaUsage {
-        QuotaUsage { windows, hasher: RandomState::new(), buckets: Mutex::default() }
+        let budget = Budget::new(BUCKETS_MAX);
+        QuotaUsage { windows, budget, hasher: RandomState::new(), buckets: Mutex::default() }
     }
 
     /// What is left of a quota; negative if it is overdrawn.
-    pub(crate) fn balance(&self, quota: Quota<'_>) -> f64 {
-        self.with_balance(quota, |balance| *balance)
+    pub(crate) fn balance(&self, owner: &Owner, quota: Quota<'_>) -> f64 {
+        self.with_balance(owner, quota, |balance| *balance)
     }
 
     /// Counts an amount, and returns how long its client has to wait.
-    pub(crate) fn spend(&self, quota: Quota<'_>, amount: f64) -> Duration {
-        self.with_balance(quota, |balance| {
+    pub(crate) fn spend(&self, owner: &Owner, quota: Quota<'_>, amount: f64) -> Duration {
+        self.with_balance(owner, quota, |balance| {
             *balance -= amount;
             if quota.key == QuotaKey::RequestPercentage {
                 // Clients never wait for all of this debt, so it would grow without end.
@@ -73,8 +77,13 @@ impl QuotaUsage {
 
     /// Like [`QuotaUsage::spend`], but counts nothing and returns `None` if the wait would be
     /// longer than a window.
-    pub(crate) fn try_spend(&self, quota: Quota<'_>, amount: f64) -> Option<Duration> {
-        self.with_balance(quota, |balance| {
+    pub(crate) fn try_spend(
+        &self,
+        owner: &Owner,
+        quota: Quota<'_>,
+        amount: f64,
+    ) -> Option<Duration> {
+        self.with_balance(owner, quota, |balance| {
             let wait = time_to_repay(quota, *balance - amount);
             (wait <= self.windows.single).then(|| {
                 *balance -= amount;
@@ -83,32 +92,45 @@ impl QuotaUsage {
         })
     }
 
-    fn with_balance<T>(&self, quota: Quota<'_>, action: impl FnOnce(&mut f64) -> T) -> T {
+    fn with_balance<T>(
+        &self,
+        owner: &Owner,
+        quota: Quota<'_>,
+        action: impl FnOnce(&mut f64) -> T,
+    ) -> T {
         let mut id = self.hasher.hash_one((quota.key, quota.group));
         let mut buckets = self.buckets.lock();
         let (now, rate) = (Instant::now(), quota.value);
         let initial_seconds = self.windows.single.as_secs_f64();
-        if !buckets.by_group.contains_key(&id) && !buckets.make_room(now, initial_seconds) {
-            id = self.hasher.hash_one((quota.key, rate.to_bits()));
+        let mut grant = None;
+        if !buckets.by_group.contains_key(&id) {
+            let account = self.budget.account(owner.clone());
+            if account.room() == 0 {
+                buckets.sweep(now, initial_seconds);
+            }
+            grant = account.try_take(1);
+            if grant.is_none() {
+                // Accounts are hashed, so that the number of these buckets has a limit too.
+                let slot = self.hasher.hash_one(owner) % BUCKETS_MAX as u64;
+                id = self.hasher.hash_one((quota.key, rate.to_bits(), slot));
+            }
         }
-        let new = Bucket { balance: rate * initial_seconds, rate, updated_at: now };
+        let new = Bucket { balance: rate * initial_seconds, rate, updated_at: now, _grant: grant };
         let bucket = buckets.by_group.entry(id).or_insert(new);
         let balance = bucket.balance_at(now).min(rate * self.windows.total.as_secs_f64());
-        *bucket = Bucket { balance, rate, updated_at: now };
+        (bucket.balance, bucket.rate, bucket.updated_at) = (balance, rate, now);
         action(&mut bucket.balance)
     }
 }
 
 impl Buckets {
-    /// Whether another bucket fits. Drops only buckets whose clients gain nothing from a new one.
-    fn make_room(&mut self, now: Instant, initial_seconds: f64) -> bool {
-        let is_due = self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL);
-        if self.by_group.len() >= BUCKETS_MAX && is_due {
+    /// Drops the buckets whose clients gain nothing from a new one.
+    fn sweep(&mut self, now: Instant, initial_seconds: f64) {
+        if self.swept_at.is_none_or(|at| now >= at + SWEEP_INTERVAL) {
             self.swept_at = Some(now);
             self.by_group
                 .retain(|_, bucket| bucket.balance_at(now) < bucket.rate * initial_seconds);
         }
-        self.by_group.len() < BUCKETS_MAX
     }
 }
 
@@ -123,6 +145,7 @@ mod tests {
 
     use super::*;
 
+    const OWNER: &Owner = &Owner::Process;
     const SECOND: Duration = Duration::from_secs(1);
 
     fn usage() -> QuotaUsage {
@@ -137,29 +160,30 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn debt_is_repaid_at_the_current_rate_and_savings_are_limited() {
         let usage = usage();
-        assert_eq!(usage.spend(quota("a", 100.0), 500.0), SECOND * 4);
-        assert_eq!(usage.spend(quota("b", 100.0), 100.0), Duration::ZERO);
-        assert_eq!(usage.spend(quota("a", 200.0), 0.0), SECOND * 2);
+        assert_eq!(usage.spend(OWNER, quota("a", 100.0), 500.0), SECOND * 4);
+        assert_eq!(usage.spend(OWNER, quota("b", 100.0), 100.0), Duration::ZERO);
+        assert_eq!(usage.spend(OWNER, quota("a", 200.0), 0.0), SECOND * 2);
         advance(SECOND * 3600).await;
-        assert_eq!(usage.balance(quota("a", 200.0)), 2200.0);
+        assert_eq!(usage.balance(OWNER, quota("a", 200.0)), 2200.0);
     }
 
     #[tokio::test(start_paused = true)]
     async fn extreme_quotas_have_valid_throttle_times() {
-        assert_eq!(usage().spend(quota("a", f64::MAX), 1e9), Duration::ZERO);
-        assert_eq!(usage().spend(quota("a", f64::MIN_POSITIVE), 1e9), THROTTLE_MAX);
+        assert_eq!(usage().spend(OWNER, quota("a", f64::MAX), 1e9), Duration::ZERO);
+        assert_eq!(usage().spend(OWNER, quota("a", f64::MIN_POSITIVE), 1e9), THROTTLE_MAX);
     }
 
     #[tokio::test(start_paused = true)]
     async fn flood_of_client_ids_is_bounded_and_cancels_no_debt() {
         let usage = usage();
-        usage.spend(quota("debtor", 1.0), 100.0);
+        usage.spend(OWNER, quota("debtor", 1.0), 100.0);
         for number in 0..BUCKETS_MAX + 100 {
-            usage.spend(quota(&number.to_string(), 1.0), 1.0);
+            usage.spend(OWNER, quota(&number.to_string(), 1.0), 1.0);
         }
         assert_eq!(usage.buckets.lock().by_group.len(), BUCKETS_MAX + 1);
+        assert_eq!(usage.balance(&Owner::Principal("other".into()), quota("own", 1.0)), 1.0);
         advance(SECOND * 9).await;
-        assert_eq!(usage.balance(quota("new", 1.0)), 1.0);
-        assert_eq!(usage.balance(quota("debtor", 1.0)), -90.0);
+        assert_eq!(usage.balance(OWNER, quota("new", 1.0)), 1.0);
+        assert_eq!(usage.balance(OWNER, quota("debtor", 1.0)), -90.0);
     }
 }

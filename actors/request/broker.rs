@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use net::Budget;
+use net::{Budget, FairSemaphore};
 use parking_lot::Mutex;
 use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
 use raft::MirrorName;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 
 use super::displaced::DisplacedClients;
 use super::fetch_session_cache::FetchSessions;
@@ -20,8 +20,8 @@ use crate::controller::ControllerHandle;
 use crate::coordinators::{ShardKind, Shards};
 use crate::host::Host;
 use crate::limits::admission::{
-    AppendBudget, BROKER_REQUEST_BYTES_MAX, LARGE_REQUEST_THREADS_MAX, LongWork,
-    NODE_APPEND_BYTES_MAX, NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, connections_max,
+    BROKER_REQUEST_BYTES_MAX, LARGE_REQUEST_THREADS_MAX, LongWork, NODE_APPEND_BYTES_MAX,
+    NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, connections_max,
 };
 use crate::limits::audit_log::FailureLimit;
 use crate::limits::quota_usage::QuotaUsage;
@@ -52,7 +52,7 @@ pub struct Broker {
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
-    pub append_budget: AppendBudget,
+    pub append_budget: Budget,
     /// Unpacks and compresses large batches of producers.
     pub long_work: LongWork,
     /// Searches logs that are not cached, or have to be unpacked.
@@ -78,7 +78,7 @@ pub struct Broker {
     /// Limits the connections of clients.
     pub(crate) connection_budget: Budget,
     /// A permit for each thread that works on a large request.
-    pub(crate) large_requests: Semaphore,
+    pub(crate) large_requests: FairSemaphore,
 }
 
 impl Broker {
@@ -103,7 +103,7 @@ impl Broker {
             quota_usage: QuotaUsage::new(network.quota_windows),
             displaced_clients: DisplacedClients::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
-            append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
+            append_budget: Budget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),
             long_lookups: LongWork::default(),
             response_budget: Budget::new(NODE_RESPONSE_BYTES_MAX),
@@ -120,7 +120,7 @@ impl Broker {
             client_request_budget: Budget::new(request_bytes),
             node_request_budget: Budget::new(BROKER_REQUEST_BYTES_MAX),
             connection_budget: Budget::new(connections_max()),
-            large_requests: Semaphore::new(LARGE_REQUEST_THREADS_MAX),
+            large_requests: FairSemaphore::new(LARGE_REQUEST_THREADS_MAX),
             host,
         }
     }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use net::{Budget, Grant, Owner};
 use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{
@@ -19,9 +20,12 @@ use crate::runtime::clock::SharedMoment;
 /// for longer than this may be evicted by a more valuable one.
 const EVICT_AFTER_MS: i64 = 120_000;
 
-/// Maximum partitions in all client sessions together, which take some 100 MB. Replicas only
+/// Maximum partitions in the sessions of one account, which take some 100 MB. Replicas only
 /// request partitions they hold.
 const CLIENT_PARTITIONS_MAX: usize = 500_000;
+
+/// This many bytes of a topic's name count as another partition.
+const NAME_BYTES_PER_PARTITION: usize = 128;
 
 /// How a request names a topic. Names are looked up at every fetch, because a topic can be
 /// created, or deleted and recreated under another id, during a session.
@@ -40,6 +44,15 @@ pub struct PartitionRef {
     pub topic: TopicRef,
     /// The partition's index.
     pub partition: PartitionIndex,
+}
+
+impl PartitionRef {
+    fn weight(&self) -> usize {
+        match &self.topic {
+            TopicRef::Id(_) => 1,
+            TopicRef::Name(name) => 1 + name.len() / NAME_BYTES_PER_PARTITION,
+        }
+    }
 }
 
 /// What a fetcher requests from one partition.
@@ -129,6 +142,8 @@ pub struct Session {
     due: BTreeMap<u64, u64>,
     moved: Arc<MovedPartitions>,
     last_request: SharedMoment,
+    /// The number of partitions, and more for long names.
+    weight: usize,
     last_number: u64,
     last_turn: u64,
     /// The epoch the next request must carry.
@@ -158,6 +173,7 @@ impl Session {
             }
             return;
         }
+        self.weight += partition.partition.weight();
         self.last_number += 1;
         self.last_turn += 1;
         let (number, turn) = (self.last_number, self.last_turn);
@@ -173,6 +189,7 @@ impl Session {
             && let Some(entry) = self.entries.remove(&number)
         {
             self.due.remove(&entry.turn);
+            self.weight -= partition.weight();
         }
     }
 
@@ -271,7 +288,7 @@ pub struct Continuation {
 #[derive(Debug)]
 pub struct FetchSessions {
     slots: usize,
-    client_partitions_max: usize,
+    client_partitions: Budget,
     cache: Mutex<Cache>,
 }
 
@@ -287,15 +304,17 @@ struct Cached {
     used_at: TimestampMs,
     /// `None` for a client's session.
     follower: Option<NodeId>,
-    /// The number of partitions.
+    /// The session's weight.
     size: usize,
+    /// The same on a client's account; empty for a follower.
+    grant: Grant,
 }
 
 impl FetchSessions {
     /// A cache with room for `slots` sessions (`max.incremental.fetch.session.cache.slots`).
     pub fn new(slots: usize) -> FetchSessions {
-        let client_partitions_max = CLIENT_PARTITIONS_MAX;
-        FetchSessions { slots, client_partitions_max, cache: Mutex::default() }
+        let client_partitions = Budget::new(CLIENT_PARTITIONS_MAX);
+        FetchSessions { slots, client_partitions, cache: Mutex::default() }
     }
 
     /// Stores a session if there is room or another one may be evicted. `random` picks its id.
@@ -303,20 +322,22 @@ impl FetchSessions {
     pub fn open(
         &self,
         mut random: impl FnMut() -> u64,
+        owner: Owner,
         follower: Option<NodeId>,
         now: TimestampMs,
         session: Arc<Mutex<Session>>,
     ) -> Option<i32> {
-        let size = session.lock().len();
+        let size = session.lock().weight;
         let mut cache = self.cache.lock();
         let of_replica = follower.is_some();
         if of_replica {
             cache.sessions.retain(|_, cached| cached.follower != follower);
         }
-        if !of_replica && !cache.has_room_for(size, self.client_partitions_max, now) {
+        let mut grant = self.client_partitions.account(owner.clone()).grant();
+        if !of_replica && !cache.charge(&mut grant, size, now) {
             return None;
         }
-        if cache.sessions.len() >= self.slots && !cache.evict(now, of_replica, size) {
+        if cache.sessions.len() >= self.slots && !cache.evict(now, &owner, of_replica, size) {
             return None;
         }
         let id = loop {
@@ -325,7 +346,7 @@ impl FetchSessions {
                 break id;
             }
         };
-        let cached = Cached { session, created_at: now, used_at: now, follower, size };
+        let cached = Cached { session, created_at: now, used_at: now, follower, size, grant };
         cache.sessions.insert(id, cached);
         Some(id)
     }
@@ -355,16 +376,16 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         content.next_epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
-        let before = content.len();
+        let before = content.weight;
         changed.into_iter().for_each(|partition| content.set(partition));
         forgotten.iter().for_each(|partition| content.remove(partition));
-        let size = content.len();
+        let size = content.weight;
         drop(content);
         if size == 0 {
             self.close(id);
             return Ok(None);
         }
-        if size != before && !self.cache.lock().resize(id, size, self.client_partitions_max, now) {
+        if size != before && !self.cache.lock().resize(id, size, now) {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(Some(session))
@@ -379,6 +400,16 @@ impl FetchSessions {
         session.is_some_and(|session| *session.lock().owner == *principal)
     }
 
+    /// How many list entries a request counts for by continuing or closing a session. Partitions
+    /// with an error are in every response, however small the request is.
+    pub(crate) fn implied_entries(&self, id: i32, epoch: i32) -> usize {
+        let cache = self.cache.lock();
+        let Some(cached) = cache.sessions.get(&id) else { return 0 };
+        // If another request has the lock, this one may have to wait for all of its work.
+        let idle = cached.session.try_lock().filter(|_| epoch > 0);
+        idle.map_or(cached.size, |it| it.due.len() + it.weight - it.len())
+    }
+
     /// The partitions of a session; none if it does not exist.
     pub fn partitions(&self, id: i32) -> Vec<PartitionRef> {
         let session = self.cache.lock().sessions.get(&id).map(|it| Arc::clone(&it.session));
@@ -387,7 +418,8 @@ impl FetchSessions {
 
     /// Closes a session, if it exists.
     pub fn close(&self, id: i32) {
-        self.cache.lock().sessions.remove(&id);
+        // Freed after the lock is released.
+        let _closed = self.cache.lock().sessions.remove(&id);
     }
 
     /// The number of sessions.
@@ -402,43 +434,48 @@ impl FetchSessions {
 }
 
 impl Cache {
-    /// Whether client sessions may add `more` partitions. Drops stale sessions if needed.
-    fn has_room_for(&mut self, more: usize, partitions_max: usize, now: TimestampMs) -> bool {
-        let clients = |sessions: &BTreeMap<i32, Cached>| {
-            let clients = sessions.values().filter(|cached| cached.follower.is_none());
-            clients.map(|cached| cached.size).sum::<usize>()
-        };
-        if clients(&self.sessions) + more > partitions_max {
+    /// Sets a client's grant to `size` if there is room. Drops stale sessions if needed.
+    fn charge(&mut self, grant: &mut Grant, size: usize, now: TimestampMs) -> bool {
+        let more = size.saturating_sub(grant.amount());
+        if more > grant.account().room() {
             self.sessions.retain(|_, cached| now.0 - cached.used_at.0 <= EVICT_AFTER_MS);
         }
-        clients(&self.sessions) + more <= partitions_max
+        let fits = more <= grant.account().room();
+        if fits {
+            grant.set(size);
+        }
+        fits
     }
 
     /// Updates a session's size. False if a client's session grew beyond the limit: it is closed,
     /// and the client continues without one.
-    fn resize(&mut self, id: i32, size: usize, partitions_max: usize, now: TimestampMs) -> bool {
-        let Some(cached) = self.sessions.get_mut(&id) else { return true };
-        let grew = size > std::mem::replace(&mut cached.size, size);
-        if cached.follower.is_some() || !grew || self.has_room_for(0, partitions_max, now) {
-            return true;
+    fn resize(&mut self, id: i32, size: usize, now: TimestampMs) -> bool {
+        let Some(mut cached) = self.sessions.remove(&id) else { return true };
+        let fits = cached.follower.is_some() || self.charge(&mut cached.grant, size, now);
+        if fits {
+            self.sessions.insert(id, Cached { size, ..cached });
         }
-        self.sessions.remove(&id);
-        false
+        fits
     }
 
     /// Makes room by Kafka's rules. A stale session goes first, even a replica's. Otherwise the
     /// least valuable one goes, if it is worth less than the new one: replicas rank above clients,
     /// then larger sessions above smaller ones. Replicas may replace any client's session; every
-    /// other session is safe until it is old.
-    fn evict(&mut self, now: TimestampMs, for_replica: bool, size: usize) -> bool {
+    /// other session is safe until it is old. Unlike in Kafka, a client takes the slot of another
+    /// account only if that has more, and then at any age.
+    fn evict(&mut self, now: TimestampMs, owner: &Owner, for_replica: bool, size: usize) -> bool {
         let idle_longest = self.sessions.iter().min_by_key(|(id, cached)| (cached.used_at, **id));
         let stale = idle_longest
             .filter(|(_, cached)| now.0 - cached.used_at.0 > EVICT_AFTER_MS)
             .map(|(id, _)| *id);
-        let evicted = stale.or_else(|| {
+        let evicted = stale.or_else(|| self.above_share(owner)).or_else(|| {
             let evictable = self.sessions.iter().filter(|(_, cached)| {
                 let old = cached.used_at.0 - cached.created_at.0 > EVICT_AFTER_MS;
-                old || (for_replica && cached.follower.is_none())
+                if for_replica {
+                    old || cached.follower.is_none()
+                } else {
+                    old && cached.grant.account().owner() == owner
+                }
             });
             evictable
                 .map(|(id, cached)| (cached.follower.is_some(), cached.size, *id))
@@ -447,6 +484,20 @@ impl Cache {
                 .map(|(_, _, id)| id)
         });
         evicted.is_some_and(|id| self.sessions.remove(&id).is_some())
+    }
+
+    /// The smallest session of the account with the most, if that has two more than `owner`.
+    fn above_share(&self, owner: &Owner) -> Option<i32> {
+        let mut accounts = BTreeMap::new();
+        for (id, cached) in self.sessions.iter().filter(|(_, it)| it.follower.is_none()) {
+            let session = (cached.size, *id);
+            let (count, smallest) =
+                accounts.entry(cached.grant.account().owner()).or_insert((0_usize, session));
+            (*count, *smallest) = (*count + 1, session.min(*smallest));
+        }
+        let own = accounts.get(owner).map_or(0, |(count, _)| *count);
+        let (most, (_, id)) = accounts.into_values().max()?;
+        (most > own + 1).then_some(id)
     }
 }
 

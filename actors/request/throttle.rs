@@ -1,5 +1,6 @@
 //! Applies quotas to a connection (KIP-219). A client above its quota gets its response at once,
 //! with a throttle time, and the connection is muted for that long in case the client ignores it.
+//! A new connection has not been muted yet, so its first request waits for the debt instead.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -21,8 +22,26 @@ pub(crate) struct Throttle(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     muted_until: Option<Instant>,
-    /// Time spent on the connection since it was last counted; `None` until a quota needs it.
-    busy: Option<Duration>,
+    /// `None` until `request_percentage` applies.
+    busy: Option<Box<BusyTime>>,
+    /// Whether `producer_byte_rate` has applied to a request.
+    has_produced: bool,
+}
+
+/// The time that a connection has occupied a thread. The rest is counted when this is dropped.
+#[derive(Debug)]
+struct BusyTime {
+    /// The first request that the quota applied to.
+    context: RequestContext,
+    uncounted: Duration,
+    /// Set while the connection is being polled.
+    since: Option<Instant>,
+}
+
+impl Drop for BusyTime {
+    fn drop(&mut self) {
+        spend_time(&self.context, self.uncounted);
+    }
 }
 
 /// A request that quotas may apply to.
@@ -35,10 +54,14 @@ impl Throttle {
     /// Runs the connection and measures how long it occupies its thread, for `request_percentage`.
     pub(crate) async fn timed<F: Future>(&self, mut connection: Pin<&mut F>) -> F::Output {
         poll_fn(|waker| {
-            let started = self.0.lock().busy.map(|_| Instant::now());
+            if let Some(busy) = &mut self.0.lock().busy {
+                busy.since = Some(Instant::now());
+            }
             let polled = connection.as_mut().poll(waker);
-            if let Some(started) = started {
-                *self.0.lock().busy.get_or_insert_default() += started.elapsed();
+            if let Some(busy) = &mut self.0.lock().busy
+                && let Some(since) = busy.since.take()
+            {
+                busy.uncounted += since.elapsed();
             }
             polled
         })
@@ -53,8 +76,7 @@ impl Throttle {
     }
 
     /// Counts a request of `bytes` on arrival, so that a producer cannot get ahead by pipelining.
-    /// It waits while its quota is deep in debt, because a new connection is not muted. `None` if
-    /// no quota can apply to it.
+    /// Call it before the body is decoded. `None` if no quota can apply to it.
     pub(crate) async fn meter(
         &self,
         context: &RequestContext,
@@ -68,18 +90,38 @@ impl Throttle {
         if matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return None;
         }
-        let (usage, windows) =
-            (&context.broker.quota_usage, context.broker.host.config.network.quota_windows);
-        while api == ApiKey::Produce
-            && let Some(quota) = quota_of(context, QuotaKey::ProducerByteRate)
+        if self.0.lock().busy.is_none()
+            && let Some(wait) = spend_time(context, Duration::ZERO)
         {
-            if usage.spend(quota, 0.0) <= windows.total {
-                self.mute(context, api, usage.spend(quota, bytes as f64));
-                break;
-            }
-            tokio::time::sleep(windows.single).await;
+            let (uncounted, since) = (Duration::ZERO, Some(Instant::now()));
+            self.0.lock().busy =
+                Some(Box::new(BusyTime { context: context.clone(), uncounted, since }));
+            self.mute(context, api, wait);
+            self.until_unmuted().await;
+        }
+        if api == ApiKey::Produce {
+            self.count_produced(context, bytes).await;
         }
         Some(MeteredRequest { throttle: self.clone(), context: context.clone() })
+    }
+
+    /// A connection's first write waits for the debt from before it, less that of all windows.
+    /// Later ones never do: they would time out, and their retries would add to the debt.
+    async fn count_produced(&self, context: &RequestContext, bytes: usize) {
+        let windows = context.broker.host.config.network.quota_windows;
+        let count = |bytes: usize| spend(context, QuotaKey::ProducerByteRate, bytes as f64);
+        let earlier = if self.0.lock().has_produced { None } else { count(0) };
+        let Some(mut wait) = count(bytes) else { return };
+        self.0.lock().has_produced = true;
+        let mut earlier = earlier.unwrap_or_default();
+        while earlier.min(wait) > windows.total {
+            tokio::time::sleep(windows.single).await;
+            context.broker.request_totals.on_throttle(ApiKey::Produce, windows.single);
+            earlier = earlier.saturating_sub(windows.single);
+            // The quota may have been raised or removed.
+            wait = wait.saturating_sub(windows.single).min(count(0).unwrap_or_default());
+        }
+        self.mute(context, ApiKey::Produce, wait);
     }
 
     fn mute(&self, context: &RequestContext, api: ApiKey, time: Duration) {
@@ -121,15 +163,12 @@ impl MeteredRequest {
         }
     }
 
-    /// As in Kafka, the wait for this quota is at most a window, so that heartbeats get through.
     fn count_busy_time(&self) -> Duration {
-        let broker = &self.context.broker;
-        let quota = quota_of(&self.context, QuotaKey::RequestPercentage);
-        let busy =
-            std::mem::replace(&mut self.throttle.0.lock().busy, quota.map(|_| Duration::ZERO));
-        let Some((quota, busy)) = quota.zip(busy) else { return Duration::ZERO };
-        let wait = broker.quota_usage.spend(quota, busy.as_secs_f64() * 100.0);
-        wait.min(broker.host.config.network.quota_windows.single)
+        let time = self.throttle.0.lock().busy.as_mut().map(|busy| {
+            let current = busy.since.replace(Instant::now()).map(|since| since.elapsed());
+            std::mem::take(&mut busy.uncounted) + current.unwrap_or_default()
+        });
+        time.and_then(|time| spend_time(&self.context, time)).unwrap_or_default()
     }
 }
 
@@ -156,16 +195,29 @@ impl<'a> FetchQuota<'a> {
         let broker = &self.context.broker;
         let windows = broker.host.config.network.quota_windows;
         let bytes_in = |time: Duration| self.quota.value * time.as_secs_f64();
-        let debt = -broker.quota_usage.balance(self.quota);
+        let debt = -broker.quota_usage.balance(&self.context.session.owner(), self.quota);
         if debt > bytes_in(windows.total) { 0 } else { bytes_in(windows.single) as usize }
     }
 
     /// Counts the bytes that were read, and returns the throttle time in milliseconds.
     pub(crate) fn spend(&self, bytes: usize) -> i32 {
         let broker = &self.context.broker;
-        let wait = broker.quota_usage.spend(self.quota, bytes as f64);
+        let wait =
+            broker.quota_usage.spend(&self.context.session.owner(), self.quota, bytes as f64);
         whole_millis(wait.min(broker.host.config.network.quota_windows.total))
     }
+}
+
+/// Counts an amount and returns the time until the debt is repaid, if the caller has this quota.
+fn spend(context: &RequestContext, key: QuotaKey, amount: f64) -> Option<Duration> {
+    let quota = quota_of(context, key)?;
+    Some(context.broker.quota_usage.spend(&context.session.owner(), quota, amount))
+}
+
+/// As in Kafka, the wait for this quota is at most a window, so that heartbeats get through.
+fn spend_time(context: &RequestContext, time: Duration) -> Option<Duration> {
+    let wait = spend(context, QuotaKey::RequestPercentage, time.as_secs_f64() * 100.0)?;
+    Some(wait.min(context.broker.host.config.network.quota_windows.single))
 }
 
 /// The caller's quota. The cluster's own nodes have none.

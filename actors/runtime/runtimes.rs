@@ -7,9 +7,9 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use mirror::patterns::SLOW_WORK_HOOK;
+use net::{FairSemaphore, Owner};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, Runtime};
-use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinHandle, block_in_place};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -24,7 +24,7 @@ pub struct RuntimeHandles {
     /// the runtimes are not the node's own.
     parked: Option<Arc<Mutex<Vec<mpsc::SyncSender<Infallible>>>>>,
     /// One permit, for [`RuntimeHandles::run_pattern_search`].
-    searches: Arc<Semaphore>,
+    searches: Arc<FairSemaphore>,
 }
 
 impl RuntimeHandles {
@@ -34,7 +34,7 @@ impl RuntimeHandles {
             control: Handle::current(),
             data: Handle::current(),
             parked: None,
-            searches: Arc::new(Semaphore::new(1)),
+            searches: Arc::new(FairSemaphore::new(1)),
         }
     }
 
@@ -72,9 +72,10 @@ impl RuntimeHandles {
     /// they occupy at most one core, and leave the other threads to the disk.
     pub(crate) async fn run_pattern_search<T: Send + 'static>(
         &self,
+        owner: Owner,
         search: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        let permit = Arc::clone(&self.searches).acquire_owned().await;
+        let permit = self.searches.acquire(owner).await;
         run_blocking(move || {
             let _permit = permit;
             search()
@@ -145,7 +146,7 @@ impl NodeRuntimes {
             control: control.handle().clone(),
             data: data.handle().clone(),
             parked: Some(Arc::default()),
-            searches: Arc::new(Semaphore::new(1)),
+            searches: Arc::new(FairSemaphore::new(1)),
         };
         Ok(NodeRuntimes { handles, owned: Mutex::new(Some((control, data))) })
     }

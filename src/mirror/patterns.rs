@@ -2,6 +2,7 @@
 //! can send one, so each step has a limit that applies before its work is done.
 
 mod cache;
+mod memo;
 mod simplify;
 
 use std::cell::Cell;
@@ -14,6 +15,7 @@ use regex_syntax::hir::{Hir, Look};
 
 use crate::{java_regex, names};
 use cache::Cache;
+pub use memo::Memo;
 
 /// Limits on a set of patterns: for its text, its character classes, and its compiled form.
 const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -23,6 +25,9 @@ const COMPILED_SIZE_MAX: usize = 1 << 20;
 /// A match may be slow if the compiled size times the name's length is above this.
 const QUICK_MATCH_MAX: usize = 1 << 20;
 
+/// Quick matches add up in a loop over many names, so after this much one of them counts as slow.
+const QUICK_MATCHES_MAX: usize = 64 * QUICK_MATCH_MAX;
+
 /// Calls a function that may take long, once and on the same thread.
 pub type SlowWorkHook = fn(&mut dyn FnMut());
 
@@ -30,6 +35,9 @@ thread_local! {
     /// Wraps each compilation and each slow match on this thread. An async runtime sets it, to
     /// move its other tasks away first: pure code deep inside a task cannot await a thread pool.
     pub static SLOW_WORK_HOOK: Cell<SlowWorkHook> = const { Cell::new(|work| work()) };
+
+    /// The cost of the matches on this thread since the last slow one.
+    static QUICK_COST: Cell<usize> = const { Cell::new(0) };
 }
 
 /// Why patterns are refused (INVALID_CONFIG, 40).
@@ -62,9 +70,14 @@ pub enum Error {
 
 /// A set of patterns, one of which must match a whole name; the empty set matches nothing.
 #[derive(Clone, Debug, Default)]
-pub struct PatternSet {
-    /// `None` for the empty set.
-    regex: Option<Regex>,
+pub struct PatternSet(Form);
+
+#[derive(Clone, Debug, Default)]
+enum Form {
+    #[default]
+    Empty,
+    Compiled(Regex),
+    Memo(Box<memo::MemoSet>),
 }
 
 impl PatternSet {
@@ -77,35 +90,31 @@ impl PatternSet {
         let trimmed = patterns.iter().map(|pattern| pattern.as_ref().trim());
         let patterns = Vec::from_iter(trimmed.filter(|pattern| !pattern.is_empty()));
         if patterns.is_empty() {
-            return Ok(PatternSet { regex: None });
+            return Ok(PatternSet(Form::Empty));
         }
         if patterns.iter().map(|pattern| pattern.len()).sum::<usize>() > TEXT_BYTES_MAX {
             return Err(Error::TooComplex {
                 reason: format!("the size limit is {TEXT_BYTES_MAX} bytes of text"),
             });
         }
-        if let Some(regex) = Cache::lock().get(&patterns) {
-            return Ok(PatternSet { regex: Some(regex) });
-        }
-        let regex = run_slow(|| compile(&patterns))?;
-        Cache::lock().insert(&patterns, &regex);
-        Ok(PatternSet { regex: Some(regex) })
+        memo::check(&patterns)
+            .unwrap_or_else(|| compile_once(&patterns).map(Form::Compiled).map(PatternSet))
     }
 
     /// Whether one of the patterns matches the whole of `name`.
     #[must_use]
     pub fn matches(&self, name: &str) -> bool {
-        let Some(regex) = &self.regex else { return false };
-        match regex.memory_usage().saturating_mul(name.len()) <= QUICK_MATCH_MAX {
-            true => regex.is_match(name),
-            false => run_slow(|| regex.is_match(name)),
+        match &self.0 {
+            Form::Empty => false,
+            Form::Compiled(regex) => is_match(regex, name),
+            Form::Memo(set) => set.matches(name),
         }
     }
 
     /// Whether the set holds no pattern.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.regex.is_none()
+        matches!(self.0, Form::Empty)
     }
 }
 
@@ -150,6 +159,28 @@ pub fn is_literal(argument: &str) -> bool {
 #[must_use]
 pub fn ends_discovery(stopped: &[String], included: &str) -> bool {
     stopped.iter().any(|pattern| [included, ".*", "*"].contains(&pattern.trim()))
+}
+
+fn compile_once(patterns: &[&str]) -> Result<Regex, Error> {
+    if let Some(regex) = Cache::lock().get(patterns) {
+        return Ok(regex);
+    }
+    let regex = run_slow(|| compile(patterns))?;
+    Cache::lock().insert(patterns, &regex);
+    Ok(regex)
+}
+
+fn match_cost(regex: &Regex, name: &str) -> usize {
+    regex.memory_usage().saturating_mul(name.len())
+}
+
+fn is_match(regex: &Regex, name: &str) -> bool {
+    let (cost, before) = (match_cost(regex, name), QUICK_COST.take());
+    if cost > QUICK_MATCH_MAX || before > QUICK_MATCHES_MAX {
+        return run_slow(|| regex.is_match(name));
+    }
+    QUICK_COST.set(before + cost);
+    regex.is_match(name)
 }
 
 fn run_slow<T>(work: impl Fn() -> T) -> T {
@@ -268,6 +299,7 @@ mod tests {
         let [_, set] = [(); 2].map(|()| PatternSet::new(&["hook.*"]).unwrap());
         assert_eq!((set.matches("hooked"), CALLS.get()), (true, 1));
         assert_eq!((set.matches(&"hook".repeat(8000)), CALLS.get()), (true, 2));
+        assert!((0..100_000).any(|_| set.matches("hooked") && CALLS.get() == 3));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! busy accounts converge on equal shares. Together they stay below 1.5 times the budget.
 //!
 //! Requests that each hold part of their memory could wait for each other forever, so one at a
-//! time may overdraw the budget.
+//! time may overdraw the budget. Accounts take turns at that.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -14,8 +14,10 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+use crate::fair_semaphore::FairSemaphore;
+
 /// Whose account it is.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Owner {
     /// This process.
     Process,
@@ -33,7 +35,7 @@ pub struct Budget(Arc<Shared>);
 struct Shared {
     ledger: Mutex<Ledger>,
     released: Notify,
-    overdraft: Arc<Semaphore>,
+    overdraft: FairSemaphore,
 }
 
 #[derive(Debug, Default)]
@@ -75,7 +77,7 @@ impl Budget {
         Budget(Arc::new(Shared {
             ledger: Mutex::new(Ledger { total, ..Ledger::default() }),
             released: Notify::new(),
-            overdraft: Arc::new(Semaphore::new(1)),
+            overdraft: FairSemaphore::new(1),
         }))
     }
 
@@ -134,6 +136,11 @@ impl Account {
         Grant { account: self, amount, overdraft: None }
     }
 
+    /// Whose it is.
+    pub fn owner(&self) -> &Owner {
+        &self.owner
+    }
+
     /// How much more the account could take now.
     pub fn room(&self) -> usize {
         self.budget.ledger.lock().room(&self.owner)
@@ -143,7 +150,7 @@ impl Account {
     /// more has none, except to the overdraft.
     pub fn is_contended(&self) -> bool {
         let ledger = self.budget.ledger.lock();
-        let overdraws = self.budget.overdraft.available_permits() == 0
+        let overdraws = self.budget.overdraft.is_exhausted()
             && ledger.last_overdrawn.as_ref() == Some(&self.owner);
         ledger.queues.keys().any(|it| overdraws || ledger.held(it) <= ledger.held(&self.owner))
     }
@@ -194,9 +201,9 @@ impl Grant {
         let permit = tokio::select! {
             biased;
             () = grown, if can_fit => return,
-            permit = Arc::clone(&budget.overdraft).acquire_owned() => permit,
+            permit = budget.overdraft.acquire(account.owner.clone()) => permit,
         };
-        self.overdraft = Some(Arc::new(permit.expect("the semaphore is never closed")));
+        self.overdraft = Some(Arc::new(permit));
         budget.ledger.lock().last_overdrawn = Some(account.owner.clone());
     }
 

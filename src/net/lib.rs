@@ -6,6 +6,7 @@
 //! streams.
 
 pub mod budget;
+mod fair_semaphore;
 pub mod framing;
 pub mod keepalive;
 pub mod listener;
@@ -35,6 +36,7 @@ pub use chunks::write_chunks;
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType};
 pub use connection::{Connection, ConnectionOptions};
 pub use error::Error;
+pub use fair_semaphore::FairSemaphore;
 pub use faulty_link::{Faults, FaultyLink};
 pub use framing::{Frame, FrameReader};
 pub use http::serve_http;

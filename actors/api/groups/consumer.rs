@@ -64,9 +64,12 @@ async fn try_heartbeat(
     let mut heartbeat = ConsumerHeartbeat { request, client, fresh_id, matches: None };
     let mut response = send(context, heartbeat.clone()).await?;
     if let GroupResponse::ResolveRegex(regex) = response {
-        let caller = context.clone();
-        let search =
-            context.broker.host.runtimes.run_pattern_search(move || resolve(&caller, regex));
+        let (caller, owner) = (context.clone(), context.session.owner());
+        let search = context
+            .broker
+            .host
+            .runtimes
+            .run_pattern_search(owner, move || resolve(&caller, regex));
         heartbeat.matches = Some(search.await.map_err(|_| ErrorCode::UnknownServerError)??);
         response = send(context, heartbeat).await?;
     }

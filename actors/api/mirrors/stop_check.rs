@@ -154,10 +154,12 @@ async fn here(broker: &Broker, mirror: &str, check: StopCheck) -> StopRemovals {
         removals.errors.dedup();
         removals
     };
-    broker.host.mirror_permits.record_counts.run(read).await.unwrap_or_else(|| StopRemovals {
-        errors: vec!["the count was interrupted".to_owned()],
-        ..StopRemovals::default()
-    })
+    broker.host.mirror_permits.record_counts.run(net::Owner::Process, read).await.unwrap_or_else(
+        || StopRemovals {
+            errors: vec!["the count was interrupted".to_owned()],
+            ..StopRemovals::default()
+        },
+    )
 }
 
 async fn led_partition(

@@ -40,7 +40,11 @@ pub async fn add(broker: &Broker, image: &MetadataImage, topics: &[String], rows
         });
         let Some(view) = view else { continue };
         let end = Offset(row.high_watermark);
-        let reading = broker.host.mirror_permits.record_counts.run(move || latest(&view, end));
+        let reading = broker
+            .host
+            .mirror_permits
+            .record_counts
+            .run(net::Owner::Process, move || latest(&view, end));
         match tokio::time::timeout_at(until, reading).await {
             Ok(Some(Ok(batches))) => row.write_gap_ms = longest_gap_ms(&batches),
             Ok(Some(Err(error))) => tracing::debug!(topic, %error, "a log could not be read"),

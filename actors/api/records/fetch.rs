@@ -485,7 +485,8 @@ fn respond(
             let broker = &context.broker;
             let random = || broker.host.entropy.next_u64();
             let now = broker.host.clock.now();
-            broker.fetch_sessions.open(random, follower, now, session).unwrap_or(0)
+            let owner = context.session.owner();
+            broker.fetch_sessions.open(random, owner, follower, now, session).unwrap_or(0)
         }
     };
     add_endpoints(context, &mut response);

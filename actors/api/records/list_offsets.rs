@@ -14,7 +14,6 @@ use protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use storage::{Error as LogError, ReadMode, ReadUpTo, ReadView, TimestampedOffset};
 
 use super::serving_replica::{AllowedReplicas, ServingReplica, read_error_code, serving_replica};
-use crate::limits::admission::LongWork;
 use crate::request::context::RequestContext;
 
 /// The end of what the client may read.
@@ -137,7 +136,7 @@ async fn find(
     let found = serving_replica(running, &image, id, current, replicas)?;
     let ServingReplica { view, serving, .. } = found;
     let broker = &context.broker;
-    let found = lookup(&broker.long_lookups, &view, partition.timestamp, up_to).await;
+    let found = lookup(context, &view, partition.timestamp, up_to).await;
     let found = found.map_err(|error| {
         broker.host.log_limits.offsets.admit(broker.host.clock.now(), |suppressed| {
             tracing::warn!(partition = %id, %error, suppressed, "an offset lookup failed");
@@ -171,7 +170,7 @@ fn is_supported_in(timestamp: i64, version: i16) -> bool {
 }
 
 async fn lookup(
-    long_work: &LongWork,
+    context: &RequestContext,
     view: &Arc<ReadView>,
     timestamp: i64,
     up_to: ReadUpTo,
@@ -188,11 +187,11 @@ async fn lookup(
         // There is no tiered storage.
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(None),
         MAX_TIMESTAMP => {
-            read(long_work, view, move |view, mode| view.max_timestamp(up_to, mode)).await
+            read(context, view, move |view, mode| view.max_timestamp(up_to, mode)).await
         }
         time => {
             let time = TimestampMs(time);
-            read(long_work, view, move |view, mode| view.offset_for_timestamp(time, up_to, mode))
+            read(context, view, move |view, mode| view.offset_for_timestamp(time, up_to, mode))
                 .await
         }
     }
@@ -201,14 +200,15 @@ async fn lookup(
 /// Searches the page cache, or on a blocking thread if the data is not cached or takes long to
 /// unpack.
 async fn read(
-    long_work: &LongWork,
+    context: &RequestContext,
     view: &Arc<ReadView>,
     lookup: impl Fn(&ReadView, ReadMode) -> Result<Found, LogError> + Send + 'static,
 ) -> Result<Found, LogError> {
     match lookup(view, ReadMode::CachedOnly) {
         Err(LogError::WouldBlock) => {
             let view = Arc::clone(view);
-            let found = long_work.run(move || lookup(&view, ReadMode::MayBlock)).await;
+            let search = move || lookup(&view, ReadMode::MayBlock);
+            let found = context.broker.long_lookups.run(context.session.owner(), search).await;
             found.unwrap_or(Err(LogError::WouldBlock))
         }
         found => found,

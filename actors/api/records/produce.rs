@@ -29,6 +29,7 @@ use super::serving_replica::is_current;
 use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::error::{Error, Refusal};
+use crate::limits::admission::AppendPermit;
 use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
@@ -58,7 +59,7 @@ pub async fn begin(context: RequestContext, request: ProduceRequest) -> StartedR
     let image = context.broker.host.image();
     let mut topics = Vec::with_capacity(request.topic_data.len());
     let transactional_id = request.transactional_id.as_deref();
-    let mut validation = Validation::new(&context.broker.long_work);
+    let mut validation = Validation::new(&context);
     for topic in request.topic_data {
         topics.push(
             begin_topic(&context, &image, &mut validation, topic, acks, transactional_id).await,
@@ -253,7 +254,8 @@ async fn append(
     acks: Acks,
     guard: TransactionGuard,
 ) -> Pending {
-    let permit = context.broker.append_budget.acquire(batch.bytes.len()).await;
+    let account = context.broker.append_budget.account(context.session.owner());
+    let permit = AppendPermit::acquire(account, batch.bytes.len()).await;
     let (sender, taken) = oneshot::channel();
     let append = AppendRequest {
         batches: batch.bytes,

@@ -86,11 +86,12 @@ async fn list_all(
     all.retain(|it| access.allows(Describe, TransactionalId, &it.transactional_id));
     all.sort_by(|left, right| left.transactional_id.cmp(&right.transactional_id));
     let Some(pattern) = request.transactional_id_pattern.clone() else { return Ok(all) };
-    let search = context.broker.host.runtimes.run_pattern_search(move || {
-        let pattern =
-            PatternSet::new(&[pattern]).map_err(|_| ErrorCode::InvalidRegularExpression)?;
-        all.retain(|it| pattern.is_empty() || pattern.matches(&it.transactional_id));
-        Ok(all)
-    });
+    let search =
+        context.broker.host.runtimes.run_pattern_search(context.session.owner(), move || {
+            let pattern =
+                PatternSet::new(&[pattern]).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+            all.retain(|it| pattern.is_empty() || pattern.matches(&it.transactional_id));
+            Ok(all)
+        });
     search.await.map_err(|_| ErrorCode::UnknownServerError)?
 }

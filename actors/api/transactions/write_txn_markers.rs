@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use crate::api::records::serving_replica::{AllowedReplicas, serving_replica};
 use crate::coordinators::locate;
+use crate::limits::admission::AppendPermit;
 use crate::partition::{Acks, AppendRequest};
 use crate::request::broker::Broker;
 
@@ -98,8 +99,9 @@ async fn begin(
         return end_offsets(broker, partition, GroupCommand::EndTransaction { marker, guard });
     }
     let batches = end_transaction_marker(&marker);
+    let account = broker.append_budget.account(net::Owner::Process);
     let written = replica.handle.append(AppendRequest {
-        permit: broker.append_budget.acquire(batches.len()).await,
+        permit: AppendPermit::acquire(account, batches.len()).await,
         batches,
         origin: Origin::Coordinator,
         acks: Acks::AllFailFast,

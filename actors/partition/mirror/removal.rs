@@ -46,7 +46,7 @@ pub async fn of_start(
 ) -> Result<StartRemoval, String> {
     let log = MirrorLog::new(host, view);
     let count = move || log.start_removal(plan, until);
-    let counted = host.mirror_permits.record_counts.run(count).await;
+    let counted = host.mirror_permits.record_counts.run(net::Owner::Process, count).await;
     counted.ok_or("the count was interrupted")?.map_err(|error| error.to_string())
 }
 
@@ -60,7 +60,7 @@ pub async fn of_copying_again(
     until: Instant,
 ) -> Result<StartRemoval, String> {
     let count = move || own_log::records_in(&view, &(view.log_start()..view.log_end()), until);
-    let counted = host.mirror_permits.record_counts.run(count).await;
+    let counted = host.mirror_permits.record_counts.run(net::Owner::Process, count).await;
     let counted = counted.ok_or("the count was interrupted")?;
     let copied_again = counted.map_err(|error| error.to_string())?;
     Ok(StartRemoval { copied_again, ..StartRemoval::default() })

@@ -34,7 +34,7 @@ fn open(sessions: &FetchSessions, now: i64, replica: bool, partitions: i32) -> O
         next
     };
     let session = Arc::new(Mutex::new(session(partitions)));
-    sessions.open(random, follower, TimestampMs(now), session)
+    sessions.open(random, Owner::Process, follower, TimestampMs(now), session)
 }
 
 fn resume(sessions: &FetchSessions, id: i32, epoch: i32, now: i64) -> Result<(), ErrorCode> {
@@ -183,7 +183,7 @@ fn response_does_not_hide_what_a_later_request_adds() {
 
 #[test]
 fn clients_sessions_are_bounded_in_their_partitions_together() {
-    let sessions = FetchSessions { client_partitions_max: 5, ..FetchSessions::new(10) };
+    let sessions = FetchSessions { client_partitions: Budget::new(5), ..FetchSessions::new(10) };
     let first = open(&sessions, 0, false, 3).unwrap();
     assert!(open(&sessions, 1, false, 3).is_none());
     assert!(open(&sessions, 1, true, 9).is_some(), "replicas have no limit");
@@ -199,4 +199,29 @@ fn clients_sessions_are_bounded_in_their_partitions_together() {
     assert_eq!(refused, ErrorCode::FetchSessionIdNotFound);
     assert_eq!(resume(&sessions, first, 1, 2), Ok(()));
     assert!(open(&sessions, EVICT_AFTER_MS + 3, false, 5).is_some(), "the stale one went");
+}
+
+#[test]
+fn account_with_all_slots_and_partitions_leaves_a_share_to_another() {
+    let sessions = FetchSessions { client_partitions: Budget::new(12), ..FetchSessions::new(4) };
+    assert!((0..4).all(|now| open(&sessions, now, false, 3).is_some()));
+    let opened = [1_000, 2_000, 3_000].map(|id| {
+        let (owner, session) = (Owner::Principal("other".into()), Arc::new(session(1).into()));
+        sessions.open(|| id, owner, None, TimestampMs(5), session).is_some()
+    });
+    assert_eq!(opened, [true, true, false]);
+    assert!(open(&sessions, 6, false, 3).is_none());
+}
+
+#[test]
+fn incremental_request_pays_for_due_partitions_and_long_names() {
+    let (sessions, session) = (FetchSessions::new(1), Arc::new(Mutex::new(session(3))));
+    let id = sessions.open(|| 1, Owner::Process, None, TimestampMs(0), session.clone()).unwrap();
+    assert_eq!(sessions.implied_entries(id, 1), 3);
+    respond(&mut session.lock(), false, false);
+    assert_eq!([1, -1].map(|epoch| sessions.implied_entries(id, epoch)), [0, 3]);
+    let mut long = partition(0, 0);
+    long.partition.topic = TopicRef::Name("n".repeat(12_800).as_str().into());
+    session.lock().set(long);
+    assert_eq!(sessions.implied_entries(id, 1), 101);
 }

@@ -75,6 +75,17 @@ async fn reconnecting_producer_keeps_its_debt() {
     assert!((85..=100).contains(&started.elapsed().as_secs()), "{:?}", started.elapsed());
 }
 
+#[tokio::test(start_paused = true)]
+async fn connected_producer_gets_its_response_at_once_however_deep_the_shared_debt() {
+    let mut nodes = TestNodes::start(1, "").await;
+    set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
+    let (client, started) = (connect(&nodes, "a").await, Instant::now());
+    throttle_time_ms(&client, &produce(100)).await;
+    throttle_time_ms(&connect(&nodes, "a").await, &produce(900_000)).await;
+    assert!(throttle_time_ms(&client, &produce(100)).await > 80_000);
+    assert_eq!(started.elapsed().as_secs(), 0);
+}
+
 /// A node with a topic of `count` batches, each of about `bytes`, and a quota of 10,000 bytes/s.
 async fn with_batches(count: usize, bytes: usize) -> (TestNodes, TopicId) {
     let mut nodes = TestNodes::start(1, "").await;
@@ -152,4 +163,16 @@ async fn request_time_above_the_quota_throttles_for_at_most_a_window() {
     }
     set_quota(&mut nodes, QuotaKey::RequestPercentage, Some(1e-9));
     assert!((1..=1000).contains(&throttle_time_ms(&client, &request).await));
+}
+
+#[tokio::test]
+async fn reconnecting_client_keeps_its_debt_of_request_time() {
+    let mut nodes = TestNodes::start(1, "").await;
+    set_quota(&mut nodes, QuotaKey::RequestPercentage, Some(1e-9));
+    let request = DescribeClusterRequest::default().into();
+    assert!(throttle_time_ms(&connect(&nodes, "a").await, &request).await > 0);
+    tokio::time::pause();
+    let started = Instant::now();
+    throttle_time_ms(&connect(&nodes, "a").await, &request).await;
+    assert_eq!(started.elapsed().as_secs(), 1);
 }

@@ -7,7 +7,7 @@ use protocol::batch::{
 };
 use protocol::compression::Compression;
 
-use crate::limits::admission::LongWork;
+use crate::request::context::RequestContext;
 
 /// What one request may decompress without leaving its thread, in bytes: about a millisecond.
 const QUICK_BYTES_MAX: usize = 1 << 20;
@@ -15,13 +15,13 @@ const QUICK_BYTES_MAX: usize = 1 << 20;
 /// The batches of one request.
 #[derive(Debug)]
 pub struct Validation<'a> {
-    long_work: &'a LongWork,
+    context: &'a RequestContext,
     quick_bytes_left: usize,
 }
 
 impl<'a> Validation<'a> {
-    pub fn new(long_work: &'a LongWork) -> Validation<'a> {
-        Validation { long_work, quick_bytes_left: QUICK_BYTES_MAX }
+    pub fn new(context: &'a RequestContext) -> Validation<'a> {
+        Validation { context, quick_bytes_left: QUICK_BYTES_MAX }
     }
 
     /// Checks the records for one partition; `None` if the node is stopping.
@@ -33,7 +33,13 @@ impl<'a> Validation<'a> {
         let Some(checked) = validate_if_quick(&records, &rules, self.quick_bytes_left) else {
             // Trying the next batch inline would cost as much again.
             self.quick_bytes_left = 0;
-            return self.long_work.run(move || validate_produced(&records, &rules)).await;
+            let validate = move || validate_produced(&records, &rules);
+            return self
+                .context
+                .broker
+                .long_work
+                .run(self.context.session.owner(), validate)
+                .await;
         };
         if let Ok(ValidatedBatch { batch, plain_bytes, .. }) = &checked
             && !matches!(batch.header.compression(), Ok(Compression::None))
