@@ -3,8 +3,8 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, transactions, groups, scale. scripts/bench.sh runs this, with tests/interop
-on the module path.
+mirrormaker, security, attacks, transactions, groups, scale. scripts/bench.sh runs this, with
+tests/interop on the module path.
 """
 
 import os
@@ -13,6 +13,7 @@ import sys
 import time
 from pathlib import Path
 
+import bench_attacks
 import bench_chaos
 import bench_coordinators
 import bench_mirroring
@@ -191,6 +192,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
+         "attacks": bench_attacks.measure,
          "transactions": bench_coordinators.measure_transactions,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
 

@@ -3,37 +3,19 @@ and another user keeps writing."""
 
 import contextlib
 import select
-import struct
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import harness
 import pytest
-from harness import batches, filled_requests, wire
+from harness import filled_requests, wire
+from harness.attacks import USERS, describe_producers, log_in, unfinished_frames, write
 
 pytestmark = pytest.mark.mirroring
 
 MIB = 1 << 20
 BUDGET = 8 * MIB
-SASL_HANDSHAKE, SASL_AUTHENTICATE, DESCRIBE_PRODUCERS = 17, 36, 61
-# Large enough to need memory from the budget.
-LARGE_BATCH = batches.batch([batches.record(0, value=bytes(200_000))])
-USERS = ["--user", "admin:x", "--user", "nobody:x", "--acls", "--topic", "orders:1"]
-
-
-def log_in(cluster, user, timeout=120):
-    with contextlib.ExitStack() as on_failure:
-        connection = on_failure.enter_context(wire.Connection(cluster.bootstrap, timeout))
-        connection.call(SASL_HANDSHAKE, 1, b"\0\5PLAIN", flexible=False)
-        connection.call(SASL_AUTHENTICATE, 2, wire.compact_string(f"\0{user}\0x") + wire.TAGS)
-        wire.api_versions(connection)
-        on_failure.pop_all()
-    return connection
-
-
-def write(connection):
-    return batches.produce(connection, "orders", 0, LARGE_BATCH)[0]
 
 
 @pytest.fixture(scope="module")
@@ -92,11 +74,6 @@ def test_every_list_of_every_api_stays_within_the_budget(node, bystander, entrie
     assert not faults, "\n".join(faults)
 
 
-def describe_producers(partitions):
-    topic = wire.compact_string("t") + wire.compact_array([bytes(4)] * partitions) + wire.TAGS
-    return DESCRIBE_PRODUCERS, 0, wire.compact_array([topic]) + wire.TAGS
-
-
 def test_more_than_a_million_entries_close_the_connection(node, bystander):
     grown, answered = peak_growth(node, 2, *describe_producers(1_000_000))
     assert not answered and grown < 64 * MIB, f"{grown // MIB} MiB"
@@ -114,12 +91,31 @@ def test_entries_are_charged_until_the_response_is_written(node, bystander):
 
 
 def test_frames_that_never_end_delay_only_their_sender(node):
-    with contextlib.ExitStack() as stack:
-        for _ in range(40):
-            connection = stack.enter_context(log_in(node, "nobody"))
-            connection.send_raw(struct.pack(">i", MIB) + bytes(70_000))
-        with log_in(node, "admin", 20) as connection:
-            assert write(connection) == 0
+    with unfinished_frames(node, 40), log_in(node, "admin", 20) as connection:
+        assert write(connection) == 0
+
+
+@pytest.mark.long
+def test_small_fetch_pays_for_the_denied_partitions_of_its_session(node, bystander):
+    with log_in(node, "nobody") as first, log_in(node, "nobody") as second:
+        session = wire.FetchSession(second)
+        session.fetch({"orders": [(index, 0) for index in range(30_000)]})
+        assert session.identity
+        first.send_raw(first.frame(*describe_producers(400_000)))
+        first.receive(4)
+        second.socket.settimeout(2)
+        with pytest.raises(TimeoutError):
+            session.fetch({})
+
+
+@pytest.mark.long
+def test_clients_of_one_address_can_each_name_100_000_partitions():
+    def fetch(_):
+        with wire.Connection(cluster.bootstrap, 120) as connection:
+            return len(wire.FetchSession(connection).fetch(partitions)[1])
+    partitions = {f"absent-{topic}": [(index, 0) for index in range(100)] for topic in range(1000)}
+    with harness.Heliograph(nodes=1) as cluster, ThreadPoolExecutor(8) as pool:
+        assert set(pool.map(fetch, range(8))) == {100_000}
 
 
 def test_one_user_cannot_take_all_file_descriptors():

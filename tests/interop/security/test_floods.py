@@ -5,17 +5,15 @@ import contextlib
 import selectors
 import signal
 import socket
-import ssl
 from pathlib import Path
 
 import harness
 import pytest
 from harness import servers, wire
-from harness.certificates import Issuer
+from harness.attacks import BACKLOG, greet, slow_tls
 
 pytestmark = pytest.mark.mirroring
 
-BACKLOG = {"socket.listen.backlog.size": 1024}
 LOGINS = ('org.apache.kafka.common.security.plain.PlainLoginModule required username="node" '
           'password="ours" user_node="ours";')
 
@@ -24,28 +22,10 @@ needs_linux = pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="n
 
 @pytest.fixture(scope="module")
 def encrypted(tmp_path_factory):
-    """The key is long, so that signing is most of a connection's cost."""
-    directory = tmp_path_factory.mktemp("keys")
-    key, certificate, both = (directory / name for name in ("key", "certificate", "both"))
-    Issuer(directory).run("openssl", "req", "-x509", "-newkey", "rsa:4096", "-nodes", "-subj",
-                          "/CN=node", "-keyout", key, "-out", certificate)
-    both.write_text(key.read_text() + certificate.read_text())
-    settings = {**BACKLOG, "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL",
-                "ssl.keystore.location": both, "ssl.truststore.location": certificate,
-                "ssl.endpoint.identification.algorithm": ""}
+    settings = slow_tls(tmp_path_factory.mktemp("keys"), "PLAINTEXT:SSL,CONTROLLER:SSL")
     with servers.Cluster([servers.COMBINED], settings, start=False) as cluster:
         cluster.nodes[1].settings["http.listener"] = f"https://{cluster.nodes[1].http}"
         yield cluster.start()
-
-
-def greet(address, source="127.0.0.1"):
-    """A socket on which a ClientHello has been sent."""
-    context, hello = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node").do_handshake()
-    connection = socket.create_connection(address.split(":"), 30, (source, 0))
-    connection.sendall(hello.read())
-    return connection
 
 
 def cpu_ticks(cluster):
