@@ -421,10 +421,11 @@ pub async fn respond(mut context: RequestContext, mut request: Request) -> Optio
     } else {
         (Some(request), Default::default())
     };
-    if let Some(rest) = &rest
-        && let Some((line, _)) = audited.take_if(|_| !is_audited(&context, rest))
-    {
-        line.discard();
+    if let Some(rest) = &rest {
+        audited.take_if(|_| !is_audited(&context, rest));
+        if let Some((line, _)) = &mut audited {
+            audit::on_authorized(line, rest);
+        }
     }
     let response = match rest {
         Some(rest) => refusals.merge(Some(handle(context, rest).await?)),

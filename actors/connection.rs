@@ -9,6 +9,7 @@ mod sasl;
 mod cost;
 mod holding;
 mod link;
+mod pacing;
 mod response_writer;
 pub(crate) mod traffic;
 
@@ -40,10 +41,11 @@ use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session;
 use crate::request::started::{Reply, StartedRequest};
-use crate::request::throttle::Throttle;
+use crate::request::throttle::{InDebt, Throttle};
 use crate::runtime::runtimes::RuntimeHandles;
 use cost::Charge;
 use holding::Holding;
+use pacing::Pacing;
 use response_writer::ResponseWriter;
 use traffic::{Counted, Traffic};
 
@@ -98,6 +100,9 @@ pub enum Error {
     /// The principal or address has its share of the node's connections.
     #[error("the client has its share of connections; a higher limit of open files admits more")]
     TooManyConnections,
+    /// A new connection's write would have to wait until it times out.
+    #[error(transparent)]
+    InDebt(#[from] InDebt),
     /// The client does not read its response.
     #[error("the client read no byte of a response for {for_ms} ms")]
     NotRead {
@@ -193,9 +198,18 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
         let login_overdue = pin!(sasl::require_login(&mut context, &mut frames));
         let idle_max = broker.host.config.network.connections_max_idle;
         let (holding, throttle) = (Holding::default(), Throttle::default());
-        let reads = pin!(read_requests(frames, context, route, queue, holding.clone(), &throttle));
+        let pacing = Pacing::default();
+        let reads = pin!(read_requests(
+            frames,
+            context,
+            route,
+            queue,
+            holding.clone(),
+            &throttle,
+            &pacing
+        ));
         let writer = ResponseWriter { writing, traffic: &traffic, broker: &broker };
-        let writes = pin!(write_responses(writer, waiting));
+        let writes = pin!(write_responses(writer, waiting, &pacing));
         let serve = pin!(async {
             tokio::select! {
                 biased;
@@ -208,9 +222,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
                 idle = until_idle(&traffic, idle_max) => idle,
             }
         });
+        let timed = pin!(throttle.timed(serve));
         let ended = tokio::select! {
             biased;
-            ended = throttle.timed(serve) => ended,
+            ended = pacing.run(&broker.time_slices, timed) => ended,
             () = closed.cancelled() => Ok(()),
             () = broker.host.stopped.cancelled() => Ok(()),
         };
@@ -224,6 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
 async fn write_responses<W: AsyncWrite + Unpin>(
     mut writer: ResponseWriter<'_, W>,
     mut requests: mpsc::Receiver<Box<InFlight>>,
+    pacing: &Pacing,
 ) -> Result<(), Error> {
     while let Some(request) = requests.recv().await {
         let key = request.key;
@@ -238,6 +254,7 @@ async fn write_responses<W: AsyncWrite + Unpin>(
         if key == ApiKey::OpenLink {
             return Box::pin(link::serve(writer, requests)).await;
         }
+        pacing.yield_if_due().await;
     }
     Ok(())
 }
@@ -258,11 +275,13 @@ async fn read_requests<R: AsyncRead + Unpin>(
     queue: mpsc::Sender<Box<InFlight>>,
     holding: Holding,
     throttle: &Throttle,
+    pacing: &Pacing,
 ) -> Result<(), Error> {
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
-    let mut admitted = cost::admit_connection(&context)?;
+    let mut admitted = cost::admit_connection(&context, pacing, false)?;
     while let Some(frame) = frames.next().await? {
+        pacing.yield_if_due().await;
         let is_keepalive = is_link && frame.bytes.is_empty();
         if is_keepalive || is_closing {
             continue;
@@ -276,9 +295,11 @@ async fn read_requests<R: AsyncRead + Unpin>(
         is_link |= key == Some(ApiKey::OpenLink);
         // A frame that waits for a place in the queue holds memory, too.
         let granted = if frame.grant.is_none() { 0 } else { frame.bytes.len() };
-        let waiting = holding.hold(frame.grant.account(), granted);
+        let waiting = holding.hold(&frame.grant, granted);
         if let Some(route) = unset_route.take() {
             Box::pin(injection::identify(&mut context, frame.bytes.clone(), &route)).await?;
+            drop(admitted);
+            admitted = cost::admit_connection(&context, pacing, true)?;
             Box::pin(hold_until_unfenced(&context)).await?;
         }
         if context.claimed_node.is_some() {
@@ -298,7 +319,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
                 break;
             }
             if admitted.is_none() {
-                admitted = cost::admit_connection(&context)?;
+                admitted = cost::admit_connection(&context, pacing, true)?;
             }
             continue;
         }
@@ -309,6 +330,8 @@ async fn read_requests<R: AsyncRead + Unpin>(
         };
         // A response may have muted the connection while this frame was awaited.
         throttle.until_unmuted().await;
+        // From here on it waits only for others.
+        let waiting = waiting.filter(|_| frame.grant.overdraws());
         let is_queued = queue.capacity() + 1 < CONNECTION_REQUESTS_MAX;
         // Boxed, so that an idle connection does not hold the space of the largest handler.
         let request = Box::pin(begin(frame, &context, &holding, throttle, is_queued));
@@ -377,7 +400,7 @@ async fn begin(
     let broker = &context.broker;
     broker.request_totals.on_request(api, frame_bytes);
     let context = context.with_request(version, client_id);
-    let metered = throttle.meter(&context, api, frame_bytes).await;
+    let metered = throttle.meter(&context, api, frame_bytes).await?;
     let is_charged = api == ApiKey::Produce || frame_users.is_some();
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
     let (request, price) =
@@ -400,8 +423,7 @@ async fn begin(
     // their turn, and thus for their client to read.
     let is_frame_in_use =
         api != ApiKey::Produce && frame_users.is_some_and(|users| Arc::strong_count(&users) > 1);
-    let held =
-        holding.hold(grant.account(), price + if is_frame_in_use { frame_bytes } else { 0 });
+    let held = holding.hold(&grant, price + if is_frame_in_use { frame_bytes } else { 0 });
     in_flight(version, started, is_large, held.map(|held| (grant, held)))
 }
 

@@ -17,7 +17,7 @@ use crate::limits::audit_log::{self, AuditLine};
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 
-/// Lists end once a request's text, or that of the resources with one outcome, is this long.
+/// Lists end once a failed request's text, or that of the resources with one error, is this long.
 const LIST_BYTES_MAX: usize = 16 << 10;
 
 /// Enough for the name of any topic.
@@ -41,8 +41,25 @@ pub(super) fn begin(context: &RequestContext, request: &Request) -> Option<Box<A
         return None;
     }
     let mut text = String::new();
-    describe(&mut text, "", request, &[]);
+    describe(&mut text, "", request, &[], false);
     Some(Box::new(AuditLine::new(&session.principal, session.address, key.name(), text)))
+}
+
+/// Notes the part of the request that its caller has the rights for. None of that is left out, or
+/// padding could hide a change.
+pub(super) fn on_authorized(line: &mut AuditLine, rest: &Request) {
+    let Value::Struct(fields) = rest.inspect() else { return };
+    let has_items = fields.iter().any(|it| matches!(it.1.inspect(), Value::List(1.., _)));
+    let checks_only_items = matches!(
+        super::rule(rest.api_key()),
+        Rule::Topics(_) | Rule::TopicsOrCluster(..) | Rule::Groups(_) | Rule::Resources(_)
+    );
+    if has_items || !checks_only_items {
+        line.on_authorized();
+    }
+    if line.request.len() > LIST_BYTES_MAX || line.request.contains("\"...") {
+        describe(line.whole_request.insert(String::new()), "", rest, &[], true);
+    }
 }
 
 /// Writes the line, with the resources of the response grouped by their error code.
@@ -77,7 +94,13 @@ fn get<'a>(fields: &[Field<'a>], name: &str) -> Value<'a> {
 }
 
 /// Appends the value of the field `name`, which is one of `siblings`.
-fn describe(out: &mut String, name: &str, value: &dyn Inspect, siblings: &[Field<'_>]) {
+fn describe(
+    out: &mut String,
+    name: &str,
+    value: &dyn Inspect,
+    siblings: &[Field<'_>],
+    is_whole: bool,
+) {
     match value.inspect() {
         Value::Null => *out += "null",
         Value::Bool(value) => *out += &value.to_string(),
@@ -86,17 +109,19 @@ fn describe(out: &mut String, name: &str, value: &dyn Inspect, siblings: &[Field
         Value::Integer(value) => {
             *out += &constant_name(name, value, siblings).unwrap_or_else(|| value.to_string());
         }
-        Value::Text(text) if is_public(name, text, siblings) => *out += &quoted(text),
+        Value::Text(text) if is_public(name, text, siblings) => {
+            *out += &if is_whole { format!("{text:?}") } else { quoted(text) };
+        }
         Value::Text(_) | Value::Bytes => *out += HIDDEN,
         Value::List(length, entry) => {
             out.push('[');
             for index in 0..length {
                 *out += if index == 0 { "" } else { ", " };
-                if out.len() > LIST_BYTES_MAX {
+                if !is_whole && out.len() > LIST_BYTES_MAX {
                     *out += &format!("{} more", length - index);
                     break;
                 }
-                describe(out, name, entry(index), siblings);
+                describe(out, name, entry(index), siblings, is_whole);
             }
             out.push(']');
         }
@@ -104,7 +129,7 @@ fn describe(out: &mut String, name: &str, value: &dyn Inspect, siblings: &[Field
             out.push('{');
             for (index, (name, value)) in fields.iter().filter(|it| is_set(it)).enumerate() {
                 out.extend([if index == 0 { "" } else { ", " }, *name, ": "]);
-                describe(out, name, *value, &fields);
+                describe(out, name, *value, &fields, is_whole);
             }
             out.push('}');
         }
@@ -192,7 +217,9 @@ fn collect(
         let resources = outcomes.entry(i16::try_from(code).unwrap_or(-1)).or_default();
         match resources.names.len() {
             0 => resources.names = name,
-            1..LIST_BYTES_MAX => resources.names.extend([", ", name.as_str()]),
+            length if code == 0 || length < LIST_BYTES_MAX => {
+                resources.names.extend([", ", name.as_str()])
+            }
             _ => resources.omitted += 1,
         }
     }

@@ -10,6 +10,7 @@ use protocol::api::{ApiKey, Request};
 
 use super::Error;
 use super::holding::Held;
+use super::pacing::Pacing;
 use crate::limits::log_limit::Shortened;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
@@ -40,8 +41,8 @@ const FREE_ENTRIES: usize = 512;
 /// with full queues would add up.
 const FREE_QUEUED_PRICE: usize = 16 * 1024;
 
-/// From this price on, a client's request would hold up an async thread for milliseconds.
-const LARGE_PRICE: usize = 4 * 1024 * 1024;
+/// From this price on, a client's request would hold up an async thread for too long.
+const LARGE_PRICE: usize = 1024 * 1024;
 
 /// What a request holds until its response is written.
 pub(super) struct Charge {
@@ -66,19 +67,38 @@ pub(super) fn request_account(context: &RequestContext) -> Account {
     budget.account(context.session.owner())
 }
 
+fn awaits_login(context: &RequestContext) -> bool {
+    context.login.as_ref().is_some_and(|login| login.user().is_none())
+}
+
+/// Whether the caller has to queue for threads. Before its login it has threads of its own.
+fn takes_turns(context: &RequestContext) -> bool {
+    !awaits_login(context) && !is_between_nodes(context)
+}
+
 /// Charges the connection itself. `None` before its login, and for a node on a listener for nodes.
+/// `is_identified` once its first frame has shown whether it claims to be a node.
 ///
 /// # Errors
 /// The account has its share of the connections.
-pub(super) fn admit_connection(context: &RequestContext) -> Result<Option<Grant>, Error> {
+pub(super) fn admit_connection(
+    context: &RequestContext,
+    pacing: &Pacing,
+    is_identified: bool,
+) -> Result<Option<Grant>, Error> {
     let (host, session) = (&context.broker.host, &context.session);
-    let is_pending = context.login.as_ref().is_some_and(|login| login.user().is_none());
+    pacing.set_owner(takes_turns(context).then(|| session.owner()));
     let is_for_nodes = context.listener == ListenerPurpose::Controller
         || context.is_broker() && !host.config.clients_share_inter_broker();
-    if is_pending || is_for_nodes && context.access().is_node() {
+    if awaits_login(context) || is_for_nodes && context.access().is_node() {
         return Ok(None);
     }
     let grant = context.broker.connection_budget.account(session.owner()).try_take(1);
+    let grant = grant.or_else(|| {
+        let may_claim = context.claimed_node.is_some() || !is_identified && context.is_broker();
+        let reserve = context.broker.node_connection_budget.account(session.owner());
+        (may_claim && context.access().is_node()).then(|| reserve.try_take(1))?
+    });
     grant.map(Some).ok_or_else(|| {
         host.log_limits.connections.admit(host.clock.now(), |suppressed| {
             tracing::warn!(
@@ -97,7 +117,7 @@ pub(super) fn entries_max(context: &RequestContext) -> usize {
 
 /// Whether a request at this price has to leave the async threads. Nodes never wait for that.
 pub(super) fn is_large(context: &RequestContext, price: usize) -> bool {
-    price >= LARGE_PRICE && !is_between_nodes(context)
+    price >= LARGE_PRICE && takes_turns(context)
 }
 
 /// Decodes a request, and returns it with its price in bytes once `grant` covers that.
@@ -223,5 +243,20 @@ mod tests {
         let (account, before) = (request_account(&client), request_account(&peer).room());
         let _all = account.clone().try_take(account.room()).unwrap();
         assert_eq!(request_account(&peer).room(), before);
+    }
+
+    #[tokio::test]
+    async fn node_is_admitted_when_clients_of_its_address_have_all_connections() {
+        let nodes = TestNodes::start(1, "").await;
+        let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::InterBroker);
+        let client = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
+        let peer = RequestContext { claimed_node: Some(NodeId(2)), ..client.clone() };
+        let account = client.broker.connection_budget.account(client.session.owner());
+        let _all = account.clone().try_take(account.room()).unwrap();
+        let admitted =
+            [(&client, false), (&client, true), (&peer, true)].map(|(it, is_identified)| {
+                admit_connection(it, &Pacing::default(), is_identified).is_ok()
+            });
+        assert_eq!(admitted, [true, false, true]);
     }
 }

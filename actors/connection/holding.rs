@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use net::Account;
+use net::{Account, Grant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -17,6 +17,9 @@ const HELD_MIN: Duration = Duration::from_secs(15);
 /// Byte-seconds that a connection's requests may hold while others wait, so small requests may
 /// hold theirs for a long time.
 const HELD_BYTE_SECONDS: f64 = 64.0 * 1024.0 * 1024.0;
+
+/// What an overdraft counts for at least, since larger requests may depend on it.
+const OVERDRAFT_BYTES: usize = 64 * 1024 * 1024;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -46,13 +49,14 @@ impl Drop for Held {
 
 impl Holding {
     /// Registers a request that holds `bytes` of granted memory; `None` if it holds none.
-    pub(super) fn hold(&self, account: &Account, bytes: usize) -> Option<Held> {
+    pub(super) fn hold(&self, grant: &Grant, bytes: usize) -> Option<Held> {
+        let bytes = if grant.overdraws() { bytes.max(OVERDRAFT_BYTES) } else { bytes };
         if bytes == 0 {
             return None;
         }
         let mut granted = self.0.granted.lock();
         let number = granted.last_key_value().map_or(0, |(last, _)| last + 1);
-        granted.insert(number, (bytes, Instant::now(), account.clone()));
+        granted.insert(number, (bytes, Instant::now(), grant.account().clone()));
         drop(granted);
         self.0.more.notify_one();
         Some(Held { of: self.clone(), number })
@@ -89,7 +93,7 @@ impl Holding {
 
 #[cfg(test)]
 mod tests {
-    use net::{Budget, Grant, Owner};
+    use net::{Budget, Owner};
 
     use super::*;
 
@@ -108,7 +112,7 @@ mod tests {
         let [large, small] = [Holding::default(), Holding::default()];
         let much = granted(&budget, 99 * MIB).await;
         let little = granted(&budget, MIB / 4).await;
-        let held = (large.hold(&budget, much.amount()), small.hold(&budget, little.amount()));
+        let held = (large.hold(&much, much.amount()), small.hold(&little, little.amount()));
         let alone = tokio::time::timeout(LONG, large.until_overdue()).await;
         assert!(alone.is_err(), "nobody else needs it");
 
@@ -120,7 +124,7 @@ mod tests {
         let busy = async {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
-                drop(large.hold(&budget, MIB));
+                drop(large.hold(&much, MIB));
             }
         };
         large.0.more.notify_one();

@@ -42,7 +42,8 @@ pub(super) async fn identify(
     first_frame: Bytes,
     slot: &Arc<RouteSlot>,
 ) -> Result<(), Error> {
-    let header = RequestHeader::decode(&mut Reader::new(first_frame)).map_err(Error::Header)?;
+    let mut reader = Reader::new(first_frame).with_entries_max(super::cost::entries_max(context));
+    let header = RequestHeader::decode(&mut reader).map_err(Error::Header)?;
     if context.is_broker() {
         context.claimed_node = header.client_id.as_deref().and_then(node_of_client_id);
     }

@@ -39,7 +39,11 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
                     return Ok(());
                 },
                 request = requests.recv(), if running.len() < LINK_REQUESTS_MAX => match request {
-                    Some(request) => running.push(request.finish(broker)),
+                    Some(mut request) => {
+                        // It would keep its turn at the threads while it is not polled.
+                        request.charge.is_large = false;
+                        running.push(request.finish(broker));
+                    }
                     None => return Ok(()),
                 },
             }

@@ -86,7 +86,7 @@ pub(super) async fn on_frame<R: AsyncRead + Unpin>(
         context.session = Arc::new(Session::of_user(user, context.session.address));
         let account = request_account(context);
         frames.set_limits(context.broker.host.config.network.request_max_bytes, account);
-        login_threads::leave().await;
+        login_threads::leave(context.access().is_node()).await;
     }
     let Some(response) = response else { return Ok(ControlFlow::Break(())) };
     Ok(queue.send(Box::new(response)).await.map_or(ControlFlow::Break(()), |()| flow))

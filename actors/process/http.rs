@@ -153,13 +153,13 @@ impl Port {
         let connection = Box::pin(async move {
             match Box::pin(tls.accept(stream, HANDSHAKE_DEADLINE)).await {
                 Ok((stream, _)) => {
-                    login_threads::leave().await;
+                    login_threads::leave(false).await;
                     net::serve_http(stream, router, caller).await;
                 }
                 Err(error) => tracing::debug!(%error, "an HTTPS handshake failed"),
             }
         });
-        if let Some(rest) = Arc::clone(&self.threads).run(address, connection).await {
+        if let Some((_, rest)) = Arc::clone(&self.threads).run(address, connection).await {
             rest.await;
         }
     }

@@ -77,6 +77,10 @@ pub struct Broker {
     pub(crate) node_request_budget: Budget,
     /// Limits the connections of clients.
     pub(crate) connection_budget: Budget,
+    /// Further connections for nodes, on a listener that they share with clients.
+    pub(crate) node_connection_budget: Budget,
+    /// Where connections queue for their next time slice.
+    pub(crate) time_slices: FairSemaphore,
     /// A permit for each thread that works on a large request.
     pub(crate) large_requests: FairSemaphore,
 }
@@ -120,6 +124,8 @@ impl Broker {
             client_request_budget: Budget::new(request_bytes),
             node_request_budget: Budget::new(BROKER_REQUEST_BYTES_MAX),
             connection_budget: Budget::new(connections_max()),
+            node_connection_budget: Budget::new(connections_max() / 16),
+            time_slices: FairSemaphore::new(host.runtimes.data.metrics().num_workers()),
             large_requests: FairSemaphore::new(LARGE_REQUEST_THREADS_MAX),
             host,
         }

@@ -15,6 +15,15 @@ use tokio::time::Instant;
 use super::context::RequestContext;
 use super::started::{Reply, StartedRequest};
 
+/// The longest wait of a write: below the default request timeout of clients, so that none is
+/// stored after its producer has sent it again.
+const WRITE_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// A write was neither counted nor stored, and its connection has to close.
+#[derive(Debug, thiserror::Error)]
+#[error("the client is too far ahead of its producer_byte_rate to write on a new connection")]
+pub struct InDebt;
+
 /// The throttle of one connection. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Throttle(Arc<Mutex<State>>);
@@ -82,13 +91,13 @@ impl Throttle {
         context: &RequestContext,
         api: ApiKey,
         bytes: usize,
-    ) -> Option<MeteredRequest> {
+    ) -> Result<Option<MeteredRequest>, InDebt> {
         if context.broker.host.image().quotas.is_empty() {
             self.0.lock().busy = None;
-            return None;
+            return Ok(None);
         }
         if matches!(api, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
-            return None;
+            return Ok(None);
         }
         if self.0.lock().busy.is_none()
             && let Some(wait) = spend_time(context, Duration::ZERO)
@@ -100,18 +109,24 @@ impl Throttle {
             self.until_unmuted().await;
         }
         if api == ApiKey::Produce {
-            self.count_produced(context, bytes).await;
+            self.count_produced(context, bytes).await?;
         }
-        Some(MeteredRequest { throttle: self.clone(), context: context.clone() })
+        Ok(Some(MeteredRequest { throttle: self.clone(), context: context.clone() }))
     }
 
     /// A connection's first write waits for the debt from before it, less that of all windows.
     /// Later ones never do: they would time out, and their retries would add to the debt.
-    async fn count_produced(&self, context: &RequestContext, bytes: usize) {
+    async fn count_produced(&self, context: &RequestContext, bytes: usize) -> Result<(), InDebt> {
         let windows = context.broker.host.config.network.quota_windows;
         let count = |bytes: usize| spend(context, QuotaKey::ProducerByteRate, bytes as f64);
         let earlier = if self.0.lock().has_produced { None } else { count(0) };
-        let Some(mut wait) = count(bytes) else { return };
+        if earlier > Some(windows.total + WRITE_WAIT_MAX) {
+            // Slows its reconnects.
+            self.mute(context, ApiKey::Produce, windows.single);
+            self.until_unmuted().await;
+            return Err(InDebt);
+        }
+        let Some(mut wait) = count(bytes) else { return Ok(()) };
         self.0.lock().has_produced = true;
         let mut earlier = earlier.unwrap_or_default();
         while earlier.min(wait) > windows.total {
@@ -122,6 +137,7 @@ impl Throttle {
             wait = wait.saturating_sub(windows.single).min(count(0).unwrap_or_default());
         }
         self.mute(context, ApiKey::Produce, wait);
+        Ok(())
     }
 
     fn mute(&self, context: &RequestContext, api: ApiKey, time: Duration) {

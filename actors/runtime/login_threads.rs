@@ -26,7 +26,7 @@ const QUEUES: usize = 1 << u8::BITS;
 
 tokio::task_local! {
     /// Set by [`leave`].
-    static IS_LEAVING: Cell<bool>;
+    static IS_NODE: Cell<Option<bool>>;
 }
 
 /// The threads start with the first connection.
@@ -44,13 +44,13 @@ struct Started {
 }
 
 impl LoginThreads {
-    /// Runs a connection until it calls [`leave`], and returns the rest for the caller to run.
+    /// Runs a connection until it calls [`leave`], and returns that call's argument and the rest.
     /// `None` if it has ended before. Dropping this future drops the connection.
     pub(crate) async fn run(
         self: Arc<Self>,
         address: IpAddr,
         connection: BoxFuture<'static, ()>,
-    ) -> Option<impl Future<Output = ()> + Send + 'static> {
+    ) -> Option<(bool, impl Future<Output = ()> + Send + 'static)> {
         let task = {
             let mut started = self.started.lock();
             if started.is_none() {
@@ -60,14 +60,14 @@ impl LoginThreads {
             let Started { runtime, queues } = started.as_ref()?;
             let [index, ..] = self.hasher.hash_one(address).to_le_bytes();
             let polled = poll_in_turns(Arc::clone(&queues[usize::from(index)]), connection);
-            AbortOnDropHandle::new(runtime.spawn(IS_LEAVING.scope(Cell::new(false), polled)))
+            AbortOnDropHandle::new(runtime.spawn(IS_NODE.scope(Cell::new(None), polled)))
         };
-        let rest = task.await.ok()??;
-        Some(async move {
+        let (is_node, rest) = task.await.ok()??;
+        Some((is_node, async move {
             rest.await;
             // Timers from before the login still belong to this runtime.
             drop(self);
-        })
+        }))
     }
 }
 
@@ -80,8 +80,8 @@ impl Drop for LoginThreads {
 }
 
 /// Moves the calling connection off the login threads, if it is on them.
-pub(crate) async fn leave() {
-    if IS_LEAVING.try_with(|is_leaving| is_leaving.set(true)).is_ok() {
+pub(crate) async fn leave(is_node: bool) {
+    if IS_NODE.try_with(|it| it.set(Some(is_node))).is_ok() {
         yield_now().await;
     }
 }
@@ -103,7 +103,7 @@ fn start() -> io::Result<Started> {
 async fn poll_in_turns(
     queue: Arc<Semaphore>,
     mut connection: BoxFuture<'static, ()>,
-) -> Option<BoxFuture<'static, ()>> {
+) -> Option<(bool, BoxFuture<'static, ()>)> {
     let woken = Arc::new(Woken(Notify::new()));
     let waker = Waker::from(Arc::clone(&woken));
     loop {
@@ -112,10 +112,10 @@ async fn poll_in_turns(
         yield_now().await;
         let polled = connection.as_mut().poll(&mut Context::from_waker(&waker));
         drop(turn);
-        match polled {
-            Poll::Ready(()) => return None,
-            Poll::Pending if IS_LEAVING.with(Cell::get) => return Some(connection),
-            Poll::Pending => woken.0.notified().await,
+        match (polled, IS_NODE.with(Cell::get)) {
+            (Poll::Ready(()), _) => return None,
+            (Poll::Pending, Some(is_node)) => return Some((is_node, connection)),
+            (Poll::Pending, None) => woken.0.notified().await,
         }
     }
 }
@@ -139,10 +139,15 @@ mod tests {
             yield_now().await;
             assert!(is_on_login_thread());
             let timer = tokio::time::sleep(std::time::Duration::from_millis(20));
-            leave().await;
+            leave(false).await;
             assert!(!is_on_login_thread());
             timer.await;
         });
-        Arc::<LoginThreads>::default().run([10, 0, 0, 1].into(), connection).await.unwrap().await;
+        Arc::<LoginThreads>::default()
+            .run([10, 0, 0, 1].into(), connection)
+            .await
+            .unwrap()
+            .1
+            .await;
     }
 }

@@ -4,17 +4,20 @@
 //! into the budget. So an account that is alone gets all of it, a third is left for the next, and
 //! busy accounts converge on equal shares. Together they stay below 1.5 times the budget.
 //!
-//! Requests that each hold part of their memory could wait for each other forever, so one at a
-//! time may overdraw the budget. Accounts take turns at that.
+//! Requests that each hold part of their memory could wait for each other forever, so one
+//! request of an account at a time may overdraw the budget.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, Semaphore};
 
-use crate::fair_semaphore::FairSemaphore;
+use crate::fair_semaphore::{FairSemaphore, OnlyPermit};
+
+/// How many accounts may overdraw at a time: more than one, so that none can block the others.
+const OVERDRAFTS_MAX: usize = 2;
 
 /// Whose account it is.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,7 +50,6 @@ struct Ledger {
     held: BTreeMap<Owner, usize>,
     /// Only accounts with waiters: their number, and the permit of the first in line.
     queues: BTreeMap<Owner, (usize, Arc<Semaphore>)>,
-    last_overdrawn: Option<Owner>,
 }
 
 /// One owner's access to a budget. Cheap to clone.
@@ -62,7 +64,7 @@ pub struct Account {
 pub struct Grant {
     account: Account,
     amount: usize,
-    overdraft: Option<Arc<OwnedSemaphorePermit>>,
+    overdraft: Option<Arc<OnlyPermit>>,
 }
 
 /// Counts as waiting until it is dropped.
@@ -77,7 +79,7 @@ impl Budget {
         Budget(Arc::new(Shared {
             ledger: Mutex::new(Ledger { total, ..Ledger::default() }),
             released: Notify::new(),
-            overdraft: FairSemaphore::new(1),
+            overdraft: FairSemaphore::new(OVERDRAFTS_MAX),
         }))
     }
 
@@ -146,12 +148,17 @@ impl Account {
         self.budget.ledger.lock().room(&self.owner)
     }
 
+    /// Whether it holds something, and has no room for more.
+    pub fn is_full(&self) -> bool {
+        let ledger = self.budget.ledger.lock();
+        ledger.room(&self.owner) == 0 && ledger.held(&self.owner) > 0
+    }
+
     /// Whether someone waits who has a claim to what this account holds. An account that holds
     /// more has none, except to the overdraft.
     pub fn is_contended(&self) -> bool {
         let ledger = self.budget.ledger.lock();
-        let overdraws = self.budget.overdraft.is_exhausted()
-            && ledger.last_overdrawn.as_ref() == Some(&self.owner);
+        let overdraws = self.budget.overdraft.is_exhausted_with(&self.owner);
         ledger.queues.keys().any(|it| overdraws || ledger.held(it) <= ledger.held(&self.owner))
     }
 
@@ -201,10 +208,9 @@ impl Grant {
         let permit = tokio::select! {
             biased;
             () = grown, if can_fit => return,
-            permit = budget.overdraft.acquire(account.owner.clone()) => permit,
+            permit = budget.overdraft.acquire_only(account.owner.clone()) => permit,
         };
         self.overdraft = Some(Arc::new(permit));
-        budget.ledger.lock().last_overdrawn = Some(account.owner.clone());
     }
 
     fn try_grow(&mut self, amount: usize, has_turn: bool) -> bool {
@@ -339,5 +345,12 @@ mod tests {
         assert!(take(&own, 200).now_or_never().is_none());
         price.settle(30).await;
         assert_eq!((own.room(), take(&own, 200).await.overdraws()), (70, true));
+    }
+
+    #[tokio::test]
+    async fn two_accounts_can_each_overdraw_with_one_request() {
+        let budget = Budget::new(100);
+        let grants = [1, 1, 2, 3].map(|it| take(&account(&budget, it), 200).now_or_never());
+        assert_eq!(grants.each_ref().map(Option::is_some), [true, false, true, false]);
     }
 }

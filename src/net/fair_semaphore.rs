@@ -12,21 +12,37 @@ use crate::budget::Owner;
 #[derive(Debug)]
 pub struct FairSemaphore {
     permits: Arc<Semaphore>,
-    /// Only accounts with waiters: their number, and the permit of the first in line.
-    queues: Mutex<BTreeMap<Owner, (usize, Arc<Semaphore>)>>,
+    queues: Queues,
 }
 
+/// Only accounts with waiters: their number, and the permit of the first in line.
+type Queues = Arc<Mutex<BTreeMap<Owner, (usize, Arc<Semaphore>)>>>;
+
 /// Counts as waiting until it is dropped.
-struct Waiter<'a>(&'a FairSemaphore, Owner);
+#[derive(Debug)]
+struct Waiter(Queues, Owner);
+
+/// A permit whose holder stays first in its account's line.
+#[derive(Debug)]
+pub(crate) struct OnlyPermit {
+    permit: OwnedSemaphorePermit,
+    _first: OwnedSemaphorePermit,
+    _waiter: Waiter,
+}
 
 impl FairSemaphore {
     /// An account that is alone can get all `permits`.
     pub fn new(permits: usize) -> FairSemaphore {
-        FairSemaphore { permits: Arc::new(Semaphore::new(permits)), queues: Mutex::default() }
+        FairSemaphore { permits: Arc::new(Semaphore::new(permits)), queues: Arc::default() }
     }
 
     /// Waits for a permit. Safe to cancel.
     pub async fn acquire(&self, owner: Owner) -> OwnedSemaphorePermit {
+        self.acquire_only(owner).await.permit
+    }
+
+    /// The same, but the account gets no other permit while it has this one.
+    pub(crate) async fn acquire_only(&self, owner: Owner) -> OnlyPermit {
         let queue = {
             let mut queues = self.queues.lock();
             let new = || (0, Arc::new(Semaphore::new(1)));
@@ -34,19 +50,21 @@ impl FairSemaphore {
             *count += 1;
             Arc::clone(queue)
         };
-        let _waiter = Waiter(self, owner);
-        let _first = queue.acquire().await;
-        Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed")
+        let waiter = Waiter(Arc::clone(&self.queues), owner);
+        let first = queue.acquire_owned().await.expect("it is never closed");
+        let permit = Arc::clone(&self.permits).acquire_owned().await.expect("it is never closed");
+        OnlyPermit { permit, _first: first, _waiter: waiter }
     }
 
-    pub(crate) fn is_exhausted(&self) -> bool {
-        self.permits.available_permits() == 0
+    /// Whether no permit is left, and `owner` holds an [`OnlyPermit`] or waits.
+    pub(crate) fn is_exhausted_with(&self, owner: &Owner) -> bool {
+        self.permits.available_permits() == 0 && self.queues.lock().contains_key(owner)
     }
 }
 
-impl Drop for Waiter<'_> {
+impl Drop for Waiter {
     fn drop(&mut self) {
-        let mut queues = self.0.queues.lock();
+        let mut queues = self.0.lock();
         match queues.get_mut(&self.1) {
             Some((count, _)) if *count > 1 => *count -= 1,
             _ => drop(queues.remove(&self.1)),

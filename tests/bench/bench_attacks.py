@@ -46,6 +46,12 @@ def long_lists(cluster):
     return repeat(cluster, itertools.repeat(attacks.describe_producers(150_000)))
 
 
+def pipelined_requests(cluster):
+    with attacks.flood(cluster, 20):
+        while True:
+            yield time.sleep(1)
+
+
 def unfinished_frames(cluster):
     with attacks.unfinished_frames(cluster, 600):
         while True:
@@ -116,6 +122,7 @@ def measure(report):
           attacks.log_in(cluster, "admin") as connection):
         compare(report, "write of 200 KB", lambda: attacks.write(connection) == 0,
                 costly_patterns=costly_patterns(cluster), long_lists=long_lists(cluster),
+                pipelined_requests=pipelined_requests(cluster),
                 unfinished_frames=unfinished_frames(cluster))
     with tempfile.TemporaryDirectory() as keys:
         settings = attacks.slow_tls(Path(keys), "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL")

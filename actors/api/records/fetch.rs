@@ -23,6 +23,7 @@ use tokio::time::Instant;
 
 use super::serving_replica::{AllowedReplicas, serving_replica};
 use crate::api::cluster::listener_view::leader_endpoints;
+use crate::limits::admission::NODE_RESPONSE_BYTES_MAX;
 use crate::partition::waiters::MovedPartitions;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
@@ -48,6 +49,9 @@ const NAME_BYTES_MAX: usize = 256;
 /// they are committed, and only then does it protect them from a leader that has lost them. Under
 /// load the next records arrive sooner, so this costs one more fetch only when writes pause.
 const COMMIT_WAIT: Duration = Duration::from_millis(20);
+
+/// How often a fetch checks whether its account has room for records again.
+const ROOM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Everything read for one request, in response order.
 #[derive(Default)]
@@ -80,9 +84,17 @@ impl Reads {
         }
     }
 
-    fn are_enough(&self, min_bytes: usize) -> bool {
-        self.records_len >= min_bytes || self.urgent > 0
+    /// Fetches that wait for more records leave half of their account to others.
+    fn are_enough(&self, context: &RequestContext, min_bytes: usize) -> bool {
+        self.records_len >= min_bytes
+            || self.urgent > 0
+            || self.records_len > 0
+                && response_account(context).room() < NODE_RESPONSE_BYTES_MAX / 2
     }
+}
+
+fn response_account(context: &RequestContext) -> net::Account {
+    context.broker.response_budget.account(context.session.owner())
 }
 
 /// What happens to the session of a request.
@@ -153,7 +165,7 @@ pub(crate) async fn fetch_except(
         let image_version = context.broker.host.image_version();
         read_all(&context, &options, &session, due, subscribes, &mut reads).await;
         let deadline = reads.commit_deadline.map_or(deadline, |sooner| sooner.min(deadline));
-        if !may_wait || reads.are_enough(min_bytes) || Instant::now() >= deadline {
+        if !may_wait || reads.are_enough(&context, min_bytes) || Instant::now() >= deadline {
             break;
         }
         if !std::mem::replace(&mut subscribes, true) {
@@ -424,6 +436,13 @@ async fn read_all(
     subscribes: bool,
     reads: &mut Reads,
 ) {
+    // A first batch is read whole, however little room there is.
+    while options.replica.is_none()
+        && reads.records_len == 0
+        && response_account(context).is_full()
+    {
+        tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+    }
     let image = context.broker.host.image();
     let consumer = options.replica.is_none().then(|| context.access());
     let running = &context.broker.partitions;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use net::{BoxFuture, Stream};
 
 use crate::connection::Connection;
+use crate::request::broker::Broker;
+use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::request::session::Session;
 use crate::runtime::login_threads::{self, LoginThreads};
@@ -24,17 +26,22 @@ pub(super) async fn serve(
     let (broker, name) = (Arc::clone(&connection.broker), Arc::clone(&connection.listener_name));
     let (host, purpose, address) = (&broker.host, connection.listener, connection.peer.ip());
     let mut serving: BoxFuture<'static, ()> = Box::pin(secure_and_run(connection));
-    if host.security.tls(&name).is_some() || broker.sasl_listeners.contains_key(&*name) {
-        // Counted here, so that the limit holds however busy the login threads are.
-        let authenticated = tokio::select! {
-            biased;
-            rest = threads.run(address, serving) => rest,
-            () = broker.pending_logins.until_evicted(&name, address, &host.clock) => None,
+    let is_node =
+        if host.security.tls(&name).is_some() || broker.sasl_listeners.contains_key(&*name) {
+            // Counted here, so that the limit holds however busy the login threads are.
+            let authenticated = tokio::select! {
+                biased;
+                rest = threads.run(address, serving) => rest,
+                () = broker.pending_logins.until_evicted(&name, address, &host.clock) => None,
+            };
+            let Some((is_node, rest)) = authenticated else { return };
+            serving = Box::pin(rest);
+            is_node
+        } else {
+            is_node(&broker, purpose, &name, Session::anonymous(address))
         };
-        let Some(rest) = authenticated else { return };
-        serving = Box::pin(rest);
-    }
-    if purpose != ListenerPurpose::Controller {
+    // Only nodes may use the time of Raft's thread.
+    if purpose != ListenerPurpose::Controller || !is_node {
         serving.await;
     } else if let Err(error) = AbortOnDrop::new(host.runtimes.spawn_control(serving)).await {
         tracing::debug!(%error, "a connection to the controller listener was aborted");
@@ -56,7 +63,8 @@ async fn secure_and_run(connection: Connection<impl Stream + 'static>) {
                 None => Session::anonymous(peer.ip()),
             };
             if !broker.sasl_listeners.contains_key(&*listener_name) {
-                login_threads::leave().await;
+                let is_node = is_node(&broker, listener, &listener_name, session.clone());
+                login_threads::leave(is_node).await;
             }
             let secured = Connection { broker, listener, listener_name, stream, peer, closed };
             Box::pin(secured.run_as(session)).await;
@@ -72,4 +80,15 @@ async fn secure_and_run(connection: Connection<impl Stream + 'static>) {
         }
         None => {}
     }
+}
+
+fn is_node(
+    broker: &Arc<Broker>,
+    listener: ListenerPurpose,
+    name: &Arc<str>,
+    session: Session,
+) -> bool {
+    let context =
+        RequestContext::of_client(Arc::clone(broker), listener, Arc::clone(name), session.address);
+    RequestContext { session: Arc::new(session), ..context }.access().is_node()
 }

@@ -37,6 +37,7 @@ impl HttpAudit {
         let (head, body) = request.into_parts();
         let (body, command) = read(body).await;
         line.request = command.to_string();
+        line.on_authorized();
         let (head, body) = next.run(Request::from_parts(head, body.into())).await.into_parts();
         let ((body, result), status) = (read(body).await, head.status);
         if status.is_client_error() && status != StatusCode::CONFLICT {

@@ -76,7 +76,7 @@ async fn reconnecting_producer_keeps_its_debt() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connected_producer_gets_its_response_at_once_however_deep_the_shared_debt() {
+async fn deep_debt_delays_no_response_of_a_connected_producer_and_refuses_a_new_one() {
     let mut nodes = TestNodes::start(1, "").await;
     set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
     let (client, started) = (connect(&nodes, "a").await, Instant::now());
@@ -84,6 +84,7 @@ async fn connected_producer_gets_its_response_at_once_however_deep_the_shared_de
     throttle_time_ms(&connect(&nodes, "a").await, &produce(900_000)).await;
     assert!(throttle_time_ms(&client, &produce(100)).await > 80_000);
     assert_eq!(started.elapsed().as_secs(), 0);
+    assert!(connect(&nodes, "a").await.call(&produce(100), HOUR).await.is_err());
 }
 
 /// A node with a topic of `count` batches, each of about `bytes`, and a quota of 10,000 bytes/s.

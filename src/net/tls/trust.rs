@@ -55,10 +55,13 @@ impl Trust {
         );
         let algorithms =
             Vec::from_iter(adapted.iter().map(|it| it as &dyn SignatureVerificationAlgorithm));
+        // webpki ignores the key usage of issuers.
+        let signers = issuers.iter().filter(|der| parse(der).is_some_and(|it| is_authority(&it)));
+        let signers = Vec::from_iter(signers.cloned());
         let roots = &self.authorities.roots;
         let verified = EndEntityCert::try_from(&leaf.der).and_then(|leaf| {
             let path =
-                leaf.verify_for_usage(&algorithms, roots, issuers, now, usage, None, None)?;
+                leaf.verify_for_usage(&algorithms, roots, &signers, now, usage, None, None)?;
             let is_constrained = path.intermediate_certificates().any(|it| constrains(&it.der()));
             Ok(is_constrained || path.anchor().name_constraints.is_some())
         });

@@ -4,6 +4,7 @@ import contextlib
 import socket
 import ssl
 import struct
+import threading
 
 from harness import batches, wire
 from harness.certificates import Issuer
@@ -51,6 +52,33 @@ def unfinished_frames(cluster, count):
             connection = stack.enter_context(log_in(cluster, "nobody"))
             connection.send_raw(struct.pack(">i", 1 << 20) + bytes(70_000))
         yield
+
+
+@contextlib.contextmanager
+def flood(cluster, count):
+    """Pipelines requests that are just small enough for the async threads on `count` connections.
+    Yields a list that grows with each response."""
+    def send(connection):
+        frames = connection.frame(*describe_producers(2_400)) * 16
+        with contextlib.suppress(OSError):
+            while True:
+                connection.send_raw(frames)
+
+    def receive(connection):
+        with contextlib.suppress(OSError):
+            while True:
+                size = int.from_bytes(connection.receive(4), "big")
+                responses.append(len(connection.receive(size)))
+
+    responses = []
+    with contextlib.ExitStack() as stack:
+        for connection in [stack.enter_context(log_in(cluster, "nobody")) for _ in range(count)]:
+            for work in send, receive:
+                thread = threading.Thread(target=work, args=[connection])
+                thread.start()
+                stack.callback(thread.join)
+            stack.callback(connection.socket.shutdown, socket.SHUT_RDWR)
+        yield responses
 
 
 def slow_tls(directory, protocols):

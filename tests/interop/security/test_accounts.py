@@ -3,14 +3,16 @@ and another user keeps writing."""
 
 import contextlib
 import select
+import statistics
+import struct
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import harness
 import pytest
-from harness import filled_requests, wire
-from harness.attacks import USERS, describe_producers, log_in, unfinished_frames, write
+from harness import batches, filled_requests, wire
+from harness.attacks import USERS, describe_producers, flood, log_in, unfinished_frames, write
 
 pytestmark = pytest.mark.mirroring
 
@@ -116,6 +118,32 @@ def test_clients_of_one_address_can_each_name_100_000_partitions():
     partitions = {f"absent-{topic}": [(index, 0) for index in range(100)] for topic in range(1000)}
     with harness.Heliograph(nodes=1) as cluster, ThreadPoolExecutor(8) as pool:
         assert set(pool.map(fetch, range(8))) == {100_000}
+
+
+def test_request_overtakes_the_pipelined_flood_of_another_user():
+    def delay_in_responses():
+        before = len(responses)
+        wire.api_versions(connection)
+        return len(responses) - before
+    with (harness.Heliograph(nodes=1, arguments=USERS) as cluster,
+          log_in(cluster, "admin", 20) as connection, flood(cluster, 40) as responses):
+        harness.eventually(lambda: len(responses) > 200)
+        assert statistics.median(delay_in_responses() for _ in range(9)) < 100
+
+
+@pytest.mark.long
+def test_fetches_that_wait_for_more_records_stay_within_the_budget():
+    batch = batches.batch([batches.record(0, value=bytes(1_000_000))])
+    body = struct.pack(">iiiibih6siiqi", -1, 600_000, 50 * MIB, 50 * MIB, 0, 1, 6, b"orders", 1, 0,
+                       0, MIB)
+    with harness.Heliograph(nodes=1, arguments=USERS) as cluster, contextlib.ExitStack() as stack:
+        writer = stack.enter_context(log_in(cluster, "admin"))
+        harness.eventually(lambda: batches.produce(writer, "orders", 0, batch)[0] == 0)
+        before = cluster.memory()
+        for _ in range(500):
+            connection = stack.enter_context(log_in(cluster, "admin"))
+            connection.send_raw(connection.frame(wire.FETCH, 4, body, False))
+        assert cluster.memory() - before < 350 * MIB
 
 
 def test_one_user_cannot_take_all_file_descriptors():

@@ -67,12 +67,14 @@ def test_change_is_logged_with_its_caller_and_the_outcome_for_each_resource(clus
     assert '{name: "retention.ms", value: "7"}' in line["request"]
 
 
-def test_failures_cannot_push_a_change_out_of_its_line(cluster, new_lines):
+def test_padding_cannot_push_a_change_out_of_the_log(cluster, new_lines):
     tool(cluster, "kafka-topics --create --topic victim")
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.delete_topics([*(f"{it:0200}" for it in range(1000)), "victim"])["victim"].result(30)
-    line = new_lines()[-1]
-    assert line["outcome"].startswith('ok ["victim"]') and len(str(line)) < 40_000
+    _, *parts = new_lines()
+    assert parts[0]["outcome"].startswith('ok ["victim"]')
+    assert [part["part"] for part in parts] == list(range(1, 8))
+    assert '"victim"' in parts[-1]["request"] and all(len(str(it)) < 60_000 for it in parts)
 
 
 def test_passwords_are_hidden(cluster, new_lines):

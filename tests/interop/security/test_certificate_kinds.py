@@ -46,6 +46,8 @@ CHAINS = {
     "signed-by-pinned": ([C(LEAF, is_trusted=True), C(LEAF)], "not an authority"),
     "root-may-not-sign": ([ROOT._replace(extensions=f"{AUTHORITY}\nkeyUsage=cRLSign"), C(LEAF)],
                           "not an authority"),
+    "issuer-may-not-sign": ([ROOT, C(f"{AUTHORITY}\nkeyUsage=digitalSignature"), C(LEAF)],
+                            "not an authority"),
     "signed-by-pinned-v1": ([C(AUTHORITY), C(is_trusted=True), C(LEAF)], "not an authority"),
     "rsa1024": ([ROOT, C(LEAF, "1024")], "at least 2048 bits"),
     "rsa1024-root": ([ROOT._replace(key="1024"), C(LEAF)], "at least 2048 bits"),

@@ -15,7 +15,7 @@ from harness.attacks import BACKLOG, greet, slow_tls
 pytestmark = pytest.mark.mirroring
 
 LOGINS = ('org.apache.kafka.common.security.plain.PlainLoginModule required username="node" '
-          'password="ours" user_node="ours";')
+          'password="ours" user_node="ours" user_nobody="ours";')
 
 needs_linux = pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs Linux")
 
@@ -58,23 +58,26 @@ def test_handshakes_run_on_login_threads(encrypted, port):
 
 
 @needs_linux
-def test_sasl_connection_leaves_the_login_threads_only_with_a_login():
+def test_connection_leaves_the_login_threads_with_a_login_and_joins_raft_only_as_a_node():
     settings = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
                 "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
-                "listener.name.controller.plain.sasl.jaas.config": LOGINS}
+                "listener.name.controller.plain.sasl.jaas.config": LOGINS,
+                "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                "super.users": "User:node;User:ANONYMOUS"}
 
-    def request_versions(logs_in):
+    def request_versions(user):
         with wire.Connection(cluster.nodes[1].controller_address) as connection:
-            if logs_in:
+            if user:
                 connection.call(17, 1, b"\0\5PLAIN", flexible=False)
-                connection.call(36, 2, wire.compact_string("\0node\0ours") + wire.TAGS)
+                connection.call(36, 2, wire.compact_string(f"\0{user}\0ours") + wire.TAGS)
             connection.send_raw(connection.frame(wire.API_VERSIONS, 0, b"", False) * 500)
             for _ in range(500):
                 connection.receive(int.from_bytes(connection.receive(4), "big"))
 
     with servers.Cluster([servers.COMBINED], settings) as cluster:
-        assert busiest_threads(cluster, lambda: request_versions(False)) == "login"
-        assert busiest_threads(cluster, lambda: request_versions(True)) != "login"
+        assert busiest_threads(cluster, lambda: request_versions(None)) == "login"
+        assert busiest_threads(cluster, lambda: request_versions("node")).endswith("control")
+        assert busiest_threads(cluster, lambda: request_versions("nobody")).endswith("data")
 
 
 @needs_linux

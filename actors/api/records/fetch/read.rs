@@ -161,9 +161,8 @@ async fn read_batches(
     data: &mut PartitionData,
 ) -> Result<(), storage::Error> {
     // Followers need no loan: their number bounds what they request.
-    let loan = options.replica.is_none().then(|| {
-        context.broker.response_budget.account(context.session.owner()).take_some(room.left)
-    });
+    let loan =
+        options.replica.is_none().then(|| super::response_account(context).take_some(room.left));
     let limit = loan.as_ref().map_or(room.left, net::Grant::amount);
     let (up_to, is_first) = (options.up_to, room.is_first);
     let read = move |view: &ReadView, mode| view.read(from, limit, up_to, is_first, mode);

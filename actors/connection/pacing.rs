@@ -1,0 +1,68 @@
+//! Shares the time of the async threads among accounts. Whenever a client's connection has used a
+//! time slice, it queues for the next. Only a few pass before the runtime has checked its sockets
+//! and run what is ready, so a flood of requests that are each small delays others very little.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
+use std::time::Duration;
+
+use net::{FairSemaphore, Owner};
+use parking_lot::Mutex;
+use tokio::task::yield_now;
+use tokio::time::Instant;
+
+const TIME_SLICE: Duration = Duration::from_millis(1);
+
+/// The time of one connection.
+#[derive(Debug, Default)]
+pub(super) struct Pacing(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    owner: Option<Owner>,
+    /// When the slice ends if the current poll lasts that long.
+    ends_at: Option<Instant>,
+}
+
+impl Pacing {
+    /// Sets the account in whose name the connection queues. Without one, it only yields.
+    pub(super) fn set_owner(&self, owner: Option<Owner>) {
+        self.0.lock().owner = owner;
+    }
+
+    /// Runs the connection.
+    pub(super) async fn run<F: Future>(
+        &self,
+        turns: &FairSemaphore,
+        mut connection: Pin<&mut F>,
+    ) -> F::Output {
+        loop {
+            let mut left = TIME_SLICE;
+            let slice = poll_fn(|waker| {
+                let ends_at = Instant::now() + left;
+                self.0.lock().ends_at = Some(ends_at);
+                let polled = connection.as_mut().poll(waker).map(Some);
+                left = ends_at.duration_since(Instant::now());
+                if polled.is_pending() && left.is_zero() { Poll::Ready(None) } else { polled }
+            });
+            if let Some(ended) = slice.await {
+                return ended;
+            }
+            let owner = self.0.lock().owner.clone();
+            let _turn = match owner {
+                // Boxed, so that an idle connection does not hold its space.
+                Some(owner) => Some(Box::pin(turns.acquire(owner)).await),
+                None => None,
+            };
+            yield_now().await;
+        }
+    }
+
+    /// Ends the poll if the slice is used up. Call it between two requests.
+    pub(super) async fn yield_if_due(&self) {
+        if self.0.lock().ends_at.is_some_and(|end| end <= Instant::now()) {
+            yield_now().await;
+        }
+    }
+}
