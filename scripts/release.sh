@@ -7,6 +7,7 @@
 #   archive   the stripped binary, links for the tools' names, shell completions, sample settings
 #   wheel     for Python: the binary, an API and pytest fixtures
 #   npm       for JavaScript: the binary and an API
+#   maven     for Java: a Maven repository with the binary, a JUnit extension and Spring support
 #   image     a container image; only on Debian and Ubuntu
 #
 # Without a part it builds all that this system can. HELIOGRAPH_BIN names a binary to pack instead
@@ -16,7 +17,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 usage() {
-  sed -n '2,13s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+  sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
 }
 
 fail() {
@@ -31,7 +32,7 @@ case $(uname -s) in
 esac
 
 processor=$(uname -m)
-all='archive wheel npm'
+all='archive wheel npm maven'
 [ ! -e /etc/debian_version ] || all="$all image"
 
 output="$root/target/dist"
@@ -40,7 +41,7 @@ while [ $# -gt 0 ]; do
   case $1 in
     --help | -h) usage; exit 0 ;;
     --output) [ $# -gt 1 ] || fail '--output needs a directory'; output=$2; shift ;;
-    archive | wheel | npm) parts="$parts $1" ;;
+    archive | wheel | npm | maven) parts="$parts $1" ;;
     image) [[ $all == *image ]] || fail 'the image needs Debian or Ubuntu'; parts="$parts $1" ;;
     *) fail "'$1' is not a part; choose from: $all" ;;
   esac
@@ -52,7 +53,7 @@ parts=${parts:-$all}
 
 build_archive() {
   local name="heliograph-$version-$system-$processor" tool
-  local top="$work/$name" owner='--owner=0 --group=0'
+  local top="$work/$name"
   mkdir -p "$top/bin" "$top/share/doc/heliograph/config"
   cp "$binary" "$top/bin"
   for tool in $("$binary" --help | awk '/^  kafka-/ { print $1 }') kafka-cluster-mirrors; do
@@ -65,9 +66,15 @@ build_archive() {
   cp "$root/LICENSE" "$root/README.md" "$top/share/doc/heliograph"
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
+  pack "$built/$name.tar.gz" "$name"
+}
+
+# pack ARCHIVE PATH_IN_WORK
+pack() {
+  local owner='--owner=0 --group=0'
   [[ $(tar --version) != bsdtar* ]] || owner='--uid 0 --gid 0 --no-xattrs'
   # shellcheck disable=SC2086
-  COPYFILE_DISABLE=1 tar -czf "$built/$name.tar.gz" $owner -C "$work" "$name"
+  COPYFILE_DISABLE=1 tar -czf "$1" $owner -C "$work" "$2"
 }
 
 # completions SHELL FILE
@@ -118,6 +125,27 @@ build_npm() {
   cd "$work"
   npm pkg set "version=$version" "os[0]=$platform" "cpu[0]=$cpu"
   mv "$(npm pack --loglevel=error)" "$built/heliograph-$version-$system-$processor.npm.tgz"
+}
+
+# The archive has the layout of a Maven repository, so unpacking it into one installs it.
+build_maven() {
+  local resources=src/main/resources module directory
+  local bin="junit/$resources/io/heliograph/bin/$system-${processor/arm64/aarch64}"
+  cp -R "$root/src/packages/java/." "$work"
+  cd "$work"
+  rm -rf {junit,spring}/target
+  mkdir -p "$bin" "junit/$resources/META-INF"
+  cp "$binary" "$bin"
+  cp "$root/LICENSE" "junit/$resources/META-INF"
+  cp "$root/LICENSE" "spring/$resources/META-INF"
+  MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}" \
+    mvn -q -B "-Drevision=$version" package
+  for module in junit spring; do
+    directory="io/heliograph/heliograph-$module/$version"
+    mkdir -p "$directory"
+    cp "$module"/target/*.{jar,pom} "$directory"
+  done
+  pack "$built/heliograph-$version-$system-$processor.maven.tgz" io/heliograph
 }
 
 build_image() {

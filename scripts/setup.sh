@@ -105,6 +105,7 @@ choose() {
     archive) add needs strip ;;
     wheel) add needs strip cargo python; add downloads maturin ;;
     npm) add needs strip npm ;;
+    maven) add needs strip jdk mvn ;;
     image)
       add needs strip buildah busybox nc.openbsd certificates
       [ "$EUID" -eq 0 ] || add needs newuidmap

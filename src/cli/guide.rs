@@ -25,6 +25,8 @@ enum Guide {
     Install,
     /// Run a cluster for development and tests.
     Dev,
+    /// Test Java applications, also in place of Spring's embedded Kafka.
+    Java,
     /// Run a cluster over several processes and machines.
     Cluster,
     /// Replace a disk or a machine while the cluster serves.
@@ -64,7 +66,7 @@ enum Guide {
     StandbyProperties,
     /// The settings with which Java 4.x follows a failover.
     #[value(name = "java.properties")]
-    Java,
+    Java4,
     /// The settings with which Java 3.9 follows a failover.
     #[value(name = "java-3.9.properties")]
     Java39,
@@ -82,6 +84,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
     tools::say(match arguments.name {
         Guide::Install => include_str!("../guides/install.md"),
         Guide::Dev => include_str!("../guides/dev.md"),
+        Guide::Java => include_str!("../guides/java.md"),
         Guide::Cluster => include_str!("../guides/cluster.md"),
         Guide::Replace => include_str!("../guides/replace.md"),
         Guide::Container => include_str!("../guides/container.md"),
@@ -99,7 +102,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Console => include_str!("../guides/console.md"),
         Guide::Metrics => include_str!("../guides/metrics.md"),
         Guide::StandbyProperties => include_str!("../../config/samples/standby.properties"),
-        Guide::Java => include_str!("../../config/samples/clients/java.properties"),
+        Guide::Java4 => include_str!("../../config/samples/clients/java.properties"),
         Guide::Java39 => include_str!("../../config/samples/clients/java-3.9.properties"),
         Guide::Librdkafka => include_str!("../../config/samples/clients/librdkafka.properties"),
         Guide::FranzGo => include_str!("../../config/samples/clients/franz-go.go"),

@@ -3,8 +3,8 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, transactions, groups, scale. scripts/bench.sh runs this, with tests/interop
-on the module path.
+mirrormaker, security, transactions, groups, scale, spring. scripts/bench.sh runs this, with
+tests/interop on the module path.
 """
 
 import os
@@ -20,6 +20,7 @@ import bench_mirrormaker
 import bench_processes
 import bench_scale
 import bench_security
+import bench_spring
 import harness
 from confluent_kafka import Producer
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
@@ -187,7 +188,7 @@ def measure_compaction(report):
 
 # Latencies come early: a large copy leaves the disk busy for a while.
 PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
-         "chaos": bench_chaos.measure,
+         "chaos": bench_chaos.measure, "spring": bench_spring.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,

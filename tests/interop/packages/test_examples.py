@@ -1,6 +1,7 @@
 """The tests in examples/ pass, each run by the tools of its own language.
 
 Those in Python and JavaScript use our packages from their sources; test_release.py installs them.
+The one in Java downloads Spring Boot, so it is a long test of test_java_packages.py.
 """
 
 import os
@@ -16,7 +17,6 @@ pytestmark = pytest.mark.mirroring
 COMMANDS = {
     "python": [sys.executable, "-m", "pytest", "--noconftest", "-p", "no:cacheprovider",
                "-p", "heliograph.pytest_plugin"],
-    "java": harness.java_command("LostResponseTest.java"),
     "go": ["go", "test", "-vet=off", "-gcflags=all=-N -l"],
     "javascript": ["node", "--test"],
 }

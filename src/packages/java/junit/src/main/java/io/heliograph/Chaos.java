@@ -1,0 +1,232 @@
+package io.heliograph;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.IOException;
+import java.net.HttpURLConnection;
+import java.net.Proxy;
+import java.net.URI;
+import java.net.URLEncoder;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+
+/**
+ * Breaks one cluster; get it from {@link Cluster#chaos}. {@code heliograph guide chaos} explains
+ * each fault.
+ *
+ * <p>Commands return what they hit, such as ["node/2"], and throw {@link ChaosException} if that
+ * is nothing.
+ */
+public final class Chaos {
+    /** Longer than a command waits by default. */
+    private static final int REQUEST_MS = 120_000;
+
+    /** The condition of a disk. */
+    public enum Disk { FULL, SLOW, FAILING, OK }
+
+    /** How a fault affects a link. */
+    public enum Link {
+        /** Only what the first end sends to the second. */
+        ONE_WAY,
+        /** For a cut: connections fail at once, instead of falling silent. */
+        RESET,
+        /** For a cut: the first node cannot call the second, which can still call the first. */
+        DIAL
+    }
+
+    private final Child process;
+    private final URI address;
+    private final String token;
+
+    Chaos(Child process, URI http, String token) {
+        this.process = process;
+        this.address = http.resolve("/api/chaos");
+        this.token = token;
+    }
+
+    /** Sends any command of the HTTP API. */
+    public List<String> command(String command, Map<String, ?> fields) {
+        var body = new HashMap<String, Object>(fields);
+        body.put("command", command);
+        var hit = (List<?>) Json.object(request("", body)).get("hit");
+        return hit.stream().map(String.class::cast).toList();
+    }
+
+    /** The nodes, and the faults and rules in effect, as the HTTP API reports them. */
+    public Map<String, Object> status() {
+        return Json.object(request("", Map.of()));
+    }
+
+    /** The id of the node that has a role now. */
+    public int nodeId(Target node) {
+        var query = "/resolve?node=" + URLEncoder.encode(node.name(), UTF_8);
+        var ids = (List<?>) request(query, Map.of());
+        if (ids.size() != 1) {
+            throw new ChaosException("invalid", "'" + node + "' is not a single node");
+        }
+        return ((Number) ids.get(0)).intValue();
+    }
+
+    /** Kills actors, such as "node/2/partition/orders-0". Their supervisors restart them. */
+    public List<String> kill(String actors) {
+        return command("kill", Map.of("actors", actors));
+    }
+
+    /** Makes actors panic. That counts towards restart limits, and so can escalate. */
+    public List<String> panic(String actors) {
+        return command("panic", Map.of("actors", actors));
+    }
+
+    /** Holds the mailboxes of actors. Work that needs no message, such as a fetch, goes on. */
+    public List<String> pause(String actors) {
+        return command("pause", Map.of("actors", actors));
+    }
+
+    /** Ends a pause. */
+    public List<String> resume(String actors) {
+        return command("resume", Map.of("actors", actors));
+    }
+
+    /** Ends a node like kill -9. */
+    public List<String> crash(Target node) {
+        return command("crash", Map.of("node", node));
+    }
+
+    /** Stops a node cleanly, after it has handed over its leaderships. */
+    public List<String> stop(Target node) {
+        return command("stop", Map.of("node", node));
+    }
+
+    /** Starts a node that is down, on its old ports. */
+    public List<String> start(Target node) {
+        return command("start", Map.of("node", node));
+    }
+
+    /** Stops a node cleanly, and starts it again. */
+    public List<String> restart(Target node) {
+        return command("restart", Map.of("node", node));
+    }
+
+    /** Suspends a node like SIGSTOP: its sockets stay open. */
+    public List<String> freeze(Target node) {
+        return command("freeze", Map.of("node", node));
+    }
+
+    /** Ends a freeze. */
+    public List<String> thaw(Target node) {
+        return command("thaw", Map.of("node", node));
+    }
+
+    /** Cuts a link, by default silently and in both directions. */
+    public List<String> cut(Target from, Target to, Link... options) {
+        return command("cut", link(from, to, options));
+    }
+
+    /** Adds latency to a link. */
+    public List<String> slow(Target from, Target to, Duration delay, Link... options) {
+        var fields = link(from, to, options);
+        fields.put("delay_ms", delay.toMillis());
+        return command("slow", fields);
+    }
+
+    /** Removes the faults of a link. */
+    public List<String> heal(Target from, Target to, Link... options) {
+        return command("heal", link(from, to, options));
+    }
+
+    /** Sets the condition of a node's disk. */
+    public List<String> disk(Target node, Disk fault) {
+        return command("disk", Map.of("node", node, "fault", nameOf(fault)));
+    }
+
+    /** Sets the condition of a node's disk, with the delay of a slow one. */
+    public List<String> disk(Target node, Disk fault, Duration delay) {
+        return command("disk",
+                Map.of("node", node, "fault", nameOf(fault), "delay_ms", delay.toMillis()));
+    }
+
+    /** Adds a rule, and returns its name for {@link #awaitRule(String)}. */
+    public String inject(Rule rule) {
+        return command("inject", rule.fields).get(0);
+    }
+
+    /** Waits until a rule has hit, so that a test cannot pass without having met its fault. */
+    public List<String> awaitRule(String rule) {
+        return command("await-rule", Map.of("rule", rule));
+    }
+
+    /** Waits until a rule has hit this many requests. */
+    public List<String> awaitRule(String rule, int hits, Duration timeout) {
+        return command("await-rule",
+                Map.of("rule", rule, "hits", hits, "timeout_ms", timeout.toMillis()));
+    }
+
+    /** Removes a rule. */
+    public List<String> removeRule(String rule) {
+        return command("remove-rule", Map.of("rule", rule));
+    }
+
+    /** Removes every fault, starts the nodes that are down, and waits for the recovery. */
+    public List<String> undoAll() {
+        return command("undo-all", Map.of());
+    }
+
+    /** Like {@link #undoAll()}, with a limit for the recovery. */
+    public List<String> undoAll(Duration timeout) {
+        return command("undo-all", Map.of("timeout_ms", timeout.toMillis()));
+    }
+
+    private static Map<String, Object> link(Target from, Target to, Link[] options) {
+        var fields = new HashMap<String, Object>(Map.of("from", from, "to", to));
+        for (var option : options) {
+            fields.put(nameOf(option), true);
+        }
+        return fields;
+    }
+
+    private static String nameOf(Enum<?> constant) {
+        return constant.name().toLowerCase(Locale.ROOT);
+    }
+
+    private Object request(String path, Map<String, Object> body) {
+        try {
+            var http = send(URI.create(address + path), body);
+            var refusal = http.getResponseCode() == 200 ? null : http.getErrorStream();
+            try (var response = refusal == null ? http.getInputStream() : refusal) {
+                var text = new String(response.readAllBytes(), UTF_8);
+                if (refusal == null) {
+                    return Json.readValue(text);
+                }
+                var json = Json.read(text);
+                throw new ChaosException((String) json.get("kind"), (String) json.get("message"));
+            }
+        } catch (IOException error) {
+            throw process.failure("does not respond at " + address + " (" + error + ")");
+        }
+    }
+
+    /** Not with HttpClient, which starts threads and cannot be closed in Java 17. */
+    private HttpURLConnection send(URI uri, Map<String, Object> body) throws IOException {
+        var http = (HttpURLConnection) uri.toURL().openConnection(Proxy.NO_PROXY);
+        var waitMs = body.get("timeout_ms") instanceof Number given ? given.longValue() : 0;
+        http.setReadTimeout((int) Math.min(Integer.MAX_VALUE, REQUEST_MS + waitMs));
+        http.setRequestProperty("Connection", "close");
+        if (token != null) {
+            http.setRequestProperty("Authorization", "Bearer " + token);
+        }
+        if (!body.isEmpty()) {
+            var bytes = Json.write(body).getBytes(UTF_8);
+            http.setRequestProperty("Content-Type", "application/json");
+            http.setDoOutput(true);
+            // In this mode the JDK never sends a command twice.
+            http.setFixedLengthStreamingMode(bytes.length);
+            try (var request = http.getOutputStream()) {
+                request.write(bytes);
+            }
+        }
+        return http;
+    }
+}

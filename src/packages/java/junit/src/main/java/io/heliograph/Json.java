@@ -1,0 +1,129 @@
+package io.heliograph;
+
+import static java.util.stream.Collectors.joining;
+
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * Reads and writes the binary's JSON, as maps, lists, strings, longs, doubles and booleans. A
+ * library for that could conflict with the version that the application under test uses.
+ */
+final class Json {
+    private final String text;
+    private int position;
+
+    private Json(String text) {
+        this.text = text;
+    }
+
+    static Map<String, Object> read(String text) {
+        return object(readValue(text));
+    }
+
+    static Object readValue(String text) {
+        try {
+            return new Json(text).value();
+        } catch (IndexOutOfBoundsException | IllegalArgumentException error) {
+            throw new HeliographException("expected JSON, but got: " + text, error);
+        }
+    }
+
+    @SuppressWarnings("unchecked")
+    static Map<String, Object> object(Object value) {
+        return (Map<String, Object>) value;
+    }
+
+    static String write(Object value) {
+        if (value instanceof Map<?, ?> map) {
+            return map.entrySet().stream()
+                    .map(field -> write(field.getKey()) + ":" + write(field.getValue()))
+                    .collect(joining(",", "{", "}"));
+        }
+        if (value instanceof List<?> list) {
+            return list.stream().map(Json::write).collect(joining(",", "[", "]"));
+        }
+        if (value == null || value instanceof Number || value instanceof Boolean) {
+            return String.valueOf(value);
+        }
+        return value.toString().chars().mapToObj(Json::escape).collect(joining("", "\"", "\""));
+    }
+
+    private static String escape(int unit) {
+        var isPlain = unit >= ' ' && unit != '"' && unit != '\\';
+        return isPlain ? String.valueOf((char) unit) : "\\u%04x".formatted(unit);
+    }
+
+    private Object value() {
+        if (accept('{')) {
+            var fields = new LinkedHashMap<Object, Object>();
+            while (!accept('}')) {
+                var name = value();
+                accept(':');
+                fields.put(name, value());
+                accept(',');
+            }
+            return fields;
+        }
+        if (accept('[')) {
+            var items = new ArrayList<>();
+            while (!accept(']')) {
+                items.add(value());
+                accept(',');
+            }
+            return items;
+        }
+        return accept('"') ? string() : literal();
+    }
+
+    private String string() {
+        var result = new StringBuilder();
+        for (char next; (next = text.charAt(position++)) != '"'; ) {
+            result.append(next == '\\' ? unescape() : next);
+        }
+        return result.toString();
+    }
+
+    private char unescape() {
+        var code = text.charAt(position++);
+        if (code != 'u') {
+            return "\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(code));
+        }
+        position += 4;
+        return (char) Integer.parseInt(text, position - 4, position, 16);
+    }
+
+    private Object literal() {
+        var start = position;
+        while (",]}".indexOf(text.charAt(position)) < 0) {
+            position++;
+        }
+        var word = text.substring(start, position).strip();
+        return switch (word) {
+            case "null" -> null;
+            case "true", "false" -> Boolean.valueOf(word);
+            default -> number(word);
+        };
+    }
+
+    private static Number number(String word) {
+        try {
+            return Long.valueOf(word);
+        } catch (NumberFormatException notWhole) {
+            return Double.valueOf(word);
+        }
+    }
+
+    private boolean accept(char expected) {
+        while (Character.isWhitespace(text.charAt(position))) {
+            position++;
+        }
+        if (text.charAt(position) != expected) {
+            return false;
+        }
+        position++;
+        return true;
+    }
+}

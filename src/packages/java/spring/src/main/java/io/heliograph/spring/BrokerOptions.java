@@ -1,0 +1,96 @@
+package io.heliograph.spring;
+
+import io.heliograph.Cluster;
+import io.heliograph.HeliographException;
+import java.io.IOException;
+import java.io.StringReader;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.Properties;
+import java.util.regex.Pattern;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.core.env.Environment;
+import org.springframework.core.io.DefaultResourceLoader;
+import org.springframework.core.io.support.PropertiesLoaderUtils;
+
+/** Translates the annotation into the options of a cluster. */
+record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
+    /** Common in tests for Spring's broker, but the cluster chooses or does not need them. */
+    private static final Pattern LEFT_OUT = Pattern.compile(
+            "(advertised\\.)?(listeners|port|host\\.name)|log\\.dirs?|(broker|node)\\.id"
+            + "|zookeeper\\..*");
+    private static final Pattern LISTENER = Pattern.compile("PLAINTEXT://[^,]*:(\\d+)");
+
+    HeliographBroker start() {
+        var settings = settings();
+        var builder = Cluster.builder().nodes(annotation.count()).arguments("--first-node-id=0")
+                .port(ifFree(firstPort(settings.getProperty("listeners"))))
+                .setting("num.partitions", annotation.partitions());
+        settings.stringPropertyNames().stream().filter(LEFT_OUT.asMatchPredicate().negate())
+                .forEach(key -> builder.setting(key, settings.getProperty(key)));
+        var topics = Arrays.stream(annotation.topics()).map(this::resolve).toList();
+        topics.forEach(topic -> builder.topic(topic, annotation.partitions()));
+        var version = resolve(annotation.kafkaVersion());
+        if (!version.isEmpty()) {
+            builder.kafkaVersion(version);
+        }
+        return new HeliographBroker(builder.start(), topics, annotation.partitions(),
+                Duration.ofSeconds(annotation.adminTimeout()));
+    }
+
+    private Properties settings() {
+        var settings = new Properties();
+        var location = resolve(annotation.brokerPropertiesLocation());
+        try {
+            if (!location.isEmpty()) {
+                var file = new DefaultResourceLoader().getResource(location);
+                PropertiesLoaderUtils.fillProperties(settings, file);
+                settings.replaceAll((key, value) -> resolve((String) value));
+            }
+            var lines = String.join("\n", annotation.brokerProperties());
+            settings.load(new StringReader(resolve(lines)));
+        } catch (IOException error) {
+            throw new HeliographException("cannot read broker properties from " + location, error);
+        }
+        return settings;
+    }
+
+    private int firstPort(String listeners) {
+        if (listeners != null) {
+            var listener = LISTENER.matcher(listeners.strip());
+            if (!listener.matches()) {
+                throw new HeliographException("listeners must be one PLAINTEXT listener, but is "
+                        + listeners + ": remove it, or use Cluster.builder() for TLS and logins");
+            }
+            return Integer.parseInt(listener.group(1));
+        }
+        var ports = annotation.ports();
+        for (var at = 1; at < ports.length; at++) {
+            if (ports[at] != (ports[0] == 0 ? 0 : ports[0] + at)) {
+                throw new HeliographException(
+                        "ports must be consecutive or all 0, but are " + Arrays.toString(ports));
+            }
+        }
+        return ports.length == 0 ? 0 : ports[0];
+    }
+
+    /** Spring's KRaft broker ignores ports, so suites name the same one in all their contexts. */
+    private static int ifFree(int port) {
+        try {
+            if (port != 0) {
+                new ServerSocket(port, 1, InetAddress.getLoopbackAddress()).close();
+            }
+            return port;
+        } catch (IOException inUse) {
+            LogFactory.getLog(EmbeddedHeliograph.class).warn("Port " + port + " is in use, so the "
+                    + "brokers take free ports. Connect to ${spring.embedded.kafka.brokers}.");
+            return 0;
+        }
+    }
+
+    private String resolve(String text) {
+        return environment.resolveRequiredPlaceholders(text);
+    }
+}

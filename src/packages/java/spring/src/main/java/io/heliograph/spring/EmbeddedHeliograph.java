@@ -1,0 +1,71 @@
+package io.heliograph.spring;
+
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Inherited;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
+import org.junit.jupiter.api.extension.ExtendWith;
+import org.springframework.core.annotation.AliasFor;
+import org.springframework.test.context.aot.DisabledInAotMode;
+
+/**
+ * Takes the place of {@code @EmbeddedKafka}. It starts a cluster that lives as long as the
+ * application context, and adds three beans: an {@code EmbeddedKafkaBroker}, its
+ * {@link io.heliograph.Cluster} and its {@link io.heliograph.Chaos}. A JUnit class without a
+ * context gets them as parameters. If a test fails, the cluster's output goes to standard error.
+ *
+ * <p>Topics, broker properties and the Kafka version may contain {@code ${placeholders}}.
+ */
+@Documented
+@Inherited
+@Retention(RetentionPolicy.RUNTIME)
+@Target(ElementType.TYPE)
+@DisabledInAotMode
+@ExtendWith(StandaloneExtension.class)
+public @interface EmbeddedHeliograph {
+    /** The same as {@link #count}. */
+    @AliasFor("count")
+    int value() default 1;
+
+    /** The number of brokers, whose ids begin at 0. It takes three to survive a crash. */
+    @AliasFor("value")
+    int count() default 1;
+
+    /** Topics to create, with up to three replicas. */
+    String[] topics() default {};
+
+    /** The number of partitions of each topic, and the default of num.partitions. */
+    int partitions() default 2;
+
+    /**
+     * Kafka's broker settings, as "key=value". Of listeners only the port is used, like
+     * {@link #ports}. Ids, directories, other addresses and ZooKeeper's settings are left out.
+     */
+    String[] brokerProperties() default {};
+
+    /** A resource with further settings; {@link #brokerProperties} take precedence. */
+    String brokerPropertiesLocation() default "";
+
+    /** The property that gets the brokers' addresses, besides spring.embedded.kafka.brokers. */
+    String bootstrapServersProperty() default "spring.kafka.bootstrap-servers";
+
+    /**
+     * The brokers' ports, which must be consecutive. With 0 they take free ones, and also, after a
+     * warning, if the first is in use.
+     */
+    int[] ports() default 0;
+
+    /** The seconds that the broker's {@code addTopics} methods may take. */
+    int adminTimeout() default 10;
+
+    /** Offers only the API versions and features of this Kafka release, such as "3.9". */
+    String kafkaVersion() default "";
+
+    /** Has no effect; it lets tests that were written for {@code @EmbeddedKafka} compile. */
+    boolean controlledShutdown() default false;
+
+    /** Has no effect, like {@link #controlledShutdown}. */
+    boolean kraft() default true;
+}

@@ -1,0 +1,110 @@
+import static java.util.concurrent.TimeUnit.SECONDS;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
+import static org.junit.jupiter.api.Assertions.assertNotSame;
+import static org.junit.jupiter.api.Assertions.assertSame;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
+
+import io.heliograph.Chaos;
+import io.heliograph.ChaosException;
+import io.heliograph.Cluster;
+import io.heliograph.HeliographException;
+import io.heliograph.MirroredPair;
+import io.heliograph.junit.HeliographTest;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.Exchanger;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.Nested;
+import org.junit.jupiter.api.RepeatedTest;
+import org.junit.jupiter.api.Test;
+
+/** Tests of the JUnit extension, which test_java_packages.py runs in parallel. */
+@HeliographTest(nodes = 1, topics = "orders:2")
+class ExtensionTest {
+    static final Exchanger<String> OTHER_TEST = new Exchanger<>();
+
+    @RepeatedTest(2)
+    void parallelTestsHaveTheirOwnClusters(Cluster cluster, Chaos chaos) throws Exception {
+        var id = cluster.clusterId();
+        assertNotEquals(id, OTHER_TEST.exchange(id, 90, SECONDS));
+        assertSame(cluster.chaos(), chaos);
+        assertContains("PartitionCount: 2", cluster.run("kafka-topics", "--describe"));
+    }
+
+    @Test
+    void failsOnPurpose(Cluster cluster) {
+        cluster.close();
+        fail("on purpose, with " + cluster.clusterId());
+    }
+
+    @Test
+    void pairMirrorsItsTopics(MirroredPair pair) {
+        assertContains("orders", pair.destination().run("kafka-topics", "--list"));
+    }
+
+    @Test
+    @HeliographTest(nodes = 1, tls = true, users = {"admin:one", "alice:two"}, acls = true)
+    void clientConfigHasTlsAndTheLogin(Cluster cluster) {
+        assertEquals("SASL_SSL", cluster.clientConfig().get("security.protocol"));
+        assertContains("alice", cluster.clientConfig("alice").get("sasl.jaas.config"));
+    }
+
+    @Test
+    void failedStartShowsTheReason() {
+        var builder = Cluster.builder().setting("no.such.key", 1);
+        assertContains("no.such.key", assertThrows(HeliographException.class, builder::start));
+    }
+
+    @Test
+    void interruptedThreadStillStopsItsCluster(Cluster cluster) {
+        Thread.currentThread().interrupt();
+        cluster.close();
+        assertTrue(Thread.interrupted());
+        assertThrows(HeliographException.class, cluster.chaos()::status);
+    }
+
+    @Nested
+    @HeliographTest(nodes = 1, topics = "orders", shared = true)
+    class Shared {
+        static Cluster shared;
+
+        @BeforeAll
+        static void remember(Cluster cluster) {
+            shared = cluster;
+        }
+
+        @Test
+        void toolIsEndedAtItsTimeout(Cluster cluster) {
+            assertSame(shared, cluster);
+            var error = assertThrows(HeliographException.class, () -> cluster.run(
+                    "kafka-console-consumer", List.of("--topic=orders"), "", Duration.ZERO));
+            assertContains("did not end", error);
+        }
+
+        @Test
+        void specialCharactersSurviveTheRoundTrip(Chaos chaos) {
+            var name = "a\"b\\c\n\u0001\u00e9";
+            assertContains(name, assertThrows(ChaosException.class, () -> chaos.removeRule(name)));
+        }
+
+        @Test
+        @HeliographTest(nodes = 2)
+        void annotationOfTheMethodWins(Cluster cluster) {
+            assertNotSame(shared, cluster);
+            assertEquals(2, cluster.nodes().size());
+        }
+    }
+
+    @AfterAll
+    static void allClustersHaveEnded() {
+        assertEquals(List.of(), ProcessHandle.current().children().toList());
+    }
+
+    static void assertContains(String part, Object whole) {
+        assertTrue(whole.toString().contains(part), whole::toString);
+    }
+}

@@ -1,0 +1,111 @@
+"""The JUnit extension from its sources; and in long tests both Maven artifacts as users get them,
+with the example and the guide. The assertions in Java are in java/ and spring/."""
+
+import json
+import re
+import shutil
+import socket
+import subprocess
+import zipfile
+from xml.etree import ElementTree
+
+import harness
+import pytest
+from harness import java_packages, package_sources
+
+pytestmark = pytest.mark.mirroring
+
+GUIDE = (harness.ROOT / "src" / "guides" / "java.md").read_text()
+PARALLEL = [f"-Djunit.jupiter.execution.parallel.{setting}" for setting in [
+    "enabled=true", "mode.default=concurrent", "config.strategy=fixed",
+    "config.fixed.parallelism=4"]]
+
+
+@pytest.fixture(scope="module")
+def java(tmp_path_factory):
+    return java_packages.compile_sources(tmp_path_factory.mktemp("classes"))
+
+
+@pytest.fixture(scope="module")
+def installed(tmp_path_factory):
+    return java_packages.install(tmp_path_factory.mktemp("dist"))
+
+
+def check_reports(directory, printed, passed, failed):
+    """Only the tests that should fail did, and only their clusters' output was printed."""
+    cases = [case for file in directory.glob("TEST-*.xml")
+             for case in ElementTree.parse(file).iter("testcase")]
+    failures = [child.get("message", child.text) for case in cases for child in case
+                if child.tag in ("failure", "error", "skipped")]
+    shown = re.findall(r"Output of the Heliograph .*\n(?:.*\n)*?.* cluster {2,}(\S+)", printed)
+    assert sorted(failures) == sorted(f"on purpose, with {cluster}" for cluster in shown)
+    assert (len(cases), len(failures)) == (passed + failed, failed), printed[-10_000:]
+
+
+def test_extension_serves_parallel_tests_and_shows_the_output_after_a_failure(java, tmp_path):
+    done = subprocess.run([*java, *PARALLEL, "org.junit.platform.console.ConsoleLauncher",
+                           "execute", "-c", "ExtensionTest", "--reports-dir", tmp_path],
+                          env=package_sources.environment(), capture_output=True, text=True)
+    check_reports(tmp_path, done.stderr, passed=9, failed=1)
+    assert " 0 containers failed" in done.stdout
+
+
+@pytest.mark.long
+def test_killed_jvm_leaves_no_process_and_no_file(java, tmp_path):
+    def clusters():
+        listing = subprocess.check_output(["ps", "-Aww", "-o", "args"], text=True)
+        return listing.count(f"--ready-file={tmp_path}")
+
+    with subprocess.Popen([*java, f"-Djava.io.tmpdir={tmp_path}", "io.heliograph.ScenarioRunner"],
+                          env={**package_sources.environment(), "TMPDIR": str(tmp_path)},
+                          stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as jvm:
+        request = {"on": "new", "call": "pair", "args": [], "options": {"topics": {"orders": 1}}}
+        print(json.dumps(request), file=jvm.stdin, flush=True)
+        assert json.loads(jvm.stdout.readline()) == {"result": None}
+        assert clusters() == 2 and list(tmp_path.iterdir())
+        jvm.kill()
+    harness.eventually(lambda: clusters() == 0, what="the end of both clusters")
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_artifacts_have_sources_javadoc_licences_and_standalone_poms(installed):
+    def names(pattern):
+        (jar,) = installed.glob(pattern)
+        return zipfile.ZipFile(jar).namelist()
+
+    for artifact in ["heliograph-junit", "heliograph-spring"]:
+        assert "META-INF/LICENSE" in names(f"{artifact}/*/*[0-9].jar")
+        assert "index.html" in names(f"{artifact}/*/*-javadoc.jar")
+        assert any(name.endswith(".java") for name in names(f"{artifact}/*/*-sources.jar"))
+        (pom,) = [file.read_text() for file in installed.glob(f"{artifact}/*/*.pom")]
+        assert "Apache-2.0" in pom and "<description>" in pom and "<parent>" not in pom
+    (pom,) = installed.glob("heliograph-junit/*/*.pom")
+    assert re.findall("<artifactId>(.*)<", pom.read_text())[1:] == ["junit-jupiter-api"]
+    assert set(re.findall("<version>(.*)<", GUIDE)) == {pom.parent.name}
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("boot", ["3.5.16", "4.2.0"])
+def test_example_and_guide_pass_with_the_binary_of_the_jar(installed, boot, tmp_path):
+    project = java_packages.copy_example(tmp_path)
+    pom = re.sub("<version>[^<]*", f"<version>{boot}", (project / "pom.xml").read_text(), count=1)
+    if boot.startswith("3."):
+        pom = re.sub(r"boot(</groupId>\s*<artifactId>spring)-boot-starter-kafka", r"kafka\1-kafka",
+                     pom)
+    (project / "pom.xml").write_text(pom)
+    tests = project / "src/test/java"
+    shutil.copytree(java_packages.TESTS / "spring", tests / "example", dirs_exist_ok=True)
+    (block,) = re.findall(r"(?s)```java\n(import .*?)```", GUIDE)
+    (tests / "OrdersTest.java").write_text(block)
+
+    # Both JVMs find the cache of the binary empty.
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        printed = java_packages.maven_test(
+            project, "-DforkCount=2", f"-DargLine={' '.join(java_packages.SHORT_RUN)}",
+            "-Dmaven.test.failure.ignore", f"-Dfixed.port={harness.free_ports(1)[0]}",
+            f"-Dtaken.port={taken.getsockname()[1]}")
+    check_reports(project / "target/surefire-reports", printed, passed=8, failed=2)
+    assert [file.name for file in project.glob("cache/heliograph/*/*")] == ["heliograph"]
