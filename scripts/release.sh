@@ -8,6 +8,7 @@
 #   wheel     for Python: the binary, an API and pytest fixtures
 #   npm       for JavaScript: the binary and an API
 #   maven     for Java: a Maven repository with the binary, a JUnit extension and Spring support
+#   go        for Go: a module, which needs the binary of the archive
 #   image     a container image; only on Debian and Ubuntu
 #
 # Without a part it builds all that this system can. HELIOGRAPH_BIN names a binary to pack instead
@@ -17,7 +18,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 usage() {
-  sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+  sed -n '2,15s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
 }
 
 fail() {
@@ -32,7 +33,7 @@ case $(uname -s) in
 esac
 
 processor=$(uname -m)
-all='archive wheel npm maven'
+all='archive wheel npm maven go'
 [ ! -e /etc/debian_version ] || all="$all image"
 
 output="$root/target/dist"
@@ -41,7 +42,7 @@ while [ $# -gt 0 ]; do
   case $1 in
     --help | -h) usage; exit 0 ;;
     --output) [ $# -gt 1 ] || fail '--output needs a directory'; output=$2; shift ;;
-    archive | wheel | npm | maven) parts="$parts $1" ;;
+    archive | wheel | npm | maven | go) parts="$parts $1" ;;
     image) [[ $all == *image ]] || fail 'the image needs Debian or Ubuntu'; parts="$parts $1" ;;
     *) fail "'$1' is not a part; choose from: $all" ;;
   esac
@@ -66,15 +67,21 @@ build_archive() {
   cp "$root/LICENSE" "$root/README.md" "$top/share/doc/heliograph"
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
-  pack "$built/$name.tar.gz" "$name"
+  pack "$name" "$name.tar.gz"
 }
 
-# pack ARCHIVE PATH_IN_WORK
+build_go() {
+  cp -R "$root/src/packages/go" "$work/heliograph"
+  cp "$root/LICENSE" "$work/heliograph"
+  pack heliograph "heliograph-$version.go.tgz"
+}
+
+# pack DIRECTORY FILE
 pack() {
   local owner='--owner=0 --group=0'
   [[ $(tar --version) != bsdtar* ]] || owner='--uid 0 --gid 0 --no-xattrs'
   # shellcheck disable=SC2086
-  COPYFILE_DISABLE=1 tar -czf "$1" $owner -C "$work" "$2"
+  COPYFILE_DISABLE=1 tar -czf "$built/$2" $owner -C "$work" "$1"
 }
 
 # completions SHELL FILE
@@ -145,7 +152,7 @@ build_maven() {
     mkdir -p "$directory"
     cp "$module"/target/*.{jar,pom} "$directory"
   done
-  pack "$built/heliograph-$version-$system-$processor.maven.tgz" io/heliograph
+  pack io/heliograph "heliograph-$version-$system-$processor.maven.tgz"
 }
 
 build_image() {
