@@ -28,7 +28,7 @@ const ROOT_ENTRIES: [&str; 12] = [
     "src",
     "tests",
 ];
-const TESTS_ENTRIES: [&str; 6] = ["README.md", "bench", "interop", "it", "sim", "tidy"];
+const TESTS_ENTRIES: [&str; 7] = ["README.md", "bench", "fuzz", "interop", "it", "sim", "tidy"];
 const DRAWERS: [&str; 7] = ["utils", "util", "common", "helpers", "helper", "misc", "types"];
 const LINE_COLUMNS_MAX: usize = 99;
 const FILE_LINES_MAX: usize = 1_000;
@@ -43,7 +43,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// The crates of ours that each crate may depend on. A crate that is not listed may depend on
 /// none.
-const DIRECTION: [(&str, &[&str]); 15] = [
+const DIRECTION: [(&str, &[&str]); 16] = [
     ("chaos", &[]),
     ("protocol", &[]),
     ("config", &[]),
@@ -73,6 +73,7 @@ const DIRECTION: [(&str, &[&str]); 15] = [
             "tools", "console", "embedded",
         ],
     ),
+    ("fuzz", &["protocol", "config", "storage", "mirror"]),
     ("heliograph", &["mirror", "chaos", "actors", "embedded", "cli"]),
 ];
 
@@ -190,7 +191,7 @@ fn check_tests_listing<'a>(paths: impl Iterator<Item = &'a str>) -> Vec<Fault> {
     let inner = paths.filter_map(|path| path.strip_prefix("tests/"));
     let entries: BTreeSet<&str> = inner.filter_map(|path| path.split('/').next()).collect();
     let strangers = entries.into_iter().filter(|entry| !TESTS_ENTRIES.contains(entry));
-    let fix = "tests/ holds bench, interop, it, sim and tidy: put this into one of them";
+    let fix = "tests/ holds bench, fuzz, interop, it, sim and tidy: put this into one of them";
     strangers.map(|entry| fault(&format!("tests/{entry}"), 1, fix)).collect()
 }
 

@@ -1,0 +1,92 @@
+//! What a mirror's hostile source can send. The first byte chooses who receives the rest.
+
+mod log;
+mod machine;
+
+use std::sync::LazyLock;
+
+use bytes::{Bytes, BytesMut};
+use config::{Credentials, ScramMechanism, Secret};
+use protocol::Reader;
+use protocol::api::{ApiKey, ResponseHeader};
+use protocol::frame::{PREFIX_BYTES, read_response, response_frame};
+use tokio::runtime::{Builder, Runtime};
+
+use crate::scram::Scram;
+use crate::vectors;
+
+const DECODER: u8 = 0;
+const LOG: u8 = 1;
+const MACHINE: u8 = 2;
+const LOGIN: u8 = 3;
+
+pub fn run(input: Bytes) -> Option<()> {
+    let receiver = *input.first()?;
+    let rest = input.slice(1..);
+    match receiver {
+        DECODER => decode(Reader::new(rest)),
+        LOG => log::run(Reader::new(rest)),
+        MACHINE => machine::run(Reader::new(rest)),
+        LOGIN => log_in(&rest),
+        _ => None,
+    }
+}
+
+/// Takes an API key, a version and a frame.
+fn decode(mut input: Reader) -> Option<()> {
+    let (key, version) = (ApiKey::from_i16(input.i16().ok()?)?, input.i16().ok()?);
+    let canonical = |frame| {
+        let (_, response) = read_response(frame, key, version).ok()?;
+        let frame = response_frame(&response, version, 0).expect("what we decode encodes");
+        Some(frame.slice(PREFIX_BYTES..))
+    };
+    let frame = canonical(input.slice(input.remaining()).ok()?)?;
+    assert_eq!(canonical(frame.clone()), Some(frame));
+    Some(())
+}
+
+/// Takes the server's two SCRAM messages, one on each line. A `$` stands for our nonce.
+fn log_in(input: &[u8]) -> Option<()> {
+    static RUNTIME: LazyLock<Runtime> =
+        LazyLock::new(|| Builder::new_current_thread().build().expect("a runtime starts"));
+    let mut lines = input.split(|byte| *byte == b'\n');
+    let (challenge, last) = (lines.next()?, lines.next()?);
+    // More iterations reach no other code, and are slow on purpose.
+    if challenge.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > 4) {
+        return None;
+    }
+    let user = Credentials { username: "user".to_owned(), password: Secret::new("password") };
+    let scram = Scram::new(ScramMechanism::Sha256, &user);
+    let first = scram.first_message();
+    let nonce = first.split_once(",r=")?.1;
+    let challenge = Vec::from_iter(challenge.split(|byte| *byte == b'$')).join(nonce.as_bytes());
+    let proof = RUNTIME.block_on(scram.prove(challenge.into())).ok()?;
+    assert!(proof.message.contains(nonce));
+    assert!(proof.signature.verify(last).is_err(), "a server without the password is believed");
+    Some(())
+}
+
+pub fn seeds() -> Vec<Vec<u8>> {
+    let responses = vectors::messages("response").into_iter().map(|(key, version, body)| {
+        let mut head =
+            BytesMut::from([key.as_i16(), version].map(i16::to_be_bytes).as_flattened());
+        ResponseHeader { correlation_id: 0 }.encode(key, version, &mut head);
+        (DECODER, [&head[..], &body].concat())
+    });
+    responses
+        .chain(log::seeds().into_iter().map(|seed| (LOG, seed)))
+        .chain([(MACHINE, vec![0; 256]), (LOGIN, b"r=$x,s=AQ==,i=4096\nv=AQ==".to_vec())])
+        .map(|(receiver, seed)| [vec![receiver], seed].concat())
+        .collect()
+}
+
+/// Mostly small numbers and those at the ends of a range, where arithmetic goes wrong.
+fn number(input: &mut Reader) -> Option<i64> {
+    Some(match i64::from(input.i8().ok()?) {
+        small @ -2..96 => small,
+        near @ 96..112 => i64::from(i32::MAX) - 104 + near,
+        near @ 112.. => i64::MAX - (127 - near),
+        near @ ..-112 => i64::MIN + (128 + near),
+        _ => input.i64().ok()?,
+    })
+}

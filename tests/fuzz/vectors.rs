@@ -1,0 +1,54 @@
+//! Reads the protocol's test vectors as seeds, and repairs mutated batches.
+
+use std::fs;
+
+use bytes::Bytes;
+use protocol::api::ApiKey;
+use protocol::batch::{BatchHeader, HEADER_BYTES, LOG_OVERHEAD_BYTES, UP_TO_MAGIC_BYTES, crc32c};
+use protocol::compression::Compression;
+
+const PROTOCOL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/protocol");
+
+/// The bodies of every API's `request` or `response`, with their versions.
+pub fn messages(kind: &str) -> Vec<(ApiKey, i16, Vec<u8>)> {
+    let mut messages = Vec::new();
+    for key in ApiKey::ALL {
+        let separate = |c: char| c.is_uppercase().then_some('_').into_iter().chain([c]);
+        let name = String::from_iter(key.name().chars().flat_map(separate)).to_lowercase();
+        let path = format!("{PROTOCOL}/vectors/{}_{kind}.hex", &name[1..]);
+        let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+        for line in text.lines() {
+            let (version, body) = parse(line).expect("a vector reads `v3_001 00ff`");
+            messages.push((*key, version, body));
+        }
+    }
+    messages
+}
+
+fn parse(line: &str) -> Option<(i16, Vec<u8>)> {
+    let version = line.strip_prefix('v')?.split_once('_')?.0.parse().ok()?;
+    let hex = line.split(' ').nth(1).unwrap_or_default();
+    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+    Some((version, (0..hex.len()).step_by(2).map(byte).collect::<Option<_>>()?))
+}
+
+/// Transactional batches of producer 9 in epoch 2 from Kafka's client, one for each compression.
+pub fn batches() -> [Vec<u8>; 5] {
+    Compression::ALL.map(|compression| {
+        let path = format!("{PROTOCOL}/batch/vectors/kafka_4_4_{compression}.bin");
+        let mut batch = fs::read(path).expect("each compression has a vector");
+        batch[..size_of::<i64>()].fill(0);
+        batch
+    })
+}
+
+/// Sets a batch's length and checksum, which an attacker computes but a fuzzer cannot guess.
+pub fn sealed(batch: &[u8]) -> Bytes {
+    let mut bytes = batch.to_vec();
+    if let Ok(mut header) = BatchHeader::parse(batch) {
+        header.batch_length = i32::try_from(batch.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
+        header.crc = crc32c(&batch[UP_TO_MAGIC_BYTES + size_of::<u32>()..]);
+        bytes[..HEADER_BYTES].copy_from_slice(&header.to_bytes());
+    }
+    bytes.into()
+}
