@@ -62,7 +62,7 @@ build_archive() {
   completions bash "$top/share/bash-completion/completions/heliograph"
   completions zsh "$top/share/zsh/site-functions/_heliograph"
   completions fish "$top/share/fish/vendor_completions.d/heliograph.fish"
-  cp "$root/LICENSE" "$root/README.md" "$top/share/doc/heliograph"
+  cp "$root/LICENSE" "$notices" "$root/README.md" "$top/share/doc/heliograph"
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
   [[ $(tar --version) != bsdtar* ]] || owner='--uid 0 --gid 0 --no-xattrs'
@@ -80,7 +80,7 @@ completions() {
 # its own. So it gets an empty crate, whose linker delivers our binary. It then audits that binary,
 # and chooses the platform tag by the libraries and the version of glibc that it really needs.
 build_wheel() {
-  cp -R "$root/src/packages/python/." "$root/LICENSE" "$root/rust-toolchain.toml" "$work"
+  cp -R "$root/src/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} "$notices" "$work"
   cp "$root/src/guides/install.md" "$work/README.md"
   find "$work" -name __pycache__ -prune -exec rm -r {} +
   mkdir "$work/src"
@@ -111,7 +111,7 @@ build_npm() {
   local platform cpu
   platform=$(node -p process.platform)
   cpu=$(node -p process.arch)
-  cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$work"
+  cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$notices" "$work"
   cp "$root/src/guides/install.md" "$work/README.md"
   mkdir "$work/bin"
   cp "$binary" "$work/bin"
@@ -129,14 +129,12 @@ checksum() {
 }
 
 # All that is missing is named before the long compilation, not after it.
+# shellcheck disable=SC2086
+"$root/scripts/setup.sh" rust $parts
 if [ -n "${HELIOGRAPH_BIN:-}" ]; then
   compiled=$HELIOGRAPH_BIN
   [[ -f $compiled && -x $compiled ]] || fail "HELIOGRAPH_BIN: $compiled is not a program"
-  # shellcheck disable=SC2086
-  "$root/scripts/setup.sh" $parts
 else
-  # shellcheck disable=SC2086
-  "$root/scripts/setup.sh" rust $parts
   compiled="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
   [[ $compiled == /* ]] || compiled="$root/$compiled"
   (cd "$root" && cargo build --release --locked)
@@ -148,6 +146,8 @@ umask 022
 binary="$staging/heliograph"
 strip -o "$binary" "$compiled"
 chmod 755 "$binary"
+notices="$staging/THIRD-PARTY-NOTICES.txt"
+"$root/scripts/notices.sh" >"$notices"
 version=$("$binary" --version)
 version=${version#heliograph }
 

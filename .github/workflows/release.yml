@@ -1,5 +1,5 @@
 # Builds the packages on each platform, runs their examples, and keeps them as artifacts of the run.
-# It publishes nothing.
+# A security advisory for one of our dependencies stops it. It publishes nothing.
 name: Release
 
 on:
@@ -11,7 +11,25 @@ permissions:
   contents: read
 
 jobs:
+  advisories:
+    name: Security advisories
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: '3.12'
+      - name: Check the crates against the RustSec database
+        run: |
+          scripts/setup.sh rust
+          pip install "$(grep cargo-deny== tests/interop/requirements.txt)"
+          cargo deny --locked check advisories
+
   build:
+    needs: advisories
     name: ${{ matrix.platform }}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
@@ -34,6 +52,14 @@ jobs:
       - uses: actions/setup-node@v5
         with:
           node-version: 22
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 17
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
 
       - name: Install the tools for the image
         if: runner.os == 'Linux'
@@ -59,6 +85,16 @@ jobs:
         run: |
           npm install --no-save "$GITHUB_WORKSPACE"/target/dist/heliograph-*.npm.tgz
           npm test
+
+      - name: Try the Maven artifacts
+        run: |
+          mkdir -p ~/.m2/repository
+          tar -xzf target/dist/heliograph-*.maven.tgz -C ~/.m2/repository
+          mvn -B -q -f tests/interop/examples/java test
+
+      - name: Try the Go module
+        working-directory: tests/interop/examples/go
+        run: HELIOGRAPH_BIN="$RUNNER_TEMP/bin/heliograph" go test ./...
 
       - uses: actions/upload-artifact@v4
         with:

@@ -50,12 +50,17 @@ clean_up() {
 }
 trap clean_up EXIT
 
+# The files that come from this machine's packages.
+borrowed=()
+
 # add_program FILE NAME: copies a program and its shared libraries.
 add_program() {
   local library
   install "$1" "$system/usr/bin/$2"
+  [ "$1" = "$binary" ] || borrowed+=("$1")
   for library in $(ldd "$1" 2>/dev/null | grep -o '/[^ ]*'); do
     install -D "$library" "$system$library"
+    borrowed+=("$library")
   done
 }
 
@@ -92,18 +97,36 @@ add_tools() {
 }
 
 add_system_files() {
-  local package notice
   mkdir -p "$system"/{dev,mnt,opt,proc,sys,var/lib,etc/ssl/certs,usr/share/doc/heliograph}
   install -d -m 1777 "$system/tmp"
   printf '%s\n' root:x:0:0::/:/bin/bash appuser:x:1000:1000::/tmp:/bin/bash >"$system/etc/passwd"
   printf '%s\n' root:x:0: appuser:x:1000: >"$system/etc/group"
   echo 'hosts: files dns' >"$system/etc/nsswitch.conf"
   awk 1 "$authorities"/*.crt >"$system/etc/ssl/certs/ca-certificates.crt"
-  cp "$here/../../LICENSE" "$system/usr/share/doc/heliograph"
-  for package in bash busybox ca-certificates libbsd0 libc6 libgcc-s1 libmd0 libtinfo6 \
-    netcat-openbsd; do
-    notice=/usr/share/doc/$package/copyright
-    [ ! -f "$notice" ] || install -D -m 644 "$notice" "$system$notice"
+}
+
+# package_of FILE: dpkg knows a file either with /usr or without.
+package_of() {
+  local file
+  file=$(realpath "$1")
+  { dpkg-query -S "$file" 2>/dev/null || dpkg-query -S "${file#/usr}"; } | sed -n '$s/: .*//p'
+}
+
+add_notices() {
+  local documents=$system/usr/share/doc file package notice licence
+  cp "$here/../../LICENSE" "$documents/heliograph"
+  "$here/../notices.sh" | gzip -9n >"$documents/heliograph/THIRD-PARTY-NOTICES.txt.gz"
+  for file in "$authorities" "${borrowed[@]}"; do package_of "$file"; done | sort -u |
+    while read -r package; do
+      notice=/usr/share/doc/${package%:*}/copyright
+      install -D -m 644 "$notice" "$system$notice"
+      dpkg-query -W -f '${Package}: apt-get source ${source:Package}=${source:Version}\n' \
+        "$package"
+    done >"$documents/SOURCES"
+  # The notices only refer to the texts of common licences.
+  mkdir "$system/usr/share/common-licenses"
+  for licence in /usr/share/common-licenses/*; do
+    if grep -qrF "$licence" "$documents"; then gzip -9n <"$licence" >"$system$licence.gz"; fi
   done
 }
 
@@ -126,6 +149,7 @@ add_writable_files() {
 add_programs
 add_tools
 add_system_files
+add_notices
 add_writable_files
 
 version=$("$binary" --version | awk '{ print $2 }')

@@ -2,6 +2,7 @@
 containers.py."""
 
 import contextlib
+import gzip
 import json
 import re
 import signal
@@ -76,6 +77,17 @@ def console(port, token="the-token-of-the-console"):
 def test_image_is_under_50_mb(image):
     """Only that of a release build is. The archive is not compressed."""
     assert image.archive.stat().st_size < 50_000_000
+
+
+def test_image_has_the_licence_notices_of_its_programs(image):
+    share = image.root / "usr/share"
+    packages = re.findall(r"(?m)^(\S+): apt-get source \S+=", (share / "doc/SOURCES").read_text())
+    assert {"bash", "ca-certificates", "libc6", "netcat-openbsd"} <= set(packages)
+    for package in packages:
+        assert "Copyright" in (share / "doc" / package / "copyright").read_text()
+    for file, text in [("common-licenses/GPL-3.gz", b"GNU GENERAL PUBLIC LICENSE"),
+                       ("doc/heliograph/THIRD-PARTY-NOTICES.txt.gz", b"Tokio Contributors")]:
+        assert text in gzip.decompress((share / file).read_bytes())
 
 
 def test_default_container_runs_as_non_root_and_keeps_its_data(engine):

@@ -18,6 +18,7 @@ from harness.package_sources import EXAMPLES
 pytestmark = [pytest.mark.long, pytest.mark.mirroring, pytest.mark.timeout(600)]
 
 REQUIREMENTS = harness.ROOT / "tests" / "interop" / "requirements.txt"
+NOTICES = "THIRD-PARTY-NOTICES.txt"
 GUIDE = (harness.ROOT / "src" / "guides" / "install.md").read_text()
 
 
@@ -52,6 +53,12 @@ def bare_environment(directory, *programs):
     return {**kept, "PATH": str(path)}
 
 
+def check_notices(text):
+    for holder in ["Tokio Contributors", "Meta Platforms", "Daan Leijen", "Rust Standard Library"]:
+        assert holder in text
+    assert "=== ractor " in text and "=== proptest " not in text
+
+
 def blocks_of_guide(language):
     blocks = re.findall(rf"```{language}\n(.*?)```", GUIDE, re.DOTALL)
     assert blocks
@@ -77,6 +84,7 @@ def test_archive_holds_a_stripped_binary_that_runs(tmp_path):
                  "fish/vendor_completions.d/heliograph.fish"]:
         assert "kafka-mirrors" in (share / file).read_text()
     assert "Apache License" in (share / "doc/heliograph/LICENSE").read_text()
+    check_notices((share / "doc/heliograph" / NOTICES).read_text())
     assert (share / "doc/heliograph/config/server.properties").exists()
     assert not list(share.rglob("*.rs"))
 
@@ -88,6 +96,7 @@ def test_wheel_installs_into_an_empty_environment_and_passes_its_examples(tmp_pa
     run(scripts / "pip", "install", "--no-index", wheel, env=environment)
     assert run(scripts / "heliograph", "--version").split()[1] == wheel.name.split("-")[1]
     assert "heliograph/py.typed" in zipfile.ZipFile(wheel).namelist()
+    check_notices(next(scripts.parent.rglob(NOTICES)).read_text())
     if sys.platform == "linux":
         needed = re.findall(r"GLIBC_2\.(\d+)", run("objdump", "-T", scripts / "heliograph"))
         assert int(re.search(r"manylinux_2_(\d+)", wheel.name)[1]) >= max(map(int, needed))
@@ -121,6 +130,7 @@ def test_npm_package_installs_into_an_empty_project_and_passes_its_examples(tmp_
     run("npm", "install", "--no-audit", "--ignore-scripts", package, "typescript@5.9.3", **options)
 
     manifest = json.loads((project / "node_modules/heliograph/package.json").read_text())
+    check_notices((project / "node_modules/heliograph" / NOTICES).read_text())
     assert manifest["os"] == [sys.platform]
     printed = run("npm", "exec", "--no", "--", "heliograph", "--version", **options)
     assert printed.split() == ["heliograph", manifest["version"]]
