@@ -81,6 +81,7 @@ def test_artifacts_have_sources_javadoc_licences_and_standalone_poms(installed):
         assert any(name.endswith(".java") for name in names(f"{artifact}/*/*-sources.jar"))
         (pom,) = [file.read_text() for file in installed.glob(f"{artifact}/*/*.pom")]
         assert "Apache-2.0" in pom and "<description>" in pom and "<parent>" not in pom
+    assert "META-INF/THIRD-PARTY-NOTICES.txt" in names("heliograph-junit/*/*[0-9].jar")
     (pom,) = installed.glob("heliograph-junit/*/*.pom")
     assert re.findall("<artifactId>(.*)<", pom.read_text())[1:] == ["junit-jupiter-api"]
     assert set(re.findall("<version>(.*)<", GUIDE)) == {pom.parent.name}

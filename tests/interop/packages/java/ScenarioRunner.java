@@ -51,6 +51,10 @@ public final class ScenarioRunner {
         }
         var receiver = receiver(on);
         switch (name) {
+            case "nodes" -> {
+                return ((Cluster) receiver).nodes().stream()
+                        .map(node -> Map.of("id", node.id(), "address", node.address())).toList();
+            }
             case "stop" -> name = receiver instanceof Chaos ? "stop" : "close";
             case "inject" -> args = List.of(rule((String) args.get(0), args.get(1), options));
             case "run" -> args = List.of(args.get(0), args.subList(1, args.size()),

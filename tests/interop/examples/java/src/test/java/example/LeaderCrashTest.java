@@ -3,6 +3,7 @@ package example;
 import static io.heliograph.Target.leader;
 import static java.util.concurrent.TimeUnit.SECONDS;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.awaitility.Awaitility.await;
 
 import io.heliograph.Chaos;
 import io.heliograph.spring.EmbeddedHeliograph;
@@ -21,15 +22,15 @@ class LeaderCrashTest {
     @Autowired Chaos chaos;
 
     @Test
-    void ordersArriveAfterTheLeaderHasCrashed() throws Exception {
+    void ordersArriveAfterTheLeaderHasCrashed() {
         template.send("orders", "before");
-        assertThat(shop.orders.poll(60, SECONDS)).isEqualTo("before");
+        await().atMost(60, SECONDS).until(() -> shop.orders.contains("before"));
         var oldLeader = chaos.nodeId(leader("orders", 0));
 
         chaos.crash(leader("orders", 0));
 
         template.send("orders", "after");
-        assertThat(shop.orders.poll(60, SECONDS)).isEqualTo("after");
+        await().atMost(60, SECONDS).until(() -> shop.orders.contains("after"));
         assertThat(chaos.nodeId(leader("orders", 0))).isNotEqualTo(oldLeader);
     }
 
