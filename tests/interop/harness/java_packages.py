@@ -42,8 +42,15 @@ def install(directory):
     return installed
 
 
-def copy_example(parent):
-    return shutil.copytree(EXAMPLE, parent / "project", ignore=shutil.ignore_patterns("target"))
+def copy_example(parent, boot):
+    """Copies the example, for this version of Spring Boot."""
+    project = shutil.copytree(EXAMPLE, parent / "project", ignore=shutil.ignore_patterns("target"))
+    pom = re.sub("<version>[^<]*", f"<version>{boot}", (project / "pom.xml").read_text(), count=1)
+    if boot.startswith("3."):
+        pom = re.sub(r"boot(</groupId>\s*<artifactId>spring)-boot-starter-kafka", r"kafka\1-kafka",
+                     pom)
+    (project / "pom.xml").write_text(pom)
+    return project
 
 
 def maven_test(project, *options):
@@ -54,8 +61,8 @@ def maven_test(project, *options):
     environment = {**os.environ, "HELIOGRAPH_BIN": "", "PATH": ":".join(path),
                    "XDG_CACHE_HOME": str(project / "cache"), "MAVEN_OPTS": " ".join(SHORT_RUN)}
     done = subprocess.run([shutil.which("mvn"), "-B", "-ntp", f"-Dmaven.repo.local={REPOSITORY}",
-                           *options, "test"], cwd=project, env=environment, text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
+                           "-Dsurefire.timeout=300", *options, "test"], cwd=project, text=True,
+                          env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
     (project / "maven.log").write_text(done.stdout)
     assert done.returncode == 0, done.stdout[-10_000:]
     return done.stdout

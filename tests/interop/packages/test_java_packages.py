@@ -91,12 +91,7 @@ def test_artifacts_have_sources_javadoc_licences_and_standalone_poms(installed):
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("boot", ["3.5.16", "4.2.0"])
 def test_example_and_guide_pass_with_the_binary_of_the_jar(installed, boot, tmp_path):
-    project = java_packages.copy_example(tmp_path)
-    pom = re.sub("<version>[^<]*", f"<version>{boot}", (project / "pom.xml").read_text(), count=1)
-    if boot.startswith("3."):
-        pom = re.sub(r"boot(</groupId>\s*<artifactId>spring)-boot-starter-kafka", r"kafka\1-kafka",
-                     pom)
-    (project / "pom.xml").write_text(pom)
+    project = java_packages.copy_example(tmp_path, boot)
     tests = project / "src/test/java"
     shutil.copytree(java_packages.TESTS / "spring", tests / "example", dirs_exist_ok=True)
     (block,) = re.findall(r"(?s)```java\n(import .*?)```", GUIDE)
