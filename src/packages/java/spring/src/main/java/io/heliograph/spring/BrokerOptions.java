@@ -27,6 +27,8 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
         var settings = settings();
         var builder = Cluster.builder().nodes(annotation.count()).arguments("--first-node-id=0")
                 .port(ifFree(firstPort(settings.getProperty("listeners"))))
+                // As in Spring's broker: 50 partitions take a while to create and to delete.
+                .setting("offsets.topic.num.partitions", 5)
                 .setting("num.partitions", annotation.partitions());
         settings.stringPropertyNames().stream().filter(LEFT_OUT.asMatchPredicate().negate())
                 .forEach(key -> builder.setting(key, settings.getProperty(key)));
