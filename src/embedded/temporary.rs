@@ -46,6 +46,13 @@ impl TemporaryDir {
     }
 }
 
+impl Drop for TemporaryDir {
+    fn drop(&mut self) {
+        // After a failure, the drop of the field tries again.
+        let _ = remove(self.path());
+    }
+}
+
 /// This user's temporary directories in `parent` whose owner is in the given state.
 pub fn list(parent: &Path, state: Owner) -> io::Result<Vec<PathBuf>> {
     let user = rustix::process::geteuid().as_raw();
@@ -77,13 +84,21 @@ fn has_prefix(path: &Path) -> bool {
 }
 
 /// The lock file is removed last, so that the next start continues an interrupted removal.
+///
+/// Each node's directory gets a thread: some file systems wait for the device at every block that
+/// they free, which is most of the time that a test cluster takes to stop.
 fn remove(path: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(path)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            fs::remove_dir_all(entry.path())?;
+    std::thread::scope(|scope| {
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                // What this fails to remove is tried again below, and reported then.
+                let remove = move || fs::remove_dir_all(entry.path());
+                std::thread::Builder::new().spawn_scoped(scope, remove)?;
+            }
         }
-    }
+        io::Result::Ok(())
+    })?;
     fs::remove_dir_all(path)
 }
 
@@ -111,10 +126,11 @@ mod tests {
     use super::*;
 
     fn abandoned(parent: &Path) -> PathBuf {
-        let TemporaryDir { directory, _lock: lock } = TemporaryDir::create(parent, "dev").unwrap();
+        let made = std::mem::ManuallyDrop::new(TemporaryDir::create(parent, "dev").unwrap());
+        let TemporaryDir { directory, _lock: lock } = &*made;
         fs::create_dir_all(directory.path().join("node-1/data")).unwrap();
         lock.unlock().unwrap();
-        directory.keep()
+        directory.path().to_owned()
     }
 
     #[test]
