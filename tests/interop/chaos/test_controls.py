@@ -219,3 +219,16 @@ def test_a_reset_and_an_added_node_survive_a_restart():
         cluster.nodes = 4
         cluster.restart()
         assert groups(cluster) == [] and read(cluster, "orders") == []
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_java_clients_start_over_after_each_reset(cluster, protocol):
+    harness.compile_java()
+    # The next topic then has a lower leader epoch than the clients know.
+    for node in (1, 2):
+        cluster.chaos("move-leader", topic="orders", partition=0, node=node)
+    printed = harness.java("AcrossResets", cluster.bootstrap, protocol,
+                           cluster.binary, "chaos", "--http", cluster.http, "reset")
+    lines = [line for line in printed.splitlines() if line.startswith("read ")]
+    assert lines == ["read [a@0]", "read [b@0]", "read [c@0]"], printed

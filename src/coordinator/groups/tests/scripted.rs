@@ -494,12 +494,7 @@ fn show(response: GroupResponse) -> String {
             let groups: Vec<String> = list
                 .groups
                 .iter()
-                .map(|g| {
-                    format!(
-                        "{} {} {} {}",
-                        g.group_id, g.protocol_type, g.group_state, g.group_type
-                    )
-                })
+                .map(|g| [&*g.group_id, &g.protocol_type, &g.group_state, &g.group_type].join(" "))
                 .collect();
             format!("list [{}]", groups.join(", "))
         }
