@@ -54,7 +54,7 @@ pub struct Arguments {
 enum Subcommand {
     /// Show the nodes, and the faults and rules in effect
     Status,
-    /// Show the supervision tree: paths, roles, uptime and restarts
+    /// Show the supervision tree with roles and restarts
     #[command(after_help = help::TREE)]
     Tree {
         /// Show only the actors whose path matches, and those below them
@@ -67,7 +67,7 @@ enum Subcommand {
     Rules,
     #[command(flatten)]
     Action(Action),
-    /// Apply a random or planned sequence of faults, and check for data loss
+    /// Apply random or planned faults, and check for data loss
     #[command(after_help = help::RUN)]
     Run(run::Arguments),
 }

@@ -22,7 +22,7 @@ pub enum Action {
     /// End a node like kill -9; nobody notifies the controller
     #[command(after_help = help::NODES)]
     Crash(Node),
-    /// Stop a node cleanly, after it has handed over its leaderships
+    /// Stop a node cleanly, handing over its leaderships
     #[command(after_help = help::NODES)]
     Stop(Node),
     /// Start a node that is down
@@ -37,7 +37,7 @@ pub enum Action {
     /// End a freeze
     #[command(after_help = help::NODES)]
     Thaw(Node),
-    /// Silently cut a link between nodes, to clients or to a source
+    /// Silently cut a link to a node, to clients or to a source
     #[command(after_help = help::LINKS)]
     Cut {
         #[command(flatten)]
@@ -72,7 +72,7 @@ pub enum Action {
         #[arg(long, value_name = "TIME", value_parser = millis)]
         delay: Option<u32>,
     },
-    /// Add a rule that fails, delays or drops the requests of clients
+    /// Add a rule that fails, delays or drops client requests
     #[command(after_help = help::RULES)]
     Inject(Box<Injection>),
     /// Wait until a rule has hit its requests
@@ -93,7 +93,7 @@ pub enum Action {
         /// The name that `inject` printed
         rule: String,
     },
-    /// Remove every fault, start stopped nodes, and wait for recovery
+    /// Remove every fault, start nodes, and wait for recovery
     #[command(after_help = help::UNDO)]
     Undo {
         /// Undo everything; for single faults use resume, start, thaw, heal, disk or remove
