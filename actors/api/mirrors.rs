@@ -258,11 +258,11 @@ async fn add_missing(context: &RequestContext, response: &mut StopMirrorTopicsRe
     for topic in topics {
         let copying =
             topic.partitions.iter().filter(|row| row.state != MirroringState::Stopped.name());
-        let missing = copying.map(|row| {
+        let mut missing = copying.map(|row| {
             let is_known = row.source_offset >= 0 && row.destination_offset >= 0;
             is_known.then(|| (row.source_offset - row.destination_offset).max(0))
         });
-        let missing: Option<i64> = missing.sum();
+        let missing = missing.try_fold(0_i64, |sum, it| Some(sum.saturating_add(it?)));
         let results = response.topics.iter_mut().filter(|one| one.error_code == 0);
         for result in results.filter(|one| one.name == topic.topic_name) {
             result.records_not_copied = missing.unwrap_or(-1);

@@ -146,7 +146,7 @@ impl LagTracker {
         let Some(seen) = self.source else {
             return Lag { destination_offset: log_end.0, ..LagTracker::unknown() };
         };
-        let lag = (seen.high_watermark.0 - log_end.0).max(0);
+        let lag = seen.high_watermark.since(log_end).max(0);
         let behind_since = self.caught_up_at.unwrap_or(seen.at);
         let known = Lag {
             source_offset: seen.high_watermark.0,

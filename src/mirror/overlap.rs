@@ -33,13 +33,18 @@ pub fn compare(
     // A damaged response must not pass for different records.
     theirs.verify_crc()?;
     let other_writer = writer(&theirs.header) != writer(&ours.header);
-    let (theirs, ours) = (records_below(theirs, end)?, records_below(ours, end)?);
+    let mut theirs = records_below(theirs, end)?.peekable();
     let mut overlap = Overlap::Nothing;
-    for ours in &ours {
-        let Ok(at) = theirs.binary_search_by_key(&ours.offset, |record| record.offset) else {
+    for ours in records_below(ours, end)? {
+        let ours = ours?;
+        while theirs.next_if(|it| it.as_ref().is_ok_and(|it| it.offset < ours.offset)).is_some() {}
+        let Some(same_offset) =
+            theirs.next_if(|it| !matches!(it, Ok(it) if it.offset > ours.offset))
+        else {
             continue;
         };
-        if other_writer || !different_fields(&theirs[at], ours).is_empty() {
+        let same_offset = same_offset?;
+        if other_writer || !different_fields(&same_offset, &ours).is_empty() {
             return Ok(Overlap::Different);
         }
         overlap = Overlap::Same;
@@ -52,17 +57,14 @@ fn writer(header: &BatchHeader) -> (LeaderEpoch, ProducerId, ProducerEpoch, bool
     (header.leader_epoch, header.producer_id, header.producer_epoch, header.is_control())
 }
 
-fn records_below(batch: &RecordBatch, end: Offset) -> Result<Vec<Record>, batch::Error> {
+/// One at a time: a small compressed batch can hold millions of records and headers.
+fn records_below(
+    batch: &RecordBatch,
+    end: Offset,
+) -> Result<impl Iterator<Item = Result<Record, batch::Error>>, batch::Error> {
     let base_offset = batch.header.base_offset;
-    let mut below = Vec::new();
-    for record in batch.records()? {
-        let record = record.map_err(|source| batch::Error::Record { base_offset, source })?;
-        if record.offset >= end {
-            break;
-        }
-        below.push(record);
-    }
-    Ok(below)
+    let below = batch.records()?.take_while(move |it| !matches!(it, Ok(it) if it.offset >= end));
+    Ok(below.map(move |it| it.map_err(|source| batch::Error::Record { base_offset, source })))
 }
 
 /// The names of the fields in which two records differ.

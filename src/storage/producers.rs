@@ -277,10 +277,12 @@ impl ProducerStates {
     pub fn abort_markers(&self, now: TimestampMs) -> Vec<EndTransactionMarker> {
         let marker = |open: &OpenTransaction| {
             let entry = self.entries.get(&open.producer_id);
+            // A mirror's source can send any epoch, but not every one is accepted from us.
+            let epoch = open.producer_epoch.max(ProducerEpoch::NONE);
             EndTransactionMarker {
                 end: TransactionEnd::Abort,
                 producer_id: open.producer_id,
-                producer_epoch: entry.map_or(open.producer_epoch, |entry| entry.epoch),
+                producer_epoch: entry.map_or(epoch, |entry| entry.epoch),
                 coordinator_epoch: entry.map_or(0, |entry| entry.coordinator_epoch.max(0)),
                 timestamp: now,
             }

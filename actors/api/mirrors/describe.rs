@@ -533,7 +533,7 @@ fn lag_at_stop(lag: Lag, stop: &MirrorStop) -> Lag {
     if stop.source_end == Offset::NONE || stop.last_mirrored_offset == NEVER_COMPARED {
         return lag;
     }
-    let lacks = (stop.source_end.0 - stop.last_mirrored_offset.0 - 1).max(0);
+    let lacks = stop.source_end.since(stop.last_mirrored_offset.next()).max(0);
     let lag_ms = if lacks == 0 { 0 } else { -1 };
     Lag { source_offset: stop.source_end.0, lag: lacks, lag_ms, ..lag }
 }

@@ -8,15 +8,18 @@ use super::{
     BatchHeader, COMPRESSION_MASK, DELETE_HORIZON_BIT, Error, RecordBatch, TimestampType, rebuild,
 };
 use crate::compression::Compression;
-use crate::ids::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
-use crate::record::{Record, write_record};
+use crate::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use crate::record::{Record, Records, write_record};
 
 /// Some of the records of a batch.
 #[derive(Clone, Debug)]
 pub struct FilteredBatch<'a> {
     batch: &'a RecordBatch,
-    /// Each record with its bytes in the batch.
-    kept: Vec<(Record, Bytes)>,
+    /// The records as they are encoded in the batch. Parsed, they could take 32 times the memory.
+    kept: Bytes,
+    count: i32,
+    max_timestamp: Option<TimestampMs>,
+    has_tombstone: bool,
 }
 
 impl RecordBatch {
@@ -28,14 +31,18 @@ impl RecordBatch {
         let base_offset = self.header.base_offset;
         let mut records = self.records()?;
         let mut kept = Vec::new();
+        let (mut count, mut max_timestamp, mut has_tombstone) = (0, None, false);
         while let Some(record) = records.next_with_bytes() {
             let (record, bytes) =
                 record.map_err(|source| Error::Record { base_offset, source })?;
             if keep(&record) {
-                kept.push((record, bytes));
+                kept.extend_from_slice(&bytes);
+                count += 1;
+                max_timestamp = max_timestamp.max(Some(record.timestamp));
+                has_tombstone |= record.value.is_none();
             }
         }
-        Ok(FilteredBatch { batch: self, kept })
+        Ok(FilteredBatch { batch: self, kept: kept.into(), count, max_timestamp, has_tombstone })
     }
 
     /// The batch without any record. It still has the offsets and the producer's last sequence.
@@ -70,27 +77,24 @@ impl FilteredBatch<'_> {
     /// Whether a tombstone is left.
     #[must_use]
     pub fn has_tombstone(&self) -> bool {
-        self.kept.iter().any(|(record, _)| record.value.is_none())
+        self.has_tombstone
     }
 
     /// The batch with the records that are left. `horizon` sets when compaction may remove its
     /// tombstones, or the batch itself if it is a marker (KIP-534).
     pub fn build(&self, horizon: Option<TimestampMs>) -> Result<RecordBatch, Error> {
         let header = self.batch.header;
-        let all = usize::try_from(header.record_count).is_ok_and(|all| all == self.kept.len());
-        if horizon.is_none() && all {
+        if horizon.is_none() && self.count == header.record_count {
             return Ok(self.batch.clone());
         }
         let records = match horizon {
-            Some(horizon) => self.timed_from(horizon),
-            None => self.kept.iter().flat_map(|(_, bytes)| bytes).copied().collect(),
+            Some(horizon) => self.timed_from(horizon).into(),
+            None => self.kept.clone(),
         };
-        let largest = self.kept.iter().map(|(record, _)| record.timestamp).max();
         let mut changed = BatchHeader {
-            record_count: i32::try_from(self.kept.len())
-                .expect("as many as the batch had at most"),
+            record_count: self.count,
             max_timestamp: match header.timestamp_type() {
-                TimestampType::CreateTime => largest.unwrap_or(header.max_timestamp),
+                TimestampType::CreateTime => self.max_timestamp.unwrap_or(header.max_timestamp),
                 TimestampType::LogAppendTime => header.max_timestamp,
             },
             ..header
@@ -107,12 +111,21 @@ impl FilteredBatch<'_> {
     }
 
     fn timed_from(&self, horizon: TimestampMs) -> Vec<u8> {
-        let mut records = Vec::new();
-        for (record, bytes) in &self.kept {
-            let offset = record.offset.since(self.batch.header.base_offset);
-            let offset = i32::try_from(offset).expect("it was read from 32 bits");
+        let header = &self.batch.header;
+        let is_append_time = header.timestamp_type() == TimestampType::LogAppendTime;
+        let append_time = is_append_time.then_some(header.max_timestamp);
+        let kept = Records::new(
+            self.kept.clone(),
+            self.count,
+            Offset::ZERO,
+            header.base_timestamp,
+            append_time,
+        );
+        let mut records = Vec::with_capacity(self.kept.len());
+        for record in kept {
+            let record = record.expect("it was read before");
+            let offset = i32::try_from(record.offset.0).expect("it was read from 32 bits");
             let timestamp = record.timestamp.0.wrapping_sub(horizon.0);
-            records.reserve(bytes.len());
             let (key, value) = (record.key.as_deref(), record.value.as_deref());
             write_record(&mut records, offset, timestamp, key, value, &record.headers);
         }

@@ -197,6 +197,9 @@ impl PartitionLog {
             }
             latest = latest.max(epoch);
             next = placed.header.next_offset();
+            if append.origin == Origin::Mirror {
+                check_source_offset(next)?;
+            }
         }
         Ok(())
     }
@@ -301,6 +304,16 @@ impl PartitionLog {
             duplicate: false,
         }
     }
+}
+
+/// A mirror's source may use half of all offsets. If it used them up, a failover could neither
+/// abort its transactions nor accept writes.
+pub(super) fn check_source_offset(offset: Offset) -> Result<(), Error> {
+    let end = Offset(i64::MAX / 2);
+    if offset > end {
+        return Err(Error::OffsetOutOfRange { offset, start: Offset::ZERO, end });
+    }
+    Ok(())
 }
 
 /// Whether a stored batch can have come from this one, if a broker has recompressed it, set its

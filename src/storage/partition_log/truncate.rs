@@ -244,6 +244,9 @@ impl PartitionLog {
             let (first, end) = (self.view.log_start(), self.next_offset);
             return Err(Error::OffsetOutOfRange { offset: start, start: first, end });
         }
+        if follows == Follows::Source {
+            super::append::check_source_offset(start)?;
+        }
         let sealed = Arc::clone(&self.sealed);
         let _sealed = sealed.lock();
         let all = TruncationPoint { segment: 0, position: 0, log_end: self.view.log_start() };

@@ -196,11 +196,13 @@ fn tombstone() -> Bytes {
     BatchBuilder::new().record(TimestampMs(1_000), Some(b"key0"), None).build()
 }
 
+/// The steps for a response with one batch.
+fn fetch(batch: &[u8]) -> Vec<u8> {
+    let length = u16::try_from(batch.len()).expect("the batch is small");
+    [&[BATCH][..], &length.to_be_bytes(), batch, &[RESPOND]].concat()
+}
+
 pub fn seeds() -> Vec<Vec<u8>> {
-    let fetch = |batch: &[u8]| {
-        let length = u16::try_from(batch.len()).expect("the batch is small");
-        [&[BATCH][..], &length.to_be_bytes(), batch, &[RESPOND]].concat()
-    };
     let marker = |end| {
         end_transaction_marker(&EndTransactionMarker {
             end,
@@ -222,4 +224,57 @@ pub fn seeds() -> Vec<Vec<u8>> {
         }
     }
     seeds
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::compression::Compression;
+    use protocol::ids::Sequence;
+    use protocol::record::RecordHeader;
+
+    use super::*;
+
+    fn open_transaction(epoch: i16) -> BatchBuilder {
+        let builder =
+            BatchBuilder::new().producer(ProducerId(9), ProducerEpoch(epoch), Sequence(0));
+        builder.transactional().record(TimestampMs(0), None, None)
+    }
+
+    #[test]
+    fn source_cannot_use_up_the_offsets() {
+        let last = open_transaction(0).base_offset(Offset(i64::MAX - 1));
+        assert_eq!(run(Reader::new(fetch(&last.build()))), None);
+        assert_eq!(run(Reader::new(vec![MOVE_START, 127])), None);
+    }
+
+    #[test]
+    fn failover_aborts_a_transaction_with_a_negative_epoch_after_a_reset() {
+        let batches = [open_transaction(-5).build(), mirror_pid_reset("a", TimestampMs(0))];
+        assert_eq!(run(Reader::new(batches.map(|it| fetch(&it)).concat())), Some(()));
+    }
+
+    #[test]
+    fn record_whose_offset_overflows_is_compacted() {
+        let mut builder = BatchBuilder::new().base_offset(Offset(i64::MAX - 2));
+        builder.append_at(100, TimestampMs(0), Some(b"key"), None, &[]);
+        let batch = builder.last_offset_delta(0).build_batch();
+        let compacted = batch.filtered(|_| true).unwrap().build(Some(TimestampMs(5))).unwrap();
+        let first = |batch: &RecordBatch| batch.records().unwrap().next().unwrap().unwrap();
+        assert_eq!(first(&compacted), first(&batch));
+    }
+
+    #[test]
+    fn compaction_and_comparison_parse_one_record_at_a_time() {
+        let headers = vec![RecordHeader { key: Bytes::new(), value: None }; 100];
+        let mut builder = BatchBuilder::new();
+        (0..1_000).for_each(|_| builder.append(TimestampMs(0), None, None, &headers));
+        let ours = builder.build_batch();
+        let theirs = builder.compression(Compression::Snappy).build_batch();
+        let heap = allocation_counter::measure(|| {
+            theirs.filtered(|_| true).unwrap().build(Some(TimestampMs(5))).unwrap();
+            let found = overlap::compare(&theirs, &ours, Offset(1_000)).unwrap();
+            assert_eq!(found, overlap::Overlap::Same);
+        });
+        assert!(heap.bytes_max < 8 * u64::try_from(ours.bytes.len()).unwrap(), "{heap:?}");
+    }
 }

@@ -97,7 +97,7 @@ fn result_of(
         MirrorEffect::QuerySource => SourceEvent::Facts(facts(input)?).into(),
         MirrorEffect::CompareLogs { .. } => {
             let (source_start, source_end) = (offset(input)?, offset(input)?);
-            let (end, is_proven) = (offset(input)?.min(log.end), input.bool().ok()?);
+            let (end, is_proven) = (end_offset(input)?.min(log.end), input.bool().ok()?);
             SourceEvent::Compared(CommonPrefix { source_start, source_end, end, is_proven }).into()
         }
         MirrorEffect::ReadState => StoreEvent::Read(None).into(),
@@ -119,7 +119,7 @@ fn result_of(
 
 fn facts(input: &mut Reader) -> Option<SourceFacts> {
     let bits = input.i8().ok()?;
-    let stop = Stop { leader_epoch: epoch(input)?, end: offset(input)? };
+    let stop = Stop { leader_epoch: epoch(input)?, end: end_offset(input)? };
     Some(SourceFacts {
         leader_epoch: epoch(input)?,
         last_mirror_epoch: epoch(input)?,
@@ -134,6 +134,23 @@ fn offset(input: &mut Reader) -> Option<Offset> {
     number(input).map(Offset)
 }
 
+/// The actors never pass on a negative end of an epoch or of a copy.
+fn end_offset(input: &mut Reader) -> Option<Offset> {
+    Some(offset(input)?.max(Offset::ZERO))
+}
+
 fn epoch(input: &mut Reader) -> Option<LeaderEpoch> {
     number(input).map(|number| LeaderEpoch(i32::try_from(number).unwrap_or(i32::MIN)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_behind_the_lowest_high_watermark_is_zero() {
+        let mut lag = LagTracker::default();
+        lag.observe(Offset(i64::MIN), Offset(5), TimestampMs(0));
+        assert_eq!(lag.lag(Offset(5), TimestampMs(0)).lag, 0);
+    }
 }
