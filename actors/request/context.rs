@@ -159,7 +159,7 @@ impl RequestContext {
         self.demotion([topic]).is_none_or(|it| !self.broker.displaced_clients.must_leave(it))
     }
 
-    /// The Kafka release that limits this caller. None limits our own nodes, mirrors and tools.
+    /// The Kafka release that limits this caller; `None` for our own nodes, mirrors and tools.
     pub(crate) fn kafka_release(&self) -> Option<KafkaRelease> {
         let is_own = self.is_heliograph.as_ref()?.load(Ordering::Relaxed)
             || self.session.internal

@@ -53,8 +53,9 @@ impl SecurityOptions {
     /// Generates what the options need, in the cluster's directory, and adds it to `spec`.
     pub fn apply(&self, spec: &mut DevSpec) -> Result<Security> {
         self.check()?;
+        let http_token = self.add_token(spec);
         let protocol = match (self.tls, self.users.is_empty()) {
-            (false, true) => return Ok(Security::default()),
+            (false, true) => return Ok(Security { http_token, ..Security::default() }),
             (true, true) => SecurityProtocol::Ssl,
             (false, false) => SecurityProtocol::SaslPlaintext,
             (true, false) => SecurityProtocol::SaslSsl,
@@ -63,8 +64,13 @@ impl SecurityOptions {
         let directory = std::path::absolute(spec.dir.join("security"))?;
         let failed = format!("cannot write to {}", directory.display());
         std::fs::create_dir_all(&directory).context(failed)?;
-        let mut security =
-            Security { protocol, users: self.users.clone(), directory, ..Security::default() };
+        let mut security = Security {
+            protocol,
+            users: self.users.clone(),
+            directory,
+            http_token,
+            ..Security::default()
+        };
         if self.tls {
             security.add_certificates(spec).context("cannot create the certificates")?;
         }
@@ -78,6 +84,19 @@ impl SecurityOptions {
             }
         }
         Ok(security)
+    }
+
+    /// The HTTP port can read and delete all topics, so it is open only if everything else is.
+    fn add_token(&self, spec: &mut DevSpec) -> Option<Secret> {
+        let is_open = self.users.is_empty()
+            && !requests_certificates(spec)
+            && !spec.overrides.contains_key("console.token");
+        if is_open {
+            return None;
+        }
+        let token = spec.overrides.get("chaos.token").map_or_else(random_secret, Secret::new);
+        set(spec, "chaos.token", token.reveal());
+        Some(token)
     }
 
     fn check(&self) -> Result<()> {
@@ -97,6 +116,10 @@ impl SecurityOptions {
     }
 }
 
+fn requests_certificates(spec: &DevSpec) -> bool {
+    spec.overrides.keys().any(|key| key.ends_with("ssl.client.auth"))
+}
+
 impl Security {
     fn add_certificates(&mut self, spec: &mut DevSpec) -> Result<()> {
         let write = |name: &str, text: &str| {
@@ -109,7 +132,7 @@ impl Security {
             write("node.pem", authority.issue(NODE_USER, &hosts(&spec.clients)?)?.reveal())?;
         set(spec, "ssl.truststore.location", truststore.display());
         set(spec, "ssl.keystore.location", keystore.display());
-        if spec.overrides.keys().any(|key| key.ends_with("ssl.client.auth")) {
+        if requests_certificates(spec) {
             self.client_keystore =
                 Some(write("client.pem", authority.issue("client", &[])?.reveal())?);
         }
@@ -124,9 +147,6 @@ impl Security {
         set(spec, "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
         set(spec, "sasl.mechanism.controller.protocol", "PLAIN");
         set(spec, "sasl.mechanism.inter.broker.protocol", "PLAIN");
-        let token = spec.overrides.get("chaos.token").map_or_else(random_secret, Secret::new);
-        set(spec, "chaos.token", token.reveal());
-        self.http_token = Some(token);
     }
 
     /// Writes the files for clients, once the nodes have their ports.

@@ -3,7 +3,8 @@
     python3 src/packages/generate.py target/debug/heliograph
 
 It reads the OpenAPI document of that binary. A command's required fields become arguments, and the
-others options.
+others options. Java and Rust are written by hand: add a new command to Chaos.java or Cluster.java,
+to src/embedded, and to tests/interop/packages/scenarios.txt.
 """
 
 import http.client

@@ -41,18 +41,18 @@ pub(super) struct Controls {
     cluster: ClusterHandle,
     spec: DevSpec,
     initial_topics: Mutex<Vec<CreatableTopic>>,
-    /// Those of added nodes.
+    /// Keeps the HTTP ports of added nodes open.
     http_ports: Mutex<Vec<DropGuard>>,
     /// Held by resets, moves and additions of nodes, which would undo each other's work.
-    turn: tokio::sync::Mutex<()>,
+    command_lock: tokio::sync::Mutex<()>,
 }
 
 impl Chaos {
     /// Enables the controls, for the cluster that `spec` describes.
     pub(crate) fn with_controls(self, spec: &DevSpec) -> Chaos {
         let (cluster, spec) = (self.cluster.clone(), spec.clone());
-        let (initial_topics, http_ports, turn) = Default::default();
-        let controls = Controls { cluster, spec, initial_topics, http_ports, turn };
+        let (initial_topics, http_ports, command_lock) = Default::default();
+        let controls = Controls { cluster, spec, initial_topics, http_ports, command_lock };
         Chaos { controls: Some(Arc::new(controls)), ..self }
     }
 
@@ -145,7 +145,7 @@ where
     outcome.map_err(|_| not_yet(format!("not done after {DEADLINE:?}: {why}")))?
 }
 
-/// An obstacle that may pass.
+/// A temporary error, which [`retry`] retries.
 fn not_yet(why: impl std::fmt::Display) -> Error {
     ErrorKind::TimedOut.because(why.to_string())
 }
@@ -155,7 +155,7 @@ fn no_node() -> Error {
 }
 
 /// Turns the controller's refusal into an error.
-fn accepted(code: i16, message: Option<&str>) -> Result<(), Error> {
+fn check_code(code: i16, message: Option<&str>) -> Result<(), Error> {
     let why = || message.unwrap_or(ErrorCode::from_code(code).message());
     if code == 0 { Ok(()) } else { Err(ErrorKind::Failed.because(why())) }
 }

@@ -105,7 +105,11 @@ pub enum Action {
     },
     /// Delete all topics, groups and mirrors of a dev cluster
     #[command(after_help = help::RESET)]
-    Reset,
+    Reset {
+        /// Confirm the deletion, also in a --dir; to remove only faults, use undo --all
+        #[arg(long = "delete-data", required = true)]
+        _delete_data: bool,
+    },
     /// Delete the segments that are past their retention now
     #[command(after_help = help::CLEANING)]
     RunRetention {
@@ -266,7 +270,7 @@ impl Action {
             }
             Action::Remove { rule } => Command::RemoveRule { rule },
             Action::Undo { timeout, .. } => Command::UndoAll { timeout_ms: Some(timeout) },
-            Action::Reset => Command::Reset {},
+            Action::Reset { .. } => Command::Reset {},
             Action::RunRetention { topic } => Command::RunRetention { topic },
             Action::RunCompaction { topic } => Command::RunCompaction { topic },
             Action::ExpireOffsets { group } => Command::ExpireOffsets { group },

@@ -129,7 +129,7 @@ groups. Topics from `dev --topic` are created again, empty. Nodes, users, ACLs
 and quotas stay. `heliograph server` always refuses this command.
 
 Examples:
-  heliograph chaos reset";
+  heliograph chaos reset --delete-data";
 
 pub const CLEANING: &str = "\
 Returns once all in-sync replicas are done. The topic's own settings apply, such

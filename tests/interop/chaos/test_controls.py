@@ -1,6 +1,7 @@
 """The controls for tests, as librdkafka sees them. Nothing waits after a command: it must be done
 when it returns."""
 
+import http.client
 import time
 from contextlib import closing
 
@@ -103,7 +104,9 @@ def test_reset_deletes_mirrors_and_starts_crashed_nodes(cluster):
     with harness.Heliograph(nodes=1, arguments=mirror) as standby:
         (name,) = harness.chaos_request(standby.http)["mirrors"]
         standby.chaos("crash", node=1)
-        assert tool(standby, "reset") == f"cleared topic/orders\ncleared mirror/{name}\n"
+        assert "--delete-data" in servers.run("chaos", "--http", standby.http, "reset").stderr
+        cleared = tool(standby, "reset", "--delete-data")
+        assert cleared == f"cleared topic/orders\ncleared mirror/{name}\n"
         assert partitions(standby) == {}
         standby.mirrors().create(name, cluster.bootstrap)
         standby.mirrors().start(name, "orders")
@@ -193,6 +196,16 @@ def test_names_that_match_nothing_are_errors(cluster):
             cluster.chaos(command, **fields)
 
 
+@pytest.mark.parametrize("secured", [["--override=console.token=0123456789abcdef"],
+                                     ["--tls", "--override=ssl.client.auth=required"]])
+def test_a_cluster_that_is_secured_in_any_way_needs_a_token_for_a_reset(secured):
+    with harness.Heliograph(nodes=1, arguments=secured) as cluster:
+        connection = http.client.HTTPConnection(cluster.http.removeprefix("http://"))
+        connection.request("POST", "/api/chaos", '{"command": "reset"}',
+                           {"Content-Type": "application/json"})
+        assert connection.getresponse().status == 401 and cluster.ready["http_token"]
+
+
 def test_a_server_cannot_be_reset_even_with_chaos_enabled():
     with servers.Cluster([servers.COMBINED], servers.CHAOS) as server:
         for command in ("reset", "expire-offsets", "run-retention", "add-node"):
@@ -229,6 +242,7 @@ def test_java_clients_start_over_after_each_reset(cluster, protocol):
     for node in (1, 2):
         cluster.chaos("move-leader", topic="orders", partition=0, node=node)
     printed = harness.java("AcrossResets", cluster.bootstrap, protocol,
-                           cluster.binary, "chaos", "--http", cluster.http, "reset")
+                           cluster.binary, "chaos", "--http", cluster.http, "reset",
+                           "--delete-data")
     lines = [line for line in printed.splitlines() if line.startswith("read ")]
     assert lines == ["read [a@0]", "read [b@0]", "read [c@0]"], printed

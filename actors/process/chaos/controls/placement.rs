@@ -12,7 +12,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::{Controls, DEADLINE, accepted, not_yet, retry};
+use super::{Controls, DEADLINE, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::is_ready;
 use crate::coordinators::{ShardKind, locate};
 use crate::process::chaos::nodes::NodeAction;
@@ -23,7 +23,7 @@ use crate::process::{cluster, http};
 impl Controls {
     /// Starts a broker with the next id, and returns its path once the others know it.
     pub async fn add_node(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
-        let _turn = self.turn.lock().await;
+        let _lock = self.command_lock.lock().await;
         let id = self.next_id()?;
         let mut started = self.start_node(chaos, &self.spec, id).await;
         if started.is_err() && self.spec.port != 0 {
@@ -50,7 +50,7 @@ impl Controls {
         if ids.len() >= NODES_MAX {
             return Err(ErrorKind::Failed.because(format!("the limit is {NODES_MAX} nodes")));
         }
-        // The next start would take all three for voters.
+        // A restart would treat the third node as a voter, but it joined as a broker.
         let is_kept = matches!(self.spec.world, World::Machine { temporary: false, .. });
         if is_kept && ids.len() + 1 == VOTERS_MAX {
             let why = "with --dir, a cluster cannot grow from two nodes to three: create it with \
@@ -95,7 +95,7 @@ impl Controls {
         index: i32,
         node: &NodeRef,
     ) -> Result<Vec<String>, Error> {
-        let _turn = self.turn.lock().await;
+        let _lock = self.command_lock.lock().await;
         let [node] = resolve::in_process(&self.cluster, node).await?[..] else {
             return Err(ErrorKind::Invalid.because(format!("'{node}' is not a single node")));
         };
@@ -132,7 +132,7 @@ impl Controls {
         Ok(vec![format!("node/{node}")])
     }
 
-    /// Makes the node the first replica. If it is none so far, it replaces the leader.
+    /// Makes the node the first replica. If it has no replica yet, it replaces the leader's.
     async fn prefer(&self, topic: &str, id: TopicIdPartition, node: NodeId) -> Result<(), Error> {
         let partition = self.partition(id)?;
         let mut replicas: Vec<i32> = partition.target_replicas().iter().map(|it| it.0).collect();
@@ -145,8 +145,8 @@ impl Controls {
         let topics = vec![ReassignableTopic { name: topic.to_owned(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         let response: AlterPartitionReassignmentsResponse = self.submit(request).await?;
-        accepted(response.error_code, response.error_message.as_deref())?;
+        check_code(response.error_code, response.error_message.as_deref())?;
         let mut results = response.responses.iter().flat_map(|it| &it.partitions);
-        results.try_for_each(|it| accepted(it.error_code, it.error_message.as_deref()))
+        results.try_for_each(|it| check_code(it.error_code, it.error_message.as_deref()))
     }
 }

@@ -20,7 +20,7 @@ use protocol::messages::{
 use raft::{MetadataImage, ResourceKind};
 
 use super::expiry::paths;
-use super::{Controls, DEADLINE, accepted, not_yet, retry};
+use super::{Controls, DEADLINE, check_code, not_yet, retry};
 use crate::api::cluster::await_topics::wait_until_served;
 use crate::process::chaos::Chaos;
 
@@ -30,8 +30,8 @@ const DELETE_SETTING: i8 = 1;
 impl Controls {
     /// Returns what it has deleted or aborted.
     pub async fn reset(&self, chaos: &Chaos) -> Result<Vec<String>, Error> {
-        let _turn = self.turn.lock().await;
-        // Proof of a recovery takes a heartbeat of each node, which is longer than all the rest.
+        let _lock = self.command_lock.lock().await;
+        // Skip the wait for recovery if nothing was broken: it takes a heartbeat of each node.
         let is_intact = !self.cluster.expects_failures()
             && self.running().len() == self.cluster.node_ids().len();
         chaos.undo_all(is_intact.then_some(0)).await?;
@@ -62,7 +62,7 @@ impl Controls {
             ids.iter().map(|id| DeleteTopicState { name: None, topic_id: id.0 }).collect();
         let request = DeleteTopicsRequest { topics, ..Default::default() };
         for topic in self.submit::<DeleteTopicsResponse>(request).await?.responses {
-            accepted(topic.error_code, topic.error_message.as_deref()).map_err(not_yet)?;
+            check_code(topic.error_code, topic.error_message.as_deref()).map_err(not_yet)?;
         }
         self.await_images(|image| ids.iter().all(|id| image.topics.by_id(*id).is_none())).await;
         Ok(())
@@ -84,7 +84,7 @@ impl Controls {
         }
         let request = DeleteMirrorRequest { mirror_name: name.to_owned() };
         let response: DeleteMirrorResponse = self.submit(request).await?;
-        accepted(response.error_code, response.error_message.as_deref()).map_err(not_yet)?;
+        check_code(response.error_code, response.error_message.as_deref()).map_err(not_yet)?;
         self.await_images(|image| !image.mirror_exists(name)).await;
         Ok(())
     }
@@ -95,7 +95,7 @@ impl Controls {
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let topics = self.submit::<CreateTopicsResponse>(request).await?.topics;
         for topic in &topics {
-            let created = accepted(topic.error_code, topic.error_message.as_deref());
+            let created = check_code(topic.error_code, topic.error_message.as_deref());
             let is_taken = topic.error_code == ErrorCode::TopicAlreadyExists.code();
             created.map_err(|error| if is_taken { not_yet(error) } else { error })?;
         }

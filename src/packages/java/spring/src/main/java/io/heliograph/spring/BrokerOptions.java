@@ -9,6 +9,8 @@ import java.net.ServerSocket;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Properties;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.regex.Pattern;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.core.env.Environment;
@@ -18,10 +20,11 @@ import org.springframework.core.io.support.PropertiesLoaderUtils;
 /** Translates the annotation into the options of a cluster. */
 record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
     /** Common in tests for Spring's broker, but the cluster chooses or does not need them. */
-    private static final Pattern LEFT_OUT = Pattern.compile(
+    private static final Pattern IGNORED = Pattern.compile(
             "(advertised\\.)?(listeners|port|host\\.name)|log\\.dirs?|(broker|node)\\.id"
             + "|zookeeper\\..*");
     private static final Pattern LISTENER = Pattern.compile("PLAINTEXT://[^,]*:(\\d+)");
+    private static final Set<Integer> PORTS_OF_THIS_JVM = ConcurrentHashMap.newKeySet();
 
     HeliographBroker start() {
         var settings = settings();
@@ -30,7 +33,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
                 // As in Spring's broker: 50 partitions take a while to create and to delete.
                 .setting("offsets.topic.num.partitions", 5)
                 .setting("num.partitions", annotation.partitions());
-        settings.stringPropertyNames().stream().filter(LEFT_OUT.asMatchPredicate().negate())
+        settings.stringPropertyNames().stream().filter(IGNORED.asMatchPredicate().negate())
                 .forEach(key -> builder.setting(key, settings.getProperty(key)));
         var topics = Arrays.stream(annotation.topics()).map(this::resolve).toList();
         topics.forEach(topic -> builder.topic(topic, annotation.partitions()));
@@ -83,9 +86,16 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
         try {
             if (port != 0) {
                 new ServerSocket(port, 1, InetAddress.getLoopbackAddress()).close();
+                PORTS_OF_THIS_JVM.add(port);
             }
             return port;
         } catch (IOException inUse) {
+            if (!PORTS_OF_THIS_JVM.contains(port)) {
+                // A client with a fixed address would write to that process.
+                throw new HeliographException("port " + port + " belongs to another process: "
+                        + "remove the port from the annotation, and connect to "
+                        + "${spring.embedded.kafka.brokers}", inUse);
+            }
             LogFactory.getLog(EmbeddedHeliograph.class).warn("Port " + port + " is in use, so the "
                     + "brokers take free ports. Connect to ${spring.embedded.kafka.brokers}.");
             return 0;

@@ -53,7 +53,7 @@ public @interface EmbeddedHeliograph {
 
     /**
      * The brokers' ports, which must be consecutive. With 0 they take free ones, and also, after a
-     * warning, if the first is in use.
+     * warning, if another cluster of this JVM has the first.
      */
     int[] ports() default 0;
 
