@@ -88,7 +88,10 @@ add_tools() {
     ln -s heliograph "$system/usr/bin/$tool"
     add_script "$tool" "$tool"
   done
-  add_script kafka-server-start server
+  for tool in kafka-run-class kafka-server-start; do
+    install "$here/$tool.sh" "$scripts"
+    ln -s "/opt/kafka/bin/$tool.sh" "$system/usr/bin/$tool"
+  done
 }
 
 add_system_files() {
@@ -109,17 +112,22 @@ add_system_files() {
 
 # A named volume takes its owner from the directory that it covers, so the usual ones all exist.
 add_writable_files() {
-  local confluent=$writable/etc/confluent/docker
+  local apache=$writable/etc/kafka/docker confluent=$writable/etc/confluent/docker
   mkdir -p "$writable"/{var/lib/kafka/data,tmp/kafka-logs,tmp/kraft-combined-logs,bitnami/kafka} \
     "$writable"/{etc/kafka/{docker,secrets},mnt/shared/config,opt/kafka/config} "$confluent"
-  install "$here/run.sh" "$writable/etc/kafka/docker/run"
+  install "$here/run.sh" "$apache/run"
+  install "$here/defaults.sh" "$apache/configureDefaults"
+  install "$here/start.sh" "$apache/launch"
+  install -m 644 "$here/server.properties" "$writable/opt/kafka/config"
+  install -D -m 644 -t "$writable/opt/kafka/config/kraft" "$here/server.properties"
+  echo '#!/bin/bash' >"$apache/configure"
   install "$here/configure.sh" "$confluent/configure"
   install "$here/launch.sh" "$confluent/launch"
-  echo '#!/bin/bash' >"$confluent/ensure"
+  printf '%s\n' '#!/bin/bash' '. /etc/confluent/docker/bash-config' >"$confluent/ensure"
   printf '%s\n' '#!/bin/bash' 'set -e' /etc/confluent/docker/{configure,ensure} \
     'exec /etc/confluent/docker/launch' >"$confluent/run"
-  chmod +x "$confluent"/{ensure,run}
-  touch "$confluent/bash-config"
+  chmod +x "$confluent"/{ensure,run} "$apache/configure"
+  touch {"$apache","$confluent"}/bash-config
   chmod -R g+w "$writable"
 }
 

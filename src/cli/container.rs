@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow, bail};
 use config::schema::split_list;
 use config::{BrokerConfig, Properties};
-use tools::properties::jaas;
+use net::java_options;
 
 /// Stands for a file's name in messages.
 pub const SOURCE: &str = "configuration";
@@ -93,6 +93,51 @@ pub fn read(overrides: &Properties) -> Result<BrokerConfig> {
     crate::node_settings::resolve(Path::new(SOURCE), own_settings(overrides)?)
 }
 
+/// Reads a file that takes the place of the variables, and adds a port for the health check.
+///
+/// # Errors
+/// The file cannot be read, or has faults: one line for each.
+pub fn read_file(file: &Path, overrides: &Properties) -> Result<BrokerConfig> {
+    let mut settings = tools::properties::read_unresolved(file)?;
+    settings.extend(overrides.clone());
+    let unused = differing(&kafka_variables()?, &settings).join(", ");
+    if !unused.is_empty() {
+        tracing::warn!(
+            "{} has the settings, so these variables are ignored: {unused}",
+            file.display()
+        );
+    }
+    add_http_listener(&mut settings);
+    crate::node_settings::resolve(file, settings)
+}
+
+/// The variables that give a setting another value than it has.
+fn differing(variables: &Variables, settings: &Properties) -> Vec<String> {
+    let names_file = |key: &str| STORE_FILES.iter().chain(&PASSWORD_FILES).any(|it| it.0 == key);
+    let found = variables.iter().filter_map(|(name, value)| {
+        let key = setting_name(name, variables).filter(|key| !names_file(key))?;
+        let value = setting_value(name, value).ok().filter(|value| !value.is_empty())?;
+        (!has_other_use(name, variables) && settings.get(&key) != Some(&value)).then_some(name)
+    });
+    found.cloned().collect()
+}
+
+/// Warns if a script's idea of the log directory may lose users or data.
+pub fn warn_of_directories(used: &Path) {
+    let (root, shown) = (Path::new("/"), used.display());
+    for other in formatted_directories(root).into_iter().filter(|it| Path::new(it) != used) {
+        tracing::warn!(
+            "{other} is formatted too, but the log directory is {shown}: to use the data and \
+             SCRAM users there, set 'log.dirs'"
+        );
+    }
+    let is_kept =
+        || used.ancestors().any(|it| it != root && is_mounted(root, &it.to_string_lossy()));
+    if used.starts_with("/tmp") && !is_kept() {
+        tracing::warn!("{shown} is not a volume: its data is lost when the container is removed");
+    }
+}
+
 /// Writes the container's settings to a properties file, with their placeholders unresolved.
 ///
 /// # Errors
@@ -138,22 +183,33 @@ fn settings(
     };
     let mut ignored = Vec::new();
     for (name, value) in variables {
-        if CLUSTER_ID_ALIASES.contains(&name.as_str()) || describes_a_service(name, variables) {
+        if has_other_use(name, variables) {
             continue;
         }
         match setting_name(name, variables) {
             Some(key) => settings.extend([(key, setting_value(name, value)?)]),
-            None if name == "KAFKA_OPTS" && value.contains(jaas::FILE_PROPERTY) => {}
-            None => ignored.push(name.clone()),
+            None => ignored.extend(ignored_part(name, value)),
         }
     }
     resolve_secrets(&mut settings, &root.join(SECRETS_DIRECTORY))?;
     settings.extend(overrides.clone());
     refuse_zookeeper(&settings, variables)?;
-    // Without /proc, no volume is found and the log directory is the image's own.
-    let mounts = std::fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
-    add_defaults(&mut settings, &mounts);
+    add_defaults(&mut settings, root);
     Ok((settings, ignored))
+}
+
+/// How the warning names a variable that is no setting; `None` if all of it has an effect.
+fn ignored_part(name: &str, value: &str) -> Option<String> {
+    let options = || value.split_whitespace();
+    if !java_options::VARIABLES.contains(&name) || !options().any(java_options::is_understood) {
+        return Some(name.to_owned());
+    }
+    let has_others = !options().all(java_options::is_understood);
+    has_others.then(|| format!("{name} (except for a JAAS file and a truststore)"))
+}
+
+fn has_other_use(name: &str, variables: &Variables) -> bool {
+    CLUSTER_ID_ALIASES.contains(&name) || describes_a_service(name, variables)
 }
 
 /// Whether Kubernetes set the variable, for a service called `kafka` or `kafka-…`.
@@ -229,8 +285,8 @@ fn refuse_zookeeper(settings: &Properties, variables: &Variables) -> Result<()> 
     Ok(())
 }
 
-/// `mounts` has the format of `/proc/self/mounts`.
-fn add_defaults(settings: &mut Properties, mounts: &str) {
+fn add_defaults(settings: &mut Properties, root: &Path) {
+    add_http_listener(settings);
     let is_alone = CLUSTER_SETTINGS.into_iter().all(|name| given(settings, name).is_none());
     if is_alone {
         add_single_node_listeners(settings);
@@ -244,14 +300,20 @@ fn add_defaults(settings: &mut Properties, mounts: &str) {
         defaults.push(("listeners", on_every_interface(&settings["advertised.listeners"])));
     }
     if !is_set("log.dir") {
-        defaults.push(("log.dirs", log_directory(mounts).to_owned()));
+        defaults.push(("log.dirs", log_directory(root).to_owned()));
     }
-    // The health check always needs an HTTP port, but others reach it only if it has a use.
-    let has_users =
-        ["console.token", "console.readonly.token", "chaos.token"].into_iter().any(is_set);
-    defaults.push(("http.listener", if has_users { ":9404" } else { "127.0.0.1:0" }.to_owned()));
     defaults.retain(|(name, _)| !is_set(name));
     settings.extend(defaults.into_iter().map(|(name, value)| (name.to_owned(), value)));
+}
+
+/// The health check always needs an HTTP port, but others reach it only if it has a use.
+fn add_http_listener(settings: &mut Properties) {
+    let is_set = |name: &str| given(settings, name).is_some();
+    if !is_set("http.listener") {
+        let tokens = ["console.token", "console.readonly.token", "chaos.token"];
+        let address = if tokens.into_iter().any(is_set) { ":9404" } else { "127.0.0.1:0" };
+        settings.insert("http.listener".to_owned(), address.to_owned());
+    }
 }
 
 /// Says where the controller of a single node is, and adds the listeners unless they are given.
@@ -333,11 +395,27 @@ fn on_every_interface(listeners: &str) -> String {
     entries.map(|entry| without_host(&entry).unwrap_or(entry)).collect::<Vec<_>>().join(",")
 }
 
-/// A volume that was meant for the data must get the data.
-fn log_directory(mounts: &str) -> &'static str {
-    let is_mounted = |path| mounts.lines().any(|line| line.split(' ').nth(1) == Some(path));
-    let volume = OTHER_VOLUMES.into_iter().find(|(path, _)| is_mounted(*path));
-    volume.map_or(DATA_DIRECTORY, |(_, directory)| directory)
+/// A volume that was meant for the data must get the data, unless it is still unformatted and a
+/// script has formatted another of the usual directories.
+fn log_directory(root: &Path) -> &'static str {
+    let volume = OTHER_VOLUMES.into_iter().find(|(path, _)| is_mounted(root, path));
+    let meant = volume.map_or(DATA_DIRECTORY, |(_, directory)| directory);
+    let formatted = formatted_directories(root);
+    formatted.first().copied().filter(|_| !formatted.contains(&meant)).unwrap_or(meant)
+}
+
+fn formatted_directories(root: &Path) -> Vec<&'static str> {
+    let mut usual = vec![DATA_DIRECTORY];
+    usual.extend(OTHER_VOLUMES.map(|(_, directory)| directory));
+    usual.dedup();
+    usual.retain(|path| root.join(path.trim_start_matches('/')).join("meta.properties").exists());
+    usual
+}
+
+/// Without /proc, no volume is found.
+fn is_mounted(root: &Path, path: &str) -> bool {
+    let mounts = std::fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
+    mounts.lines().any(|line| line.split(' ').nth(1) == Some(path))
 }
 
 #[cfg(test)]

@@ -35,7 +35,8 @@ run. 'heliograph guide cluster' shows how to run a cluster on three machines.
 Environment:
   CLUSTER_ID  the id of a new cluster, the same on every node; default: random
   KAFKA_*     settings, with --container: see 'heliograph guide container'
-  KAFKA_OPTS  -Djava.security.auth.login.config=FILE names a JAAS file
+  KAFKA_OPTS  -Djava.security.auth.login.config=FILE names a JAAS file, and
+              -Djavax.net.ssl.trustStore=FILE the default truststore
   RUST_LOG    what to log to standard error; default: info
 
 Exit codes:
@@ -235,6 +236,7 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
     for file in arguments.sources() {
         let read = match arguments.files.is_empty() {
             true => container::read(&overrides),
+            false if arguments.container => container::read_file(file, &overrides),
             false => node_settings::read(file, &overrides),
         };
         let config = match read {
@@ -252,6 +254,9 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
             tracing::warn!("{}: {warning}", file.display());
         }
         let directory = directory::path_of(&config);
+        if arguments.container {
+            container::warn_of_directories(directory);
+        }
         if directory == config.log_dir && !config.is_set("log.dirs") && !config.is_set("log.dir") {
             let (file, directory) = (file.display(), directory.display());
             tracing::warn!("{file}: 'log.dirs' is not set, and a reboot may empty {directory}");

@@ -7,6 +7,7 @@
 
 pub mod budget;
 pub mod framing;
+pub mod java_options;
 pub mod keepalive;
 pub mod listener;
 pub mod route;

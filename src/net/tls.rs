@@ -8,6 +8,7 @@ pub(crate) mod context;
 mod curves;
 mod java_store;
 mod leaf;
+mod legacy_key;
 mod pem;
 mod stores;
 mod stream;

@@ -183,6 +183,9 @@ impl Shared {
                 }
             },
         };
+        for flaw in loaded.chain.iter().filter_map(|der| trust::flaw(der)) {
+            tracing::warn!(listener = %self.listener, "peers may refuse the keystore: {flaw}");
+        }
         *cache = Some((inputs, Arc::clone(&loaded)));
         Ok(loaded)
     }

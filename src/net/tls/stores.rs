@@ -15,7 +15,8 @@ use rustls::pki_types::{
 use rustls::sign::CertifiedKey;
 
 use super::leaf::Leaf;
-use super::{curves, java_store, pem, trust};
+use super::{curves, java_store, legacy_key, pem, trust};
+use crate::java_options;
 
 /// What is wrong with a keystore or a truststore.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +35,7 @@ pub(crate) enum StoreError {
     WeakKey { store: String, advice: String },
     #[error(
         "the private key in {store} is not supported: use RSA with 2048, 3072 or 4096 bits, \
-         P-256, P-384, P-521 or Ed25519"
+         P-256, P-384, P-521 or Ed25519, and not RSA-PSS, DSA or Ed448"
     )]
     UnsupportedKey { store: String },
     #[error("{store} holds no private key with its certificate")]
@@ -45,6 +46,13 @@ pub(crate) enum StoreError {
     CostlyKey { store: String },
     #[error("the private key in {store} cannot be decrypted with ssl.key.password")]
     WrongKeyPassword { store: String },
+    #[error(
+        "the private key in {store} is encrypted in a way that is not supported: convert it with \
+         'openssl pkcs8 -topk8 -v2 aes256 -provider legacy -provider default -in FILE'"
+    )]
+    UnsupportedEncryption { store: String },
+    #[error("-Djavax.net.ssl.trustStore: {0}")]
+    JavaTruststore(Box<StoreError>),
     #[error("{setting} has no effect on {store}, which is not encrypted: remove it")]
     IdlePassword { setting: &'static str, store: String },
     #[error("the system has no trusted certificates: set ssl.truststore.location")]
@@ -78,10 +86,8 @@ pub(super) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Sto
         Content::Pkcs12 { bytes, password } => {
             let archive = Pkcs12Archive::from_pkcs12(&bytes, password)
                 .map_err(|source| StoreError::Locked { store: name.clone(), source })?;
-            // Certificates with a key are the owner's. OpenSSL does not mark the others as
-            // trusted, as Java does.
-            let others = archive.certs.into_iter().filter(|bag| bag.local_key_id.is_none());
-            others.map(|bag| CertificateDer::from(bag.cert.as_der().to_vec())).collect()
+            // A key's certificate counts here too. OpenSSL does not mark the others as trusted.
+            archive.certs.iter().map(|bag| bag.cert.as_der().to_vec().into()).collect()
         }
     };
     if certificates.is_empty() {
@@ -92,6 +98,9 @@ pub(super) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Sto
 
 /// The certificates that the system trusts. Having none is an error only if they are `needed`.
 pub(super) fn trusted_by_system(needed: bool) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+    if let Some(store) = java_options::truststore() {
+        return trusted(&store).map_err(|error| StoreError::JavaTruststore(Box::new(error)));
+    }
     let certificates = rustls_native_certs::load_native_certs().certs;
     if needed && certificates.is_empty() {
         return Err(StoreError::NoSystemCertificates);
@@ -268,6 +277,19 @@ fn certificates(store: &str, text: &str) -> Result<Vec<CertificateDer<'static>>,
     sections.map(certificate).collect()
 }
 
+fn decrypt(store: String, der: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
+    let parsed = EncryptedPrivateKeyInfoRef::try_from(der).ok();
+    let opened = match parsed.filter(|key| key.encryption_algorithm.pbes2().is_some()) {
+        Some(key) if !is_cheap(&key.encryption_algorithm) => {
+            return Err(StoreError::CostlyKey { store });
+        }
+        Some(key) => key.decrypt(password).ok().map(|key| key.as_bytes().to_vec()),
+        None if legacy_key::is_supported(der) => legacy_key::decrypt(der, password).ok(),
+        None => return Err(StoreError::UnsupportedEncryption { store }),
+    };
+    opened.ok_or(StoreError::WrongKeyPassword { store })
+}
+
 /// The first private key of a PEM text.
 fn private_key(
     store: String,
@@ -286,13 +308,7 @@ fn private_key(
             let Some(password) = password else {
                 return Err(StoreError::NoKeyPassword { store });
             };
-            let encrypted = EncryptedPrivateKeyInfoRef::try_from(der.as_slice()).ok();
-            if encrypted.as_ref().is_some_and(|key| !is_cheap(&key.encryption_algorithm)) {
-                return Err(StoreError::CostlyKey { store });
-            }
-            let opened = encrypted.and_then(|key| key.decrypt(password.reveal()).ok());
-            let key = opened.ok_or(StoreError::WrongKeyPassword { store })?;
-            Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
+            Ok(PrivatePkcs8KeyDer::from(decrypt(store, &der, password.reveal())?).into())
         }
         "RSA PRIVATE KEY" => Ok(PrivatePkcs1KeyDer::from(der).into()),
         "EC PRIVATE KEY" => Ok(PrivateSec1KeyDer::from(der).into()),

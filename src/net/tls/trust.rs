@@ -138,6 +138,17 @@ fn weak_signature(certificate: &X509Certificate<'_>) -> Option<String> {
     Some(about(certificate, &advice))
 }
 
+/// Why peers may refuse this certificate of our own chain, whoever has signed it.
+pub(super) fn flaw(der: &[u8]) -> Option<String> {
+    let certificate = parse(der)?;
+    let dates = certificate.validity();
+    if !dates.is_valid() {
+        let (from, to) = (dates.not_before, dates.not_after);
+        return Some(about(&certificate, &format!("is valid only from {from} to {to}: renew it")));
+    }
+    weak_key(&certificate).or(weak_signature(&certificate).filter(|_| !is_root(&certificate)))
+}
+
 /// A stranger chooses the subject, so it is shortened and escaped.
 fn about(certificate: &X509Certificate<'_>, text: &str) -> String {
     let subject: String = certificate.subject().to_string().chars().take(100).collect();
@@ -152,6 +163,16 @@ fn refusal(reason: String) -> CertificateError {
 pub(super) fn reason(error: &Error) -> String {
     if let Error::InvalidCertificate(CertificateError::Other(refusal)) = error {
         return refusal.to_string();
+    }
+    if let Error::InvalidCertificate(fault) = error
+        && let CertificateError::NotValidForNameContext { expected, presented } = fault
+        && presented.is_empty()
+    {
+        return format!(
+            "the certificate is not valid for name {:?}: it lists no hosts, and its CN does not \
+             count as this one. Issue it again with the host as a subjectAltName",
+            expected.to_str()
+        );
     }
     error.to_string()
 }

@@ -63,8 +63,10 @@ class Container:
                           *(f"{key}={value}" for key, value in variables.items())]
         self.root, self.process, self.starts = directory / "root", None, 0
         directory.mkdir()
-        # Hard links: the image's files may be replaced, but must not be changed in place.
+        # Hard links: the programs are large. Scripts change other files in place, so copy those.
         subprocess.run(["cp", "-al", image.root, self.root], check=True)
+        subprocess.run(["cp", "-a", "--remove-destination", image.root / "etc", image.root / "opt",
+                        self.root], check=True)
         for device in DEVICES:
             self.write(f"/dev/{device}", "")
         self.write("/etc/hosts", f"127.0.0.1 localhost\n{machine.host} {name}\n")

@@ -146,7 +146,7 @@ def test_kafkas_start_script_takes_a_file_and_overrides(engine):
     command = ["kafka-server-start.sh", "/mnt/shared/config/server.properties", "--format",
                "--override", f"log.dirs={DATA}"]
     volumes = {"/mnt/shared/config": harness.ROOT / "config" / "samples"}
-    engine.run("kafka", command=command, volumes=volumes, shared=True).wait_for_log("Ready: ")
+    engine.run("kafka", command=command, volumes=volumes, shared=True).wait_for_log(STARTED)
     use(at(9092))
 
 
@@ -202,16 +202,53 @@ def test_testcontainers_start_script_leads_to_its_ready_line(engine, commands, r
     use(at(32768))
 
 
-@pytest.mark.parametrize("script", ["configure", "ensure"])
-def test_script_adds_a_scram_user_with_the_written_settings(engine, script):
+APACHE, SAMPLE = "/etc/kafka/docker", "/opt/kafka/config/server.properties"
+FORMAT = "kafka-storage.sh format --add-scram SCRAM-SHA-512=[name=ada,password=x]"
+SCRAM_SCRIPTS = {
+    **{script: f"echo {FORMAT} -g -t id -c /etc/kafka/kafka.properties >>{CONFLUENT}/{script}\n"
+               f"exec {CONFLUENT}/run" for script in ("configure", "ensure")},
+    "sample": f"{FORMAT} -g -t id --standalone -c {SAMPLE}; exec {APACHE}/run",
+    "no-log-dirs": f"grep -v log.dirs {SAMPLE} >/tmp/own; {FORMAT} -g -t id -c /tmp/own\n"
+                   f"exec {APACHE}/run",
+    "wrapper": f"""
+        for file in bash-config configureDefaults configure; do . {APACHE}/$file; done
+        kafka-run-class.sh kafka.docker.KafkaDockerWrapper setup --default-configs-dir {APACHE} \\
+            --mounted-configs-dir /mnt/shared/config --final-configs-dir /opt/kafka/config
+        if mkdir /tmp/once; then rm -r /tmp/kafka-logs; {FORMAT} -t $CLUSTER_ID -c {SAMPLE}; fi
+        exec kafka-server-start.sh {SAMPLE}""",
+}
+
+
+@pytest.mark.parametrize("directory", [APACHE, CONFLUENT])
+def test_exports_in_bash_config_reach_the_node(engine, directory):
+    script = (f"echo export CLUSTER_ID=mine KAFKA_NODE_ID=7 >>{directory}/bash-config\n"
+              f"exec {directory}/run")
+    kafka = engine.run("kafka", command=["sh", "-c", script]).wait_healthy()
+    assert re.search("Ready: node 7 .* in cluster mine", kafka.logs()), kafka.logs()
+    assert "ignored" not in kafka.logs()
+
+
+def test_start_script_is_healthy_and_names_what_it_does_not_use(engine):
+    script = (f"grep -v log.dirs {SAMPLE} >/tmp/own; {FORMAT} -t id -c /tmp/own\n"
+              f"{FORMAT} -t id -c {SAMPLE}; exec kafka-server-start {SAMPLE}")
+    variables = {"KAFKA_NODE_ID": 1, "KAFKA_NUM_PARTITIONS": 3, "CLUSTER_ID": "another"}
+    kafka = engine.run("kafka", variables, ["sh", "-ec", script]).wait_healthy()
+    for text in (STARTED, "ignored: KAFKA_NUM_PARTITIONS", "/tmp/kafka-logs is formatted too",
+                 "/tmp/kraft-combined-logs is not a volume"):
+        kafka.wait_for_log(text)
+    refused = kafka.exec("kafka-run-class.sh", "kafka.tools.JmxTool")
+    assert refused.returncode == 1 and "has no Java" in refused.stderr, refused
+
+
+@pytest.mark.parametrize("script", SCRAM_SCRIPTS)
+def test_script_adds_a_scram_user(engine, script):
     variables = {"KAFKA_ADVERTISED_LISTENERS":
                      "PLAINTEXT://kafka:9092,SASL_PLAINTEXT://localhost:9094",
                  "KAFKA_SASL_ENABLED_MECHANISMS": "SCRAM-SHA-512"}
-    command = ("echo kafka-storage format -g -t id -c /etc/kafka/kafka.properties --add-scram "
-               f"SCRAM-SHA-512=[name=ada,password=x] >>{CONFLUENT}/{script}; exec {CONFLUENT}/run")
-    kafka = engine.run("kafka", variables, ["sh", "-c", command], ports={9094: 9094})
-    kafka.wait_healthy()
-    assert kafka.output("stat", "-c", "%a", "/etc/kafka/kafka.properties") == "600\n"
+    command = ["sh", "-euc", SCRAM_SCRIPTS[script]]
+    kafka = engine.run("kafka", variables, command, ports={9094: 9094}).wait_healthy()
+    if file := {"configure": "/etc/kafka/kafka.properties", "wrapper": SAMPLE}.get(script):
+        assert kafka.output("stat", "-c", "%a", file) == "600\n"
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512",
              "sasl.username": "ada", "sasl.password": "x"}
     written = produce(at(9094), "orders", 5, **login)

@@ -10,6 +10,8 @@ from collections import namedtuple
 import harness
 import pytest
 from harness import servers, wire
+from harness.confluent import produce
+from harness.mirrors import wait_copied
 from harness.token_endpoint import encoded
 
 pytestmark = pytest.mark.mirroring
@@ -37,7 +39,7 @@ CHAINS = {
     "v1-expired": ([ROOT, C(days=0)], "expired"),
     "v1-forged": ([ROOT, C(is_forged=True)], "no trusted certificate"),
     "v1-untrusted": ([C(AUTHORITY), C()], "no trusted certificate"),
-    "v1-other-host": ([ROOT, C(name="elsewhere")], "not valid for name"),
+    "v1-other-host": ([ROOT, C(name="elsewhere")], "its CN does not count"),
     "v1-as-intermediate": ([ROOT, C(), C()], "not an authority"),
     "p521-forged": ([ROOT._replace(key="P-521"), C(is_forged=True)], "no trusted certificate"),
     "ca-leaf-forged": ([ROOT, C(AUTHORITY, is_forged=True)], "no trusted certificate"),
@@ -216,6 +218,79 @@ def test_kafka_differs_only_in_accepting_weak_certificates(heliograph, stores):
             outcomes = zip(addresses, re.findall(r"(?m)^[a-z-]+$", output), strict=True)
             trusted = {name for name, outcome in outcomes if outcome == "ok"}
             assert trusted == (VALID | ONLY_ON_KAFKA) & set(addresses)
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_kafka_is_mirrored_with_version_1_certificates_on_both_sides(heliograph, stores):
+    assert b"Version: 1 " in openssl("x509", "-text", "-in", stores / "v1-2")
+    kafka, mirrors = harness.Kafka(), heliograph.mirrors()
+    at, kafka.overrides = listeners(stores, ["v1"], kafka.bootstrap,
+                                    f"127.0.0.1:{kafka.controllers[0]}")
+    with kafka:
+        produce(kafka, harness.create_topic(kafka, "orders", 1), 20)
+        mirrors.create("old", at["v1"], **{
+            "security.protocol": "SSL", "ssl.truststore.location": stores / "v1-1",
+            "ssl.keystore.location": stores / "v1"})
+        mirrors.start("old", "orders")
+        wait_copied(mirrors, "old", "orders", 20)
+
+
+def test_node_warns_of_its_own_weak_or_expired_certificates(heliograph):
+    warned = re.findall(r"peers may refuse.*?O=([\w-]+)", heliograph.processes[1].logged())
+    assert set(warned) == {"sha1", "v1-expired"}
+
+
+def refusal_of(address, directory, environment=None, **settings):
+    """What a tool with these TLS settings says; nothing if it connects."""
+    file = directory / "client.properties"
+    file.write_text("security.protocol=SSL\n" + "".join(
+        f"ssl.{key.replace('_', '.')}={value}\n" for key, value in settings.items()))
+    done = servers.run("kafka-topics", "--bootstrap-server", address, "--list",
+                       "--command-config", file, environment=environment)
+    assert done.returncode == bool(done.stderr), done
+    return " ".join(done.stderr.split())
+
+
+@pytest.mark.parametrize("scheme, password, refusal", [
+    ("PBE-SHA1-3DES", "right", "^$"), ("PBE-SHA1-RC2-40", "right", "^$"),
+    ("PBE-SHA1-3DES", "wrong", "ssl.key.password"), ("PBE-MD5-DES", "right", "convert it")])
+def test_key_with_old_encryption(heliograph, stores, tmp_path, scheme, password, refusal):
+    key = openssl("pkcs8", "-topk8", "-v1", scheme, "-provider", "legacy", "-provider", "default",
+                  "-passout", "pass:right", "-in", stores / "v1-2.key")
+    (tmp_path / "own").write_bytes(key + (stores / "v1-2").read_bytes())
+    assert re.search(refusal, refusal_of(
+        heliograph.at["v1"], tmp_path, truststore_location=stores / "trusted",
+        keystore_location=tmp_path / "own", key_password=password))
+
+
+@pytest.fixture
+def pinned(stores, tmp_path):
+    """A PKCS#12 store with only a key and its self-signed certificate."""
+    file = tmp_path / "pinned.p12"
+    openssl("pkcs12", "-export", "-in", stores / "v1-pinned", "-passout", "pass:x", "-out", file)
+    return file
+
+
+def test_keystore_can_be_the_truststore(heliograph, pinned, tmp_path):
+    both = {"keystore_location": pinned, "keystore_password": "x",
+            "truststore_location": pinned, "truststore_password": "x"}
+    assert not refusal_of(heliograph.at["v1-pinned"], tmp_path, **both)
+    assert "no trusted certificate" in refusal_of(heliograph.at["v1"], tmp_path, **both)
+
+
+def test_javas_truststore_option_replaces_only_the_systems(heliograph, stores, pinned, tmp_path):
+    option = "-Djavax.net.ssl.trustStore"
+
+    def refusal(server, password="x", **settings):
+        environment = {"KAFKA_OPTS": f"{option}={pinned} {option}Password={password}",
+                       "SSL_CERT_FILE": str(stores / "trusted")}
+        return refusal_of(heliograph.at[server], tmp_path, environment,
+                          keystore_location=stores / "v1", **settings)
+    assert not refusal("v1-pinned")
+    assert "no trusted certificate" in refusal("v1")
+    assert "no trusted certificate" in refusal("v1-pinned", truststore_location=stores / "v1-1")
+    assert option in refusal("v1-pinned", "wrong")
 
 
 def check_keystore(directory, text):

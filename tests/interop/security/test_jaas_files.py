@@ -79,6 +79,9 @@ def test_nodes_and_tools_take_their_logins_from_the_file(tmp_path):
         cluster.nodes[2].settings["listeners"] += setup.listeners
         cluster.start()
         setup.check()
+        for variable in ("JAVA_TOOL_OPTIONS", "KAFKA_JMX_OPTS"):
+            setup.environment = {variable: " ".join(setup.options)}
+            assert setup.admits("SHARED"), variable
         assert "TOKENS accepts unsigned tokens" in cluster.processes[2].logged()
 
 

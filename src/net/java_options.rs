@@ -1,0 +1,48 @@
+//! The system properties that Kafka's scripts and Java itself take from the environment. Set-ups
+//! name their JAAS file and their default truststore that way.
+
+use config::{Properties, Secret, Store};
+
+/// The system property that names the JAAS file.
+pub const JAAS_FILE: &str = "java.security.auth.login.config";
+
+/// Names the default truststore, and begins the names of its password and type.
+const TRUSTSTORE: &str = "javax.net.ssl.trustStore";
+
+/// The variables with options for Java. Later ones take precedence.
+pub const VARIABLES: [&str; 9] = [
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
+
+/// What the options `-Dname=value` in those variables define.
+pub fn system_properties() -> Properties {
+    let options = VARIABLES.map(|name| std::env::var(name).unwrap_or_default()).join(" ");
+    let defined = options.split_whitespace().filter_map(definition);
+    defined.map(|(name, value)| (name.into(), value.into())).collect()
+}
+
+/// Whether an option is about the JAAS file or the truststore.
+pub fn is_understood(option: &str) -> bool {
+    definition(option).is_some_and(|(name, _)| name == JAAS_FILE || name.starts_with(TRUSTSTORE))
+}
+
+/// The store that replaces the system's certificates. Its content shows its type.
+pub(crate) fn truststore() -> Option<Store> {
+    let mut system = system_properties();
+    // With NONE, Java uses a store of the operating system.
+    let path = system.remove(TRUSTSTORE).filter(|path| !path.is_empty() && path != "NONE")?;
+    let password = system.remove(&format!("{TRUSTSTORE}Password")).map(Secret::new);
+    Some(Store::File { path, format: None, password })
+}
+
+fn definition(option: &str) -> Option<(&str, &str)> {
+    option.strip_prefix("-D")?.split_once('=')
+}
