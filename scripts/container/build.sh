@@ -116,7 +116,7 @@ add_writable_files() {
   mkdir -p "$writable"/{var/lib/kafka/data,tmp/kafka-logs,tmp/kraft-combined-logs,bitnami/kafka} \
     "$writable"/{etc/kafka/{docker,secrets},mnt/shared/config,opt/kafka/config} "$confluent"
   install "$here/run.sh" "$apache/run"
-  install "$here/defaults.sh" "$apache/configureDefaults"
+  install "$here/configureDefaults" "$apache"
   install "$here/start.sh" "$apache/launch"
   install -m 644 "$here/server.properties" "$writable/opt/kafka/config"
   install -D -m 644 -t "$writable/opt/kafka/config/kraft" "$here/server.properties"

@@ -1,4 +1,4 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # Does the work of the Java classes with which start scripts set up and run a node.
 set -eu
 

@@ -1,4 +1,4 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # Starts a node from a properties file, with the image's ready line and health check.
 set -eu
 

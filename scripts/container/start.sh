@@ -1,5 +1,7 @@
 #!/usr/bin/env bash
 # Starts the node. It formats an empty volume, as other Kafka images do.
+set -e
+
 if [ -e /etc/kafka/docker/server.properties ]; then
   echo '/etc/kafka/docker/server.properties is ignored: move it to /mnt/shared/config' >&2
 fi

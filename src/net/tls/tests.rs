@@ -217,7 +217,7 @@ fn pkcs12_stores_are_read() {
     std::fs::write(&path, writer.write().unwrap()).unwrap();
 
     let store = file(&path, None, Some("hunter2"));
-    assert_eq!(stores::trusted(&store).unwrap(), [authority.der]);
+    assert_eq!(stores::trusted(&store).unwrap(), [authority.der, alice.chain[0].clone()]);
     let keystore = KeyStore { store, key_password: None };
     assert_eq!(stores::identity(&keystore).unwrap().0, alice.chain);
     let wrong = stores::trusted(&file(&path, None, Some("hunter3"))).unwrap_err().to_string();
