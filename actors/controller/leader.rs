@@ -264,7 +264,7 @@ impl ControllerLeaderState {
 
     fn process(&mut self, mut work: Box<PatternWork>, reply: Reply) -> ActorResult {
         let inputs = self.inputs(&work.incoming);
-        let Some(decided) = work.decide_if_quick(self.working.image(), &inputs) else {
+        let Some(decided) = work.try_decide(self.working.image(), &inputs) else {
             self.prepare(work, inputs, reply);
             return Ok(());
         };

@@ -33,7 +33,7 @@ impl PatternWork {
     }
 
     /// `None` if it needs [`PatternWork::prepare`] first.
-    pub(super) fn decide_if_quick(
+    pub(super) fn try_decide(
         &mut self,
         image: &MetadataImage,
         inputs: &Inputs,
