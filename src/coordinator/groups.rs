@@ -187,7 +187,7 @@ struct Groups {
     consumer: BTreeMap<String, ConsumerGroup>,
     /// Only for groups whose records are out of date.
     journals: BTreeMap<String, Journal>,
-    /// Whether a consumer group was deleted with its members, which may still heartbeat.
+    /// Whether a group was deleted with its members, which may still heartbeat or commit.
     has_evicted: bool,
 }
 

@@ -247,6 +247,7 @@ impl GroupMachine {
         removal.offsets.extend(cx.offsets.iter().map(|(id, place, _)| name_of(id, place)));
         for group_id in groups.ids().cloned().collect::<Vec<_>>() {
             if let Some(group) = groups.classic.get_mut(&group_id) {
+                groups.has_evicted |= !group.members.is_empty();
                 group.evict_all(&mut cx);
             }
             groups.delete_consumer_group(&mut cx, &group_id);

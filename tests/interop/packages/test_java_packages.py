@@ -31,15 +31,17 @@ def installed(tmp_path_factory):
     return java_packages.install(tmp_path_factory.mktemp("dist"))
 
 
-def check_reports(directory, printed, passed, failed):
+def check_reports(directory, printed, passed, failed, refused=0):
     """Only the tests that should fail did, and only their clusters' output was printed."""
     cases = [case for file in directory.glob("TEST-*.xml")
              for case in ElementTree.parse(file).iter("testcase")]
     failures = [child.get("message", child.text) for case in cases for child in case
                 if child.tag in ("failure", "error", "skipped")]
     shown = re.findall(r"Output of the Heliograph .*\n(?:.*\n)*?.* cluster {2,}(\S+)", printed)
-    assert sorted(failures) == sorted(f"on purpose, with {cluster}" for cluster in shown)
-    assert (len(cases), len(failures)) == (passed + failed, failed), printed[-10_000:]
+    started = [it for it in failures if "belongs to another process" not in it]
+    assert sorted(started) == sorted(f"on purpose, with {cluster}" for cluster in shown)
+    counts = len(cases) - len(failures), len(started), len(failures) - len(started)
+    assert counts == (passed, failed, refused), printed[-10_000:]
 
 
 def test_extension_serves_parallel_tests_and_shows_the_output_after_a_failure(java, tmp_path):
@@ -103,5 +105,5 @@ def test_example_and_guide_pass_with_the_binary_of_the_jar(installed, boot, tmp_
             project, "-DforkCount=2", f"-DargLine={' '.join(java_packages.SHORT_RUN)}",
             "-Dmaven.test.failure.ignore", f"-Dfixed.port={harness.free_ports(1)[0]}",
             f"-Dtaken.port={taken.getsockname()[1]}")
-    check_reports(project / "target/surefire-reports", printed, passed=8, failed=2)
+    check_reports(project / "target/surefire-reports", printed, passed=8, failed=2, refused=1)
     assert [file.name for file in project.glob("cache/heliograph/*/*")] == ["heliograph"]

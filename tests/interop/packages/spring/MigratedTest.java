@@ -74,10 +74,14 @@ class MigratedTest {
     }
 
     @Nested
-    @EmbeddedHeliograph(2)
+    @EmbeddedHeliograph(value = 2, brokerProperties = {
+        "listeners=EXTERNAL://localhost:0,CONTROLLER://localhost:0",
+        "listener.security.protocol.map=EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"})
     class WithoutContext {
         @Test
-        void kafkaTestUtilsWork(EmbeddedKafkaBroker broker) throws Exception {
+        void kafkaTestUtilsWork(EmbeddedKafkaBroker broker, Cluster cluster) throws Exception {
+            assertThat(System.getProperty("spring.embedded.kafka.brokers"))
+                    .isEqualTo(cluster.bootstrap());
             broker.addTopics("added");
             assertThat(broker.addTopicsWithResults("added").get("added"))
                     .hasCauseInstanceOf(TopicExistsException.class);
@@ -92,6 +96,8 @@ class MigratedTest {
                 producer.send(new ProducerRecord<>("added", "new")).get();
                 assertThat(KafkaTestUtils.getSingleRecord(late, "added").value()).isEqualTo("new");
             }
+            cluster.reset();
+            assertThat(broker.getTopics()).isEmpty();
         }
 
         @Test
@@ -109,11 +115,25 @@ class MigratedTest {
     }
 
     @Nested
+    @EmbeddedHeliograph(brokerProperties = "listeners=PLAINTEXT://:${fixed.port}")
+    class PortOfAnotherCluster {
+        @Nested
+        @EmbeddedHeliograph(partitions = 1,
+                brokerProperties = "listeners=PLAINTEXT://:${fixed.port}")
+        class Second {
+            @Test
+            void takesAFreeOne(Cluster cluster) {
+                assertThat(cluster.bootstrap()).doesNotEndWith(System.getProperty("fixed.port"));
+            }
+        }
+    }
+
+    @Nested
     @EmbeddedHeliograph(brokerProperties = "listeners=PLAINTEXT://:${taken.port}")
-    class PortInUse {
+    class PortOfAnotherProcess {
         @Test
-        void takesAFreeOne(Cluster cluster) {
-            assertThat(cluster.bootstrap()).doesNotEndWith(System.getProperty("taken.port"));
+        void neverRuns() {
+            fail("its clients could write to that process");
         }
     }
 

@@ -16,20 +16,23 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.core.env.Environment;
 import org.springframework.core.io.DefaultResourceLoader;
 import org.springframework.core.io.support.PropertiesLoaderUtils;
+import org.springframework.kafka.test.EmbeddedKafkaBroker;
 
 /** Translates the annotation into the options of a cluster. */
 record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
     /** Common in tests for Spring's broker, but the cluster chooses or does not need them. */
     private static final Pattern IGNORED = Pattern.compile(
             "(advertised\\.)?(listeners|port|host\\.name)|log\\.dirs?|(broker|node)\\.id"
-            + "|zookeeper\\..*");
-    private static final Pattern LISTENER = Pattern.compile("PLAINTEXT://[^,]*:(\\d+)");
+            + "|zookeeper\\..*|listener\\.security\\.protocol\\.map"
+            + "|(controller|inter\\.broker)\\.listener\\.names?");
+    private static final Pattern LISTENER = Pattern.compile("\\w+://.*:(\\d+)");
+    private static final Pattern SECURED = Pattern.compile("\\b(SSL|SASL_\\w+)\\b");
     private static final Set<Integer> PORTS_OF_THIS_JVM = ConcurrentHashMap.newKeySet();
 
     HeliographBroker start() {
         var settings = settings();
         var builder = Cluster.builder().nodes(annotation.count()).arguments("--first-node-id=0")
-                .port(ifFree(firstPort(settings.getProperty("listeners"))))
+                .port(ifFree(firstPort(settings)))
                 // As in Spring's broker: 50 partitions take a while to create and to delete.
                 .setting("offsets.topic.num.partitions", 5)
                 .setting("num.partitions", annotation.partitions());
@@ -41,7 +44,9 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
         if (!version.isEmpty()) {
             builder.kafkaVersion(version);
         }
-        return new HeliographBroker(builder.start(), topics, annotation.partitions(),
+        var cluster = builder.start();
+        System.setProperty(EmbeddedKafkaBroker.SPRING_EMBEDDED_KAFKA_BROKERS, cluster.bootstrap());
+        return new HeliographBroker(cluster, topics, annotation.partitions(),
                 Duration.ofSeconds(annotation.adminTimeout()));
     }
 
@@ -62,13 +67,19 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
         return settings;
     }
 
-    private int firstPort(String listeners) {
-        if (listeners != null) {
-            var listener = LISTENER.matcher(listeners.strip());
-            if (!listener.matches()) {
-                throw new HeliographException("listeners must be one PLAINTEXT listener, but is "
-                        + listeners + ": remove it, or use Cluster.builder() for TLS and logins");
-            }
+    private int firstPort(Properties settings) {
+        var listeners = settings.getProperty("listeners", "");
+        var protocols = settings.getProperty("listener.security.protocol.map", "");
+        var forClients = Arrays.stream(listeners.split(",")).map(String::strip)
+                .filter(it -> !it.isEmpty() && !it.startsWith("CONTROLLER:")).toList();
+        var listener = LISTENER.matcher(String.join(",", forClients));
+        if (SECURED.matcher(listeners + "," + protocols).find() || forClients.size() > 1
+                || (forClients.size() == 1 && !listener.matches())) {
+            throw new HeliographException("clients must have one PLAINTEXT listener, not '"
+                    + listeners + "' with the protocols '" + protocols
+                    + "': remove these settings, or use Cluster.builder() for TLS and logins");
+        }
+        if (listener.matches()) {
             return Integer.parseInt(listener.group(1));
         }
         var ports = annotation.ports();

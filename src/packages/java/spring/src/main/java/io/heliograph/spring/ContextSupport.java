@@ -46,7 +46,7 @@ final class ContextSupport implements ContextCustomizerFactory, TestExecutionLis
             beans.registerSingleton("heliographCluster", broker.cluster());
             beans.registerSingleton("heliographChaos", broker.cluster().chaos());
 
-            // Not system properties, which the contexts of parallel tests would share.
+            // These override the system property, which the contexts of parallel tests share.
             var properties = new HashMap<String, Object>();
             var bootstrap = broker.getBrokersAsString();
             properties.put(EmbeddedKafkaBroker.SPRING_EMBEDDED_KAFKA_BROKERS, bootstrap);

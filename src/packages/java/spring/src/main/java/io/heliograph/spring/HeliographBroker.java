@@ -56,7 +56,10 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
 
     @Override
     public Set<String> getTopics() {
-        return new HashSet<>(topics);
+        // A reset deletes those that were added.
+        var existing = new HashSet<>(cluster.run("kafka-topics", "--list").lines().toList());
+        existing.retainAll(topics);
+        return existing;
     }
 
     @Override
@@ -143,7 +146,7 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
 
     @Override
     public void consumeFromAllEmbeddedTopics(Consumer<?, ?> consumer, boolean seekToEnd) {
-        consumeFromEmbeddedTopics(consumer, seekToEnd, topics.toArray(String[]::new));
+        consumeFromEmbeddedTopics(consumer, seekToEnd, getTopics().toArray(String[]::new));
     }
 
     @Override
