@@ -401,7 +401,7 @@ async fn begin(
     let broker = &context.broker;
     broker.request_totals.on_request(api, frame_bytes);
     let context = context.with_request(version, client_id);
-    let metered = throttle.meter(&context, api, frame_bytes).await?;
+    let metered = throttle.meter(&context, api, frame_bytes, &reader).await?;
     let is_charged = api == ApiKey::Produce || frame_users.is_some();
     let queued_bytes = is_queued.then_some(if is_charged { 0 } else { frame_bytes });
     let (request, price) =

@@ -47,6 +47,8 @@ pub struct Broker {
     pub fetch_sessions: FetchSessions,
     /// What clients have used of their quotas here.
     pub quota_usage: QuotaUsage,
+    /// The part of that which came from the first write of each connection.
+    pub(crate) first_writes: QuotaUsage,
     /// Clients whose topics have become mirror topics.
     pub(crate) displaced_clients: DisplacedClients,
     /// Producer ids this node may assign.
@@ -105,6 +107,7 @@ impl Broker {
             bootstrap_ports: Mutex::default(),
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
             quota_usage: QuotaUsage::new(network.quota_windows),
+            first_writes: QuotaUsage::new(network.quota_windows),
             displaced_clients: DisplacedClients::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
             append_budget: Budget::new(NODE_APPEND_BYTES_MAX),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use protocol::Reader;
 use protocol::api::{ApiKey, Response};
 use raft::{Quota, QuotaKey};
 use tokio::time::Instant;
@@ -18,6 +19,9 @@ use super::started::{Reply, StartedRequest};
 /// The longest wait of a write: below the default request timeout of clients, so that none is
 /// stored after its producer has sent it again.
 const WRITE_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// First version of Produce with compact strings.
+const PRODUCE_FLEXIBLE_FROM: i16 = 9;
 
 /// A write was neither counted nor stored, and its connection has to close.
 #[derive(Debug, thiserror::Error)]
@@ -91,6 +95,7 @@ impl Throttle {
         context: &RequestContext,
         api: ApiKey,
         bytes: usize,
+        body: &Reader,
     ) -> Result<Option<MeteredRequest>, InDebt> {
         if context.broker.host.image().quotas.is_empty() {
             self.0.lock().busy = None;
@@ -109,35 +114,16 @@ impl Throttle {
             self.until_unmuted().await;
         }
         if api == ApiKey::Produce {
-            self.count_produced(context, bytes).await?;
+            let is_first = !self.0.lock().has_produced;
+            if is_first {
+                Box::pin(admit_first_write(context, bytes, body)).await?;
+            }
+            if let Some(wait) = spend(context, QuotaKey::ProducerByteRate, bytes as f64) {
+                self.0.lock().has_produced = true;
+                self.mute(context, api, wait);
+            }
         }
         Ok(Some(MeteredRequest { throttle: self.clone(), context: context.clone() }))
-    }
-
-    /// A connection's first write waits for the debt from before it, less that of all windows.
-    /// Later ones never do: they would time out, and their retries would add to the debt.
-    async fn count_produced(&self, context: &RequestContext, bytes: usize) -> Result<(), InDebt> {
-        let windows = context.broker.host.config.network.quota_windows;
-        let count = |bytes: usize| spend(context, QuotaKey::ProducerByteRate, bytes as f64);
-        let earlier = if self.0.lock().has_produced { None } else { count(0) };
-        if earlier > Some(windows.total + WRITE_WAIT_MAX) {
-            // Slows its reconnects.
-            self.mute(context, ApiKey::Produce, windows.single);
-            self.until_unmuted().await;
-            return Err(InDebt);
-        }
-        let Some(mut wait) = count(bytes) else { return Ok(()) };
-        self.0.lock().has_produced = true;
-        let mut earlier = earlier.unwrap_or_default();
-        while earlier.min(wait) > windows.total {
-            tokio::time::sleep(windows.single).await;
-            context.broker.request_totals.on_throttle(ApiKey::Produce, windows.single);
-            earlier = earlier.saturating_sub(windows.single);
-            // The quota may have been raised or removed.
-            wait = wait.saturating_sub(windows.single).min(count(0).unwrap_or_default());
-        }
-        self.mute(context, ApiKey::Produce, wait);
-        Ok(())
     }
 
     fn mute(&self, context: &RequestContext, api: ApiKey, time: Duration) {
@@ -152,6 +138,48 @@ impl Throttle {
         let until = self.0.lock().muted_until?;
         Some(until.duration_since(Instant::now())).filter(|left| !left.is_zero())
     }
+}
+
+/// Holds the first writes of connections to the byte rate among themselves. So reconnecting gains
+/// nothing, and producers that are already connected cannot keep a new one out. Later writes never
+/// wait: they would time out, and their retries would add to the debt.
+async fn admit_first_write(
+    context: &RequestContext,
+    bytes: usize,
+    body: &Reader,
+) -> Result<(), InDebt> {
+    let broker = &context.broker;
+    let windows = broker.host.config.network.quota_windows;
+    let count = |bytes: usize| {
+        quota_of(context, QuotaKey::ProducerByteRate).map_or(Duration::ZERO, |quota| {
+            broker.first_writes.spend(&context.session.owner(), quota, bytes as f64)
+        })
+    };
+    let mut earlier = count(0);
+    // With acks=0, the producer would never learn of a refusal.
+    if earlier > windows.total + WRITE_WAIT_MAX && acks(context, body.clone()) != Some(0) {
+        // Slows its reconnects.
+        tokio::time::sleep(windows.single).await;
+        broker.host.log_limits.connections.admit(broker.host.clock.now(), |suppressed| {
+            let address = context.session.address;
+            tracing::warn!(%address, suppressed, "closing a connection: {InDebt}");
+        });
+        return Err(InDebt);
+    }
+    count(bytes);
+    while earlier > windows.total {
+        tokio::time::sleep(windows.single).await;
+        broker.request_totals.on_throttle(ApiKey::Produce, windows.single);
+        // The quota may have been raised or removed.
+        earlier = earlier.saturating_sub(windows.single).min(count(0));
+    }
+    Ok(())
+}
+
+/// Reads that field of a Produce request, which follows its transactional id.
+fn acks(context: &RequestContext, mut body: Reader) -> Option<i16> {
+    body.nullable_string(context.version >= PRODUCE_FLEXIBLE_FROM).ok()?;
+    body.i16().ok()
 }
 
 impl MeteredRequest {

@@ -32,6 +32,7 @@ set_up() {
   # Scripts delete Kafka's default directory by name, to format it again with SCRAM users.
   if [ -z "${KAFKA_LOG_DIRS:-}${KAFKA_LOG_DIR:-}${KAFKA_CFG_LOG_DIRS:-}${KAFKA_CFG_LOG_DIR:-}" ] &&
     ! grep -Eqs '^\s*log\.dirs?[ =:]' $mounted/server.properties &&
+    ! grep -Eqs '^\S+ (/tmp/kraft-combined-logs|/bitnami(/kafka)?) ' /proc/self/mounts &&
     ! [ -e /var/lib/kafka/data/meta.properties ]; then
     export KAFKA_LOG_DIRS=/tmp/kafka-logs
   fi

@@ -127,8 +127,8 @@ pub fn warn_of_directories(used: &Path) {
     let (root, shown) = (Path::new("/"), used.display());
     for other in formatted_directories(root).into_iter().filter(|it| Path::new(it) != used) {
         tracing::warn!(
-            "{other} is formatted too, but the log directory is {shown}: to use the data and \
-             SCRAM users there, set 'log.dirs'"
+            "{other} is formatted too, but the log directory is {shown}: if data or SCRAM users \
+             are missing, set 'log.dirs'"
         );
     }
     let is_kept =
@@ -395,13 +395,33 @@ fn on_every_interface(listeners: &str) -> String {
     entries.map(|entry| without_host(&entry).unwrap_or(entry)).collect::<Vec<_>>().join(",")
 }
 
-/// A volume that was meant for the data must get the data, unless it is still unformatted and a
-/// script has formatted another of the usual directories.
+/// A volume that was meant for the data must get the data.
 fn log_directory(root: &Path) -> &'static str {
     let volume = OTHER_VOLUMES.into_iter().find(|(path, _)| is_mounted(root, path));
-    let meant = volume.map_or(DATA_DIRECTORY, |(_, directory)| directory);
-    let formatted = formatted_directories(root);
-    formatted.first().copied().filter(|_| !formatted.contains(&meant)).unwrap_or(meant)
+    volume.map_or(DATA_DIRECTORY, |(_, directory)| directory)
+}
+
+/// Scripts format Kafka's default directories to add SCRAM users. If the log directory is still
+/// empty, this copies the result there, so that the node has those users and uses its volume.
+pub fn adopt_format(used: &Path) -> std::io::Result<()> {
+    let is_empty = std::fs::read_dir(used)
+        .map_or(true, |entries| entries.flatten().all(|it| it.file_name() == "lost+found"));
+    let formatted = formatted_directories(Path::new("/"));
+    let Some(other) = formatted.first().filter(|_| is_empty) else { return Ok(()) };
+    let mut files = std::fs::read_dir(other)?.collect::<Result<Vec<_>, _>>()?;
+    if files.iter().any(|it| it.path().is_dir()) {
+        // A node has run there. Its identity must not be used without its data.
+        return Ok(());
+    }
+    files.sort_by_key(|it| it.file_name() == "meta.properties");
+    std::fs::create_dir_all(used)?;
+    for file in files {
+        let copy = used.join(file.file_name());
+        std::fs::copy(file.path(), &copy)?;
+        File::open(copy)?.sync_all()?;
+    }
+    tracing::info!("{} takes the cluster id and the users of {other}", used.display());
+    Ok(())
 }
 
 fn formatted_directories(root: &Path) -> Vec<&'static str> {

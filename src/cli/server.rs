@@ -254,6 +254,10 @@ fn read_files(arguments: &Arguments) -> Result<Vec<Arc<BrokerConfig>>> {
             tracing::warn!("{}: {warning}", file.display());
         }
         let directory = directory::path_of(&config);
+        if arguments.files.is_empty() && !arguments.check {
+            let failed = || format!("cannot format {}", directory.display());
+            container::adopt_format(directory).with_context(failed)?;
+        }
         if arguments.container {
             container::warn_of_directories(directory);
         }

@@ -163,7 +163,7 @@ pub(crate) async fn fetch_except(
     }
     loop {
         let image_version = context.broker.host.image_version();
-        read_all(&context, &options, &session, due, subscribes, &mut reads).await;
+        read_all(&context, &options, &session, due, (subscribes, deadline), &mut reads).await;
         let deadline = reads.commit_deadline.map_or(deadline, |sooner| sooner.min(deadline));
         if !may_wait || reads.are_enough(&context, min_bytes) || Instant::now() >= deadline {
             break;
@@ -428,21 +428,26 @@ fn resolve(
     Ok(TopicIdPartition { topic_id, partition: partition.partition })
 }
 
+/// Whether the caller's account has room for a first batch, which is read whole, by the deadline.
+async fn wait_for_room(context: &RequestContext, options: &ReadOptions, until: Instant) -> bool {
+    while options.replica.is_none() && response_account(context).is_full() {
+        if Instant::now() >= until {
+            return false;
+        }
+        tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
+    }
+    true
+}
+
 async fn read_all(
     context: &RequestContext,
     options: &ReadOptions,
     session: &Mutex<Session>,
     partitions: Vec<DuePartition>,
-    subscribes: bool,
+    (subscribes, deadline): (bool, Instant),
     reads: &mut Reads,
 ) {
-    // A first batch is read whole, however little room there is.
-    while options.replica.is_none()
-        && reads.records_len == 0
-        && response_account(context).is_full()
-    {
-        tokio::time::sleep(ROOM_CHECK_INTERVAL).await;
-    }
+    let has_room = reads.records_len > 0 || wait_for_room(context, options, deadline).await;
     let image = context.broker.host.image();
     let consumer = options.replica.is_none().then(|| context.access());
     let running = &context.broker.partitions;
@@ -459,8 +464,8 @@ async fn read_all(
             let found = serving_replica(partition, &image, id, epoch, options.replicas)?;
             Ok((id, found))
         });
-        let left = options.bytes_max.saturating_sub(reads.records_len);
-        let room = Room { left, is_first: reads.records_len == 0 };
+        let left = if has_room { options.bytes_max.saturating_sub(reads.records_len) } else { 0 };
+        let room = Room { left, is_first: has_room && reads.records_len == 0 };
         let read = match found {
             Ok((id, found)) => {
                 let read = read_partition(context, options, found, &due, room);

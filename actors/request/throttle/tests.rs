@@ -87,6 +87,29 @@ async fn deep_debt_delays_no_response_of_a_connected_producer_and_refuses_a_new_
     assert!(connect(&nodes, "a").await.call(&produce(100), HOUR).await.is_err());
 }
 
+#[tokio::test(start_paused = true)]
+async fn debt_of_connected_producers_does_not_keep_a_new_one_out() {
+    let mut nodes = TestNodes::start(1, "").await;
+    set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
+    let client = connect(&nodes, "a").await;
+    throttle_time_ms(&client, &produce(100)).await;
+    throttle_time_ms(&client, &produce(900_000)).await;
+    assert!(throttle_time_ms(&connect(&nodes, "a").await, &produce(100)).await > 80_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_write_without_acks_waits_instead_of_being_dropped() {
+    let mut nodes = TestNodes::start(1, "").await;
+    set_quota(&mut nodes, QuotaKey::ProducerByteRate, Some(10_000.0));
+    let (node, listener) = (Arc::clone(nodes.node(1)), ListenerPurpose::InterBroker);
+    let context = RequestContext::of_client(node, listener, "L".into(), [127, 0, 0, 1].into());
+    let context = RequestContext { version: 9, ..context };
+    for (acks, is_admitted) in [(1, true), (1, false), (0, true)] {
+        let admitted = admit_first_write(&context, 900_000, &Reader::new(vec![0, 0, acks])).await;
+        assert_eq!(admitted.is_ok(), is_admitted);
+    }
+}
+
 /// A node with a topic of `count` batches, each of about `bytes`, and a quota of 10,000 bytes/s.
 async fn with_batches(count: usize, bytes: usize) -> (TestNodes, TopicId) {
     let mut nodes = TestNodes::start(1, "").await;

@@ -86,8 +86,12 @@ pub(super) fn trusted(store: &Store) -> Result<Vec<CertificateDer<'static>>, Sto
         Content::Pkcs12 { bytes, password } => {
             let archive = Pkcs12Archive::from_pkcs12(&bytes, password)
                 .map_err(|source| StoreError::Locked { store: name.clone(), source })?;
-            // A key's certificate counts here too. OpenSSL does not mark the others as trusted.
-            archive.certs.iter().map(|bag| bag.cert.as_der().to_vec().into()).collect()
+            // A key's certificate counts here too, but not its issuers. OpenSSL marks nothing as
+            // trusted, so all count in a store without keys.
+            let has_key = !archive.keys.is_empty();
+            let bags = archive.certs.iter();
+            let bags = bags.filter(|bag| !has_key || bag.trusted || bag.local_key_id.is_some());
+            bags.map(|bag| bag.cert.as_der().to_vec().into()).collect()
         }
     };
     if certificates.is_empty() {

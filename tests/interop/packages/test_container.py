@@ -264,6 +264,7 @@ def test_script_adds_a_scram_user(engine, script):
     login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512",
              "sasl.username": "ada", "sasl.password": "x"}
     written = produce(at(9094), "orders", 5, **login)
+    assert script == "wrapper" or "orders-0" in kafka.output("ls", "/var/lib/kafka/data")
     kafka.stop(signal.SIGKILL)
     kafka.start().wait_healthy()
     assert read(at(9094), "orders", 5, **login) == written

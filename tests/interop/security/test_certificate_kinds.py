@@ -281,6 +281,15 @@ def test_keystore_can_be_the_truststore(heliograph, pinned, tmp_path):
     assert "no trusted certificate" in refusal_of(heliograph.at["v1"], tmp_path, **both)
 
 
+def test_keystore_as_truststore_does_not_trust_the_issuer_of_its_key(heliograph, stores, tmp_path):
+    file = tmp_path / "chain.p12"
+    openssl("pkcs12", "-export", "-in", stores / "p521", "-certfile", stores / "trusted",
+            "-passout", "pass:x", "-out", file)
+    assert "no trusted certificate" in refusal_of(
+        heliograph.at["ordinary"], tmp_path, keystore_location=stores / "v1",
+        truststore_location=file, truststore_password="x")
+
+
 def test_javas_truststore_option_replaces_only_the_systems(heliograph, stores, pinned, tmp_path):
     option = "-Djavax.net.ssl.trustStore"
 
