@@ -315,6 +315,10 @@ apis! {
             consumer::heartbeat(&context, request).await;
         ConsumerGroupDescribe, Clients, Groups(Describe):
             consumer::describe(&context, request).await;
+        ShareGroupHeartbeat, Clients, Groups(Read):
+            Request::from(request).refused_whole(35, "Not built.");
+        ShareGroupDescribe, Clients, Groups(Describe):
+            Request::from(request).refused_whole(35, "Not built.");
         // Or DESCRIBE on the cluster.
         ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;
@@ -327,6 +331,12 @@ apis! {
         DeleteGroups, Clients, Groups(Delete): deletion::delete_groups(&context, request).await;
         OffsetDelete, Clients, GroupAndTopics(Delete, Read):
             deletion::delete_offsets(&context, request).await;
+        DescribeShareGroupOffsets, Clients, Groups(Describe):
+            Request::from(request).refused_whole(35, "Not built.");
+        AlterShareGroupOffsets, Clients, GroupAndTopics(Read, Read):
+            Request::from(request).refused_whole(35, "Not built.");
+        DeleteShareGroupOffsets, Clients, GroupAndTopics(Delete, Read):
+            Request::from(request).refused_whole(35, "Not built.");
 
         // A client also needs WRITE on each topic.
         AddPartitionsToTxn, Clients, TransactionOrCluster(Write, ClusterAction):
@@ -339,6 +349,21 @@ apis! {
             listing::describe(&context, request).await;
         ListTransactions, Clients, InHandler(TransactionalId, Describe):
             listing::list(&context, request).await;
+
+        ShareFetch, Clients, Groups(Read), implies(special::no_session):
+            Request::from(request).refused_whole(35, "Not built.");
+        ShareAcknowledge, Clients, Groups(Read):
+            Request::from(request).refused_whole(35, "Not built.");
+        InitializeShareGroupState, Clients, Cluster(ClusterAction):
+            Request::from(request).refused_whole(35, "Not built.");
+        ReadShareGroupState, Clients, Cluster(ClusterAction):
+            Request::from(request).refused_whole(35, "Not built.");
+        WriteShareGroupState, Clients, Cluster(ClusterAction):
+            Request::from(request).refused_whole(35, "Not built.");
+        DeleteShareGroupState, Clients, Cluster(ClusterAction):
+            Request::from(request).refused_whole(35, "Not built.");
+        ReadShareGroupStateSummary, Clients, Cluster(ClusterAction):
+            Request::from(request).refused_whole(35, "Not built.");
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.

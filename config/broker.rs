@@ -29,6 +29,7 @@ mod ignored;
 pub(crate) mod layers;
 pub(crate) mod listener_prefix;
 pub(crate) mod not_built;
+pub(crate) mod share_groups;
 pub(crate) mod table;
 pub(crate) mod timing;
 

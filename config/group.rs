@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::broker::consumer_groups::ConsumerGroupConfig;
 use crate::broker::dynamic::DynamicConfig;
 use crate::broker::layers::broker_synonyms;
-use crate::broker::table;
+use crate::broker::{share_groups, table};
 use crate::describe::{Described, Source, synonym};
 use crate::error::Fault;
 use crate::schema::Kind::Int;
@@ -43,11 +43,15 @@ const SESSION_TIMEOUT: Key = Key::new(
 .at_least(1)
 .from_broker(&["group.consumer.session.timeout.ms"]);
 
-pub(crate) const KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+const KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
+
+pub(crate) fn keys() -> impl Iterator<Item = &'static Key> {
+    KEYS.iter().chain(share_groups::GROUP_KEYS)
+}
 
 /// How the names of Kafka's other group settings begin.
 const NOT_BUILT: [&str; 4] =
-    ["consumer.assignor.", "errors.deadletterqueue.", "share.", "streams."];
+    ["consumer.assignor.", "errors.deadletterqueue.", "share.assignor.", "streams."];
 
 /// What a group has set for itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -124,12 +128,12 @@ fn check_range(
 
 /// Checks the name and type of a group's setting.
 pub fn check_group_setting(name: &str, raw: &str) -> Result<(), Fault> {
-    match KEYS.iter().find(|key| key.name == name) {
+    match keys().find(|key| key.name == name) {
         Some(key) => key.parse(raw).map(drop),
         None if NOT_BUILT.iter().any(|prefix| name.starts_with(prefix)) => {
             Err(Fault::NotBuilt { name: name.to_owned(), default: None })
         }
-        None => Err(Fault::unknown(name, KEYS.iter().map(|key| key.name))),
+        None => Err(Fault::unknown(name, keys().map(|key| key.name))),
     }
 }
 
@@ -141,7 +145,7 @@ pub fn describe_group(own: &BTreeMap<String, String>, broker: &DynamicConfig) ->
         let defaults = defaults.flat_map(|key| broker_synonyms(key, broker.layers()));
         Described::new(key, false, own.into_iter().chain(defaults).collect())
     };
-    KEYS.iter().map(describe).collect()
+    keys().map(describe).collect()
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ pub use broker::sasl::{
     EnabledMechanism, JwksLocation, JwtConfig, LoginCheck, SaslListenerConfig, missing_node_logins,
 };
 pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
+pub use broker::share_groups::{ShareGroupConfig, ShareSettings};
 pub use broker::timing::{Profile, Timing};
 pub use broker::transactions::TransactionConfig;
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};

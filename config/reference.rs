@@ -60,7 +60,7 @@ pub fn settings_reference() -> String {
         INTRODUCTION.to_owned(),
         section(BROKERS, &brokers, broker_notes, BROKERS_NOT_BUILT),
         section(TOPICS, topic::keys::TOPIC, notes, NOT_BUILT),
-        section(GROUPS, group::KEYS, notes, NOT_BUILT),
+        section(GROUPS, &group::keys().copied().collect::<Vec<_>>(), notes, NOT_BUILT),
         section(MIRRORS, mirror::keys::MIRROR, notes, NOT_BUILT),
     ];
     sections.join("\n")

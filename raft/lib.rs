@@ -21,7 +21,7 @@ pub use metadata::image::{
     StopState, TopicImage, TopicsImage, default_min_isr_record,
 };
 pub use metadata::internal_topics::{
-    CONSUMER_OFFSETS, MIRROR_STATE, TRANSACTION_STATE, is_internal,
+    CONSUMER_OFFSETS, MIRROR_STATE, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal,
 };
 pub use metadata::mirror_name::MirrorName;
 pub use metadata::mirrors::{MirrorEventKind, StartArgs};

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::consumer_groups::{self, ConsumerGroupConfig};
+use super::share_groups::{self, ShareGroupConfig};
 use crate::error::Fault;
 use crate::resolved::Resolved;
 use crate::schema::Key;
@@ -98,6 +99,8 @@ pub struct GroupConfig {
     pub max_size: usize,
     /// `group.consumer.*`.
     pub consumer: ConsumerGroupConfig,
+    /// `group.share.*` and `share.coordinator.*`.
+    pub share: ShareGroupConfig,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.commit.timeout.ms`.
@@ -121,6 +124,7 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> GroupConfig {
         initial_rebalance_delay: values.millis("group.initial.rebalance.delay.ms"),
         max_size: values.size("group.max.size"),
         consumer: consumer_groups::read(values, faults),
+        share: share_groups::read(values, faults),
         offset_metadata_max_bytes: values.size("offset.metadata.max.bytes"),
         offsets_commit_timeout: values.millis("offsets.commit.timeout.ms"),
         offsets_retention: Duration::from_secs(

@@ -5,7 +5,7 @@ use super::listener_prefix::ListenerKey;
 use super::not_built::BROKER_NOT_BUILT;
 use super::{
     authorizer, chaos, cleaner, console, consumer_groups, groups, listeners, log, mirror, network,
-    node, quorum, quotas, replication, sasl, security, topics, transactions,
+    node, quorum, quotas, replication, sasl, security, share_groups, topics, transactions,
 };
 use crate::schema::Key;
 
@@ -24,6 +24,7 @@ const AREAS: &[&[Key]] = &[
     authorizer::KEYS,
     replication::KEYS,
     consumer_groups::KEYS,
+    share_groups::KEYS,
     transactions::KEYS,
     quotas::KEYS,
     sasl::KEYS,

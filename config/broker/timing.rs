@@ -32,8 +32,13 @@ impl Profile {
                 // A member learns of a new assignment only through its next heartbeat.
                 ("group.consumer.heartbeat.interval.ms", "500"),
                 ("group.consumer.min.heartbeat.interval.ms", "100"),
+                ("group.share.assignment.interval.ms", "0"),
+                ("group.share.heartbeat.interval.ms", "500"),
+                ("group.share.min.heartbeat.interval.ms", "100"),
+                ("group.share.min.record.lock.duration.ms", "1000"),
                 // The first transaction waits until all of them are created.
                 ("transaction.state.log.num.partitions", "6"),
+                ("share.coordinator.state.topic.num.partitions", "6"),
                 // Test suites delete what they created, and expect the space back.
                 ("log.segment.delete.delay.ms", "0"),
             ],

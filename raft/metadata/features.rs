@@ -25,6 +25,9 @@ pub const MIRROR_VERSION: &str = "mirror.version";
 /// The feature that gates the consumer groups of KIP-848.
 const GROUP_VERSION: &str = "group.version";
 
+/// The feature that gates the share groups of KIP-932.
+const SHARE_VERSION: &str = "share.version";
+
 /// The feature that selects the transaction protocol; see [`MetadataImage::transaction_version`].
 const TRANSACTION_VERSION: &str = "transaction.version";
 
@@ -38,28 +41,30 @@ const FORMATS_MAX: i16 = 1;
 
 /// Supported features as name, lowest and highest level. The metadata and quorum levels are Kafka
 /// 4.4's.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 7] = [
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 8] = [
     (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
     (HELIOGRAPH_VERSION, 1, FORMATS_MAX),
     ("kraft.version", 0, 1),
     ("metadata.version", 7, 33),
     (MIRROR_VERSION, 0, 1),
+    (SHARE_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
 ];
 
 /// Features of Kafka 4.4 whose function is not built, so that they stay at level 0. Its tools and
 /// clients may still request that level.
-const NOT_BUILT: [&str; 2] = ["share.version", "streams.version"];
+const NOT_BUILT: [&str; 1] = ["streams.version"];
 
 /// Feature levels of a new cluster.
-const FIRST_LEVELS: [(&str, i16); 7] = [
+const FIRST_LEVELS: [(&str, i16); 8] = [
     (ELR_VERSION, 1),
     (GROUP_VERSION, 1),
     (HELIOGRAPH_VERSION, FORMATS_MAX),
     ("kraft.version", 1),
     ("metadata.version", 33),
     (MIRROR_VERSION, 1),
+    (SHARE_VERSION, 1),
     (TRANSACTION_VERSION, 2),
 ];
 
@@ -142,6 +147,11 @@ impl MetadataImage {
     /// The level of `group.version`: from 1, groups may use the protocol of KIP-848.
     pub fn group_version(&self) -> i16 {
         self.feature_level(GROUP_VERSION)
+    }
+
+    /// The level of `share.version`: from 1, there are share groups.
+    pub fn share_version(&self) -> i16 {
+        self.feature_level(SHARE_VERSION)
     }
 
     /// The level of `transaction.version`: from 1, the transaction log has flexible records; from
@@ -239,7 +249,7 @@ impl MetadataImage {
             return Ok(false);
         }
         match name {
-            ELR_VERSION | GROUP_VERSION | HELIOGRAPH_VERSION | MIRROR_VERSION
+            ELR_VERSION | GROUP_VERSION | HELIOGRAPH_VERSION | MIRROR_VERSION | SHARE_VERSION
             | TRANSACTION_VERSION
                 if level > current =>
             {
@@ -249,7 +259,7 @@ impl MetadataImage {
                 return Err(format!("Data in the formats of level {current} may exist."));
             }
             MIRROR_VERSION => self.check_unused()?,
-            ELR_VERSION | GROUP_VERSION | TRANSACTION_VERSION => {}
+            ELR_VERSION | GROUP_VERSION | SHARE_VERSION | TRANSACTION_VERSION => {}
             _ => return Err(format!("Heliograph works at level {current} only.")),
         }
         Ok(true)

@@ -6,8 +6,8 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const MIRROR_STATE: &str = "__mirror_state";
 /// The topic that holds the state of transaction coordinators.
 pub const TRANSACTION_STATE: &str = "__transaction_state";
-/// An internal topic that only Apache Kafka uses.
-const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// The topic that holds the state of share coordinators.
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 
 /// Whether this is an internal topic. Clients cannot write to it, and it is not mirrored: its
 /// records refer to offsets, epochs and producers of their own cluster.

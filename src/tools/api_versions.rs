@@ -25,23 +25,11 @@ Exit codes:
   1  invalid usage, or no response";
 
 /// The APIs of Kafka 4.4's brokers that Heliograph has no messages for.
-const OTHER_APIS: [(i16, &str); 18] = [
+const OTHER_APIS: [(i16, &str); 6] = [
     (71, "GetTelemetrySubscriptions"),
     (72, "PushTelemetry"),
-    (76, "ShareGroupHeartbeat"),
-    (77, "ShareGroupDescribe"),
-    (78, "ShareFetch"),
-    (79, "ShareAcknowledge"),
-    (83, "InitializeShareGroupState"),
-    (84, "ReadShareGroupState"),
-    (85, "WriteShareGroupState"),
-    (86, "DeleteShareGroupState"),
-    (87, "ReadShareGroupStateSummary"),
     (88, "StreamsGroupHeartbeat"),
     (89, "StreamsGroupDescribe"),
-    (90, "DescribeShareGroupOffsets"),
-    (91, "AlterShareGroupOffsets"),
-    (92, "DeleteShareGroupOffsets"),
     (93, "StreamsGroupTopologyDescriptionUpdate"),
     (94, "UnregisterController"),
 ];

@@ -141,6 +141,7 @@ mod tests {
                 "kraft.version",
                 "metadata.version",
                 "mirror.version",
+                "share.version",
                 "transaction.version"
             ]
         );

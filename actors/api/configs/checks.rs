@@ -47,8 +47,9 @@ fn group_fault(
         // The controller reports changes that are invalid by themselves.
         false => host.image().settings_after(change).unwrap_or_default(),
     };
-    let after = GroupSettings::of(&after);
-    host.config.groups.consumer.check_group(&after).err().map(|fault| fault.to_string())
+    let groups = &host.config.groups;
+    let checked = groups.consumer.check_group(&GroupSettings::of(&after));
+    checked.and(groups.share.check_group(&after)).err().map(|fault| fault.to_string())
 }
 
 /// Why a node could not use the stores that a change gives its listeners.

@@ -20,6 +20,7 @@ public final class CodecCheck {
         "org.apache.kafka.common.message.%sData",
         "org.apache.kafka.common.message.%s",
         "org.apache.kafka.coordinator.group.generated.%s",
+        "org.apache.kafka.coordinator.share.generated.%s",
         "org.apache.kafka.coordinator.transaction.generated.%s");
 
     private final Map<String, Constructor<?>> constructors = new HashMap<>();

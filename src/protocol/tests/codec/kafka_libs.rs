@@ -35,7 +35,8 @@ pub fn java() -> Command {
 /// Every message layout in the jars, by name.
 pub fn layouts() -> BTreeMap<String, Value> {
     let mut layouts = BTreeMap::new();
-    for module in ["clients", "group-coordinator", "transaction-coordinator"] {
+    for module in ["clients", "group-coordinator", "share-coordinator", "transaction-coordinator"]
+    {
         let jar = format!("kafka-{module}-4.4.0.jar");
         let unpacked = tempfile::tempdir().unwrap();
         let status = Command::new("jar")

@@ -1,0 +1,428 @@
+//! Settings of share groups (KIP-932) and of their coordinators.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::error::Fault;
+use crate::mirror::start_position::StartPosition;
+use crate::resolved::Resolved;
+use crate::schema::Key;
+use crate::schema::Kind::{Boolean, Int, Short, String as Text};
+use crate::schema::Valid::{Between, OneOf};
+
+pub(super) const KEYS: &[Key] = &[
+    Key::new(
+        "group.share.assignment.interval.ms",
+        Int,
+        Some("1000"),
+        "Minimum time between two assignments of a share group.",
+    )
+    .at_least(0),
+    Key::new(
+        "group.share.delivery.count.limit",
+        Int,
+        Some("5"),
+        "How often a record is delivered to a share group before it is given up.",
+    )
+    .valid(Between(2, 10)),
+    Key::new(
+        "group.share.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        "Time between two heartbeats of a member of a share group.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.share.max.assignment.interval.ms",
+        Int,
+        Some("15000"),
+        "Upper bound of a group's share.assignment.interval.ms.",
+    )
+    .at_least(0),
+    Key::new(
+        "group.share.max.delivery.count.limit",
+        Int,
+        Some("10"),
+        "Upper bound of a group's share.delivery.count.limit.",
+    )
+    .valid(Between(5, 25)),
+    Key::new(
+        "group.share.max.heartbeat.interval.ms",
+        Int,
+        Some("15000"),
+        "Upper bound of a group's share.heartbeat.interval.ms.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.share.max.partition.max.record.locks",
+        Int,
+        Some("4000"),
+        "Upper bound of a group's share.partition.max.record.locks.",
+    )
+    .valid(Between(2_000, 10_000)),
+    Key::new(
+        "group.share.max.record.lock.duration.ms",
+        Int,
+        Some("60000"),
+        "Upper bound of a group's share.record.lock.duration.ms.",
+    )
+    .valid(Between(30_000, 3_600_000)),
+    Key::new(
+        "group.share.max.session.timeout.ms",
+        Int,
+        Some("60000"),
+        "Upper bound of a group's share.session.timeout.ms.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.share.max.share.sessions",
+        Int,
+        Some("2000"),
+        "Maximum number of share sessions on a broker.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.share.max.size",
+        Int,
+        Some("200"),
+        "Maximum number of members in a share group.",
+    )
+    .valid(Between(1, 1_000)),
+    Key::new(
+        "group.share.min.assignment.interval.ms",
+        Int,
+        Some("0"),
+        "Lower bound of a group's share.assignment.interval.ms.",
+    )
+    .at_least(0),
+    Key::new(
+        "group.share.min.delivery.count.limit",
+        Int,
+        Some("2"),
+        "Lower bound of a group's share.delivery.count.limit.",
+    )
+    .valid(Between(2, 5)),
+    Key::new(
+        "group.share.min.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        "Lower bound of a group's share.heartbeat.interval.ms.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.share.min.partition.max.record.locks",
+        Int,
+        Some("100"),
+        "Lower bound of a group's share.partition.max.record.locks.",
+    )
+    .valid(Between(100, 2_000)),
+    Key::new(
+        "group.share.min.record.lock.duration.ms",
+        Int,
+        Some("15000"),
+        "Lower bound of a group's share.record.lock.duration.ms.",
+    )
+    .valid(Between(1_000, 30_000)),
+    Key::new(
+        "group.share.min.session.timeout.ms",
+        Int,
+        Some("45000"),
+        "Lower bound of a group's share.session.timeout.ms.",
+    )
+    .at_least(1),
+    Key::new(
+        "group.share.partition.max.record.locks",
+        Int,
+        Some("2000"),
+        "How many offsets a share group may read past its oldest unfinished record.",
+    )
+    .valid(Between(100, 10_000)),
+    Key::new(
+        "group.share.record.lock.duration.ms",
+        Int,
+        Some("30000"),
+        "How long a member of a share group holds a record before another may get it.",
+    )
+    .valid(Between(1_000, 3_600_000)),
+    Key::new(
+        "group.share.session.timeout.ms",
+        Int,
+        Some("45000"),
+        "A member of a share group that sends no heartbeat for this long is removed.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.cold.partition.snapshot.interval.ms",
+        Int,
+        Some("300000"),
+        "A snapshot of this age is written again if it keeps other records from being deleted.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.snapshot.update.records.per.snapshot",
+        Int,
+        Some("500"),
+        "Updates between two snapshots of a share partition's state.",
+    )
+    .valid(Between(0, 500)),
+    Key::new(
+        "share.coordinator.state.topic.min.isr",
+        Short,
+        Some("2"),
+        "The min.insync.replicas that __share_group_state is created with.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.state.topic.num.partitions",
+        Int,
+        Some("50"),
+        "Partitions of __share_group_state. Do not change it once the topic exists.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.state.topic.prune.interval.ms",
+        Int,
+        Some("300000"),
+        "How often records that snapshots have replaced are deleted.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.state.topic.replication.factor",
+        Short,
+        Some("3"),
+        "Replicas of __share_group_state. If it is unset, a cluster of fewer combined nodes gets \
+         one on each broker.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.state.topic.segment.bytes",
+        Int,
+        Some("104857600"),
+        "Segment size of __share_group_state.",
+    )
+    .at_least(1),
+    Key::new(
+        "share.coordinator.write.timeout.ms",
+        Int,
+        Some("5000"),
+        "How long to wait until a share partition's state is committed.",
+    )
+    .at_least(1),
+];
+
+/// The settings of a single group.
+pub(crate) const GROUP_KEYS: &[Key] = &[
+    Key::new(
+        "share.assignment.interval.ms",
+        Int,
+        Some("1000"),
+        "Minimum time between two assignments of a share group.",
+    )
+    .at_least(0)
+    .from_broker(&["group.share.assignment.interval.ms"]),
+    Key::new(
+        "share.auto.offset.reset",
+        Text,
+        Some("latest"),
+        "Where a share group begins: earliest, latest, or an age such as by_duration:PT1H.",
+    ),
+    Key::new(
+        "share.delivery.count.limit",
+        Int,
+        Some("5"),
+        "How often a record is delivered to a share group before it is given up.",
+    )
+    .at_least(2)
+    .from_broker(&["group.share.delivery.count.limit"]),
+    Key::new(
+        "share.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        "Time between two heartbeats of a member of a share group.",
+    )
+    .at_least(1)
+    .from_broker(&["group.share.heartbeat.interval.ms"]),
+    Key::new(
+        "share.isolation.level",
+        Text,
+        Some("read_uncommitted"),
+        "Whether a share group gets the records of open and aborted transactions.",
+    )
+    .valid(OneOf(&["read_committed", "read_uncommitted"])),
+    Key::new(
+        "share.partition.max.record.locks",
+        Int,
+        Some("2000"),
+        "How many offsets a share group may read past its oldest unfinished record.",
+    )
+    .at_least(100)
+    .from_broker(&["group.share.partition.max.record.locks"]),
+    Key::new(
+        "share.record.lock.duration.ms",
+        Int,
+        Some("30000"),
+        "How long a member of a share group holds a record before another may get it.",
+    )
+    .at_least(1000)
+    .from_broker(&["group.share.record.lock.duration.ms"]),
+    Key::new(
+        "share.renew.acknowledge.enable",
+        Boolean,
+        Some("true"),
+        "Whether members of a share group may renew their locks.",
+    ),
+    Key::new(
+        "share.session.timeout.ms",
+        Int,
+        Some("45000"),
+        "A member of a share group that sends no heartbeat for this long is removed.",
+    )
+    .at_least(1)
+    .from_broker(&["group.share.session.timeout.ms"]),
+];
+
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+
+/// The settings of a group for which a broker has a default and bounds.
+const BOUNDED: [&str; 6] = [
+    "share.assignment.interval.ms",
+    "share.delivery.count.limit",
+    "share.heartbeat.interval.ms",
+    "share.partition.max.record.locks",
+    "share.record.lock.duration.ms",
+    "share.session.timeout.ms",
+];
+
+/// `group.share.*` and `share.coordinator.*`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShareGroupConfig {
+    /// `group.share.max.size`.
+    pub max_size: usize,
+    /// `group.share.max.share.sessions`.
+    pub max_sessions: usize,
+    /// `share.coordinator.snapshot.update.records.per.snapshot`.
+    pub updates_per_snapshot: usize,
+    /// `share.coordinator.cold.partition.snapshot.interval.ms`.
+    pub cold_snapshot_interval: Duration,
+    /// `share.coordinator.state.topic.prune.interval.ms`.
+    pub prune_interval: Duration,
+    /// `share.coordinator.write.timeout.ms`.
+    pub write_timeout: Duration,
+    /// `share.coordinator.state.topic.num.partitions`.
+    pub topic_num_partitions: i32,
+    /// `share.coordinator.state.topic.replication.factor`.
+    pub topic_replication_factor: i32,
+    /// `share.coordinator.state.topic.min.isr`.
+    pub topic_min_isr: i32,
+    /// `share.coordinator.state.topic.segment.bytes`.
+    pub topic_segment_bytes: u32,
+    /// Default, minimum and maximum for each of [`BOUNDED`].
+    bounds: [[i64; 3]; 6],
+}
+
+/// The settings in force for one share group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShareSettings {
+    /// `share.assignment.interval.ms`.
+    pub assignment_interval: Duration,
+    /// `share.heartbeat.interval.ms`.
+    pub heartbeat_interval: Duration,
+    /// `share.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `share.delivery.count.limit`.
+    pub delivery_limit: i16,
+    /// `share.partition.max.record.locks`.
+    pub max_locks: i64,
+    /// `share.record.lock.duration.ms`.
+    pub lock_duration: Duration,
+    /// `share.auto.offset.reset`.
+    pub offset_reset: StartPosition,
+    /// `share.isolation.level`.
+    pub reads_committed: bool,
+    /// `share.renew.acknowledge.enable`.
+    pub allows_renewal: bool,
+}
+
+impl ShareGroupConfig {
+    /// The settings in force for a group that has set `own`.
+    pub fn settings_of(&self, own: &BTreeMap<String, String>) -> ShareSettings {
+        let text = |name: &str| own.get(name).map_or("", |raw| raw.trim());
+        let [assignment, deliveries, heartbeat, max_locks, lock, session] =
+            std::array::from_fn(|index| {
+                let [default, min, max] = self.bounds[index];
+                text(BOUNDED[index]).parse().unwrap_or(default).max(min).min(max)
+            });
+        let millis = |value: i64| Duration::from_millis(value.unsigned_abs());
+        ShareSettings {
+            assignment_interval: millis(assignment),
+            heartbeat_interval: millis(heartbeat),
+            session_timeout: millis(session),
+            delivery_limit: i16::try_from(deliveries).unwrap_or(i16::MAX),
+            max_locks,
+            lock_duration: millis(lock),
+            offset_reset: offset_reset(text(OFFSET_RESET)).unwrap_or(StartPosition::Latest),
+            reads_committed: text("share.isolation.level") == "read_committed",
+            allows_renewal: !text("share.renew.acknowledge.enable").eq_ignore_ascii_case("false"),
+        }
+    }
+
+    /// Checks a group's settings against this broker's bounds, and against each other.
+    pub fn check_group(&self, own: &BTreeMap<String, String>) -> Result<(), Fault> {
+        for (name, [default, min, max]) in BOUNDED.into_iter().zip(self.bounds) {
+            let value = own.get(name).and_then(|raw| raw.trim().parse().ok());
+            if !(min..=max).contains(&value.unwrap_or(default)) {
+                let prefix = if value.is_some() { "" } else { "group." };
+                let text = format!("{prefix}{name} must be in the range {min} to {max} inclusive");
+                return Err(Fault::conflict(text));
+            }
+        }
+        if let Some(raw) = own.get(OFFSET_RESET).filter(|raw| offset_reset(raw.trim()).is_none()) {
+            let reason = "write earliest, latest, or an age such as by_duration:PT1H";
+            return Err(Fault::invalid(OFFSET_RESET, raw, reason));
+        }
+        let settings = self.settings_of(own);
+        if settings.heartbeat_interval >= settings.session_timeout {
+            let text = "'share.heartbeat.interval.ms' must be below 'share.session.timeout.ms'";
+            return Err(Fault::conflict(text));
+        }
+        Ok(())
+    }
+}
+
+fn offset_reset(text: &str) -> Option<StartPosition> {
+    if matches!(text, "earliest" | "latest") {
+        return text.parse().ok();
+    }
+    // ISO 8601, without years and months.
+    let age = text.strip_prefix("by_duration:")?.to_ascii_lowercase();
+    let age = age.strip_prefix('p')?;
+    let (days, time) = age.split_once('t').unwrap_or((age, ""));
+    let has_units = |part: &str, units: &str| {
+        part.chars().all(|letter| letter.is_ascii_digit() || units.contains(letter))
+    };
+    let age = humantime::parse_duration(&format!("{days}{time}")).ok()?;
+    (has_units(days, "d") && has_units(time, "hms.")).then_some(StartPosition::Age(age))
+}
+
+pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ShareGroupConfig {
+    let config = ShareGroupConfig {
+        max_size: values.size("group.share.max.size"),
+        max_sessions: values.size("group.share.max.share.sessions"),
+        updates_per_snapshot: values
+            .size("share.coordinator.snapshot.update.records.per.snapshot"),
+        cold_snapshot_interval: values
+            .millis("share.coordinator.cold.partition.snapshot.interval.ms"),
+        prune_interval: values.millis("share.coordinator.state.topic.prune.interval.ms"),
+        write_timeout: values.millis("share.coordinator.write.timeout.ms"),
+        topic_num_partitions: values.int("share.coordinator.state.topic.num.partitions"),
+        topic_replication_factor: values.int("share.coordinator.state.topic.replication.factor"),
+        topic_min_isr: values.int("share.coordinator.state.topic.min.isr"),
+        topic_segment_bytes: values.size32("share.coordinator.state.topic.segment.bytes"),
+        bounds: BOUNDED.map(|name| {
+            ["group.share", "group.share.min", "group.share.max"]
+                .map(|prefix| values.number(&name.replace("share", prefix)))
+        }),
+    };
+    faults.extend(config.check_group(&BTreeMap::new()).err());
+    config
+}
