@@ -39,7 +39,7 @@ use cluster::{
     metadata, quorum,
 };
 use configs::{alter_configs, describe_configs, list_config_resources};
-use groups::{consumer, deletion, offsets, txn_offsets};
+use groups::{consumer, deletion, offsets, streams, txn_offsets};
 use mirrors::locate_offsets;
 use mirrors::summary::Summary;
 use records::{delete_records, describe_log_dirs, epochs, fetch, list_offsets, produce};
@@ -310,15 +310,21 @@ apis! {
         SyncGroup, Clients, Groups(Read): groups::sync(&context, request).await;
         Heartbeat, Clients, Groups(Read): groups::heartbeat(&context, request).await;
         LeaveGroup, Clients, Groups(Read): groups::leave(&context, request).await;
-        // Both also need DESCRIBE on the topics that they name.
+        // These six also need DESCRIBE on the topics that they name.
         ConsumerGroupHeartbeat, Clients, Groups(Read):
             consumer::heartbeat(&context, request).await;
         ConsumerGroupDescribe, Clients, Groups(Describe):
             consumer::describe(&context, request).await;
         ShareGroupHeartbeat, Clients, Groups(Read):
-            Request::from(request).refused_whole(35, "Not built.");
+            groups::share::heartbeat(&context, request).await;
         ShareGroupDescribe, Clients, Groups(Describe):
-            Request::from(request).refused_whole(35, "Not built.");
+            groups::share::describe(&context, request).await;
+        // To create internal topics, also the rights of CreateTopics.
+        StreamsGroupHeartbeat, Clients, Groups(Read): streams::heartbeat(&context, request).await;
+        StreamsGroupDescribe, Clients, Groups(Describe):
+            streams::describe(&context, request).await;
+        StreamsGroupTopologyDescriptionUpdate, Clients, Groups(Read):
+            streams::update_description(&request);
         // Or DESCRIBE on the cluster.
         ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;

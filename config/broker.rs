@@ -30,6 +30,7 @@ pub(crate) mod layers;
 pub(crate) mod listener_prefix;
 pub(crate) mod not_built;
 pub(crate) mod share_groups;
+pub(crate) mod streams_groups;
 pub(crate) mod table;
 pub(crate) mod timing;
 

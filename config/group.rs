@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::broker::consumer_groups::ConsumerGroupConfig;
 use crate::broker::dynamic::DynamicConfig;
 use crate::broker::layers::broker_synonyms;
-use crate::broker::{share_groups, table};
+use crate::broker::{share_groups, streams_groups, table};
 use crate::describe::{Described, Source, synonym};
 use crate::error::Fault;
 use crate::schema::Kind::Int;
@@ -46,12 +46,12 @@ const SESSION_TIMEOUT: Key = Key::new(
 const KEYS: &[Key] = &[ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT];
 
 pub(crate) fn keys() -> impl Iterator<Item = &'static Key> {
-    KEYS.iter().chain(share_groups::GROUP_KEYS)
+    KEYS.iter().chain(share_groups::GROUP_KEYS).chain(streams_groups::GROUP_KEYS)
 }
 
 /// How the names of Kafka's other group settings begin.
 const NOT_BUILT: [&str; 4] =
-    ["consumer.assignor.", "errors.deadletterqueue.", "share.assignor.", "streams."];
+    ["consumer.assignor.", "errors.deadletterqueue.", "share.assignor.", "streams.assignor."];
 
 /// What a group has set for itself.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -41,6 +41,7 @@ pub use broker::sasl::{
 };
 pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
 pub use broker::share_groups::{ShareGroupConfig, ShareSettings};
+pub use broker::streams_groups::{StreamsGroupConfig, StreamsGroupSettings};
 pub use broker::timing::{Profile, Timing};
 pub use broker::transactions::TransactionConfig;
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};

@@ -8,6 +8,8 @@
 pub(crate) mod consumer;
 pub(crate) mod deletion;
 pub(crate) mod offsets;
+pub(crate) mod share;
+pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 
 use std::time::Duration;
@@ -42,6 +44,49 @@ const NULL_PROTOCOL_VERSION: i16 = 7;
 
 /// First SyncGroup version that must name the protocol type and the protocol (KIP-559).
 const SYNC_NAMES_PROTOCOL_FROM: i16 = 5;
+
+/// An error code, perhaps with a message.
+struct GroupError(ErrorCode, Option<String>);
+
+impl From<ErrorCode> for GroupError {
+    fn from(code: ErrorCode) -> GroupError {
+        GroupError(code, None)
+    }
+}
+
+/// For any response but the expected one.
+impl From<GroupResponse> for GroupError {
+    fn from(response: GroupResponse) -> GroupError {
+        match response {
+            GroupResponse::Refused(code, message) => GroupError(code, Some(message)),
+            _ => ErrorCode::UnknownServerError.into(),
+        }
+    }
+}
+
+/// A member needs DESCRIBE on the topics that it names.
+fn check_topics<'a>(
+    context: &RequestContext,
+    mut topics: impl Iterator<Item = &'a String>,
+) -> Result<(), ErrorCode> {
+    let access = context.access();
+    let checked =
+        topics.try_for_each(|it| access.check(Operation::Describe, ResourceType::Topic, it));
+    checked.map_err(|denial| denial.code())
+}
+
+/// A group is described only to those who may describe its topics.
+fn check_visible<'a>(
+    context: &RequestContext,
+    mut topics: impl Iterator<Item = &'a String>,
+) -> Result<(), GroupError> {
+    let access = context.access();
+    if topics.all(|it| access.allows(Operation::Describe, ResourceType::Topic, it)) {
+        return Ok(());
+    }
+    let message = "The group reads topics that the client is not authorized to describe.";
+    Err(GroupError(ErrorCode::TopicAuthorizationFailed, Some(message.to_owned())))
+}
 
 /// Calls the coordinator of a group, if it is here.
 async fn call_coordinator(

@@ -4,9 +4,10 @@
 use std::sync::Arc;
 
 use coordinator::MirroredPartitions;
-use coordinator::groups::{ClusterMetadata, GroupTiming};
+use coordinator::groups::{ClusterMetadata, GroupKind, GroupTiming, StreamsSettings};
 use coordinator::transactions::TransactionMetadata;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
+use raft::ResourceKind;
 use uuid::Uuid;
 
 use crate::host::Host;
@@ -79,13 +80,42 @@ impl ClusterMetadata for CurrentImage {
         self.0.image().topics.name_of(TopicId(id)).map(ToString::to_string)
     }
 
-    fn timing(&self, group_id: &str) -> GroupTiming {
-        let (config, own) =
-            (&self.0.config.groups.consumer, self.0.image().group_settings(group_id));
-        GroupTiming {
-            session_timeout_ms: wire_millis(config.session_timeout_of(&own)),
-            heartbeat_interval_ms: wire_millis(config.heartbeat_interval_of(&own)),
-            assignment_interval_ms: wire_millis(config.assignment_interval_of(&own)),
+    fn timing(&self, kind: GroupKind, group_id: &str) -> GroupTiming {
+        let (config, image) = (&self.0.config.groups, self.0.image());
+        let own = image.configs.settings(ResourceKind::Group, group_id);
+        let timing = match kind {
+            GroupKind::Consumer => {
+                let (it, own) = (&config.consumer, &image.group_settings(group_id));
+                [
+                    it.session_timeout_of(own),
+                    it.heartbeat_interval_of(own),
+                    it.assignment_interval_of(own),
+                ]
+            }
+            GroupKind::Share => {
+                let it = config.share.settings_of(own);
+                [it.session_timeout, it.heartbeat_interval, it.assignment_interval]
+            }
+            GroupKind::Streams => {
+                let it = config.streams.settings_of(own);
+                [it.session_timeout, it.heartbeat_interval, it.assignment_interval]
+            }
+        };
+        let [session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms] =
+            timing.map(wire_millis);
+        GroupTiming { session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms }
+    }
+
+    fn streams_settings(&self, group_id: &str) -> StreamsSettings {
+        let image = self.0.image();
+        let own = image.configs.settings(ResourceKind::Group, group_id);
+        let it = self.0.config.groups.streams.settings_of(own);
+        StreamsSettings {
+            standby_replicas: it.num_standby_replicas,
+            initial_rebalance_delay_ms: wire_millis(it.initial_rebalance_delay),
+            task_offset_interval_ms: wire_millis(it.task_offset_interval),
+            acceptable_recovery_lag: it.acceptable_recovery_lag,
+            rack_aware_tags: it.rack_aware_assignment_tags,
         }
     }
 }

@@ -67,6 +67,8 @@ impl ShardMachine for GroupMachine {
                 groups.offsets_retention_check_interval,
             ),
             consumer,
+            share_group_size_max: groups.share.max_size,
+            streams_group_size_max: groups.streams.max_size,
             ..GroupLimits::default()
         };
         let image = || Box::new(CurrentImage(Arc::clone(host)));

@@ -8,7 +8,7 @@ use crate::resolved::Resolved;
 use crate::schema::Kind::{Int, List, String as Text};
 use crate::schema::{Key, Valid};
 
-const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+pub(super) const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 const ASSIGNORS: &str = "group.consumer.assignors";
 const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
 
@@ -116,8 +116,8 @@ pub(super) const KEYS: &[Key] = &[
         PROTOCOLS,
         List,
         Some("classic,consumer,streams"),
-        "The group protocols that are enabled; it must name classic. Share groups and streams \
-         groups are not built, and stay disabled.",
+        "The group protocols that are enabled; it must name classic. Share groups depend only \
+         on the feature share.version.",
     )
     .valid(Valid::OneOf(&["classic", "consumer", "share", "streams"])),
 ];

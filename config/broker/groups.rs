@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::consumer_groups::{self, ConsumerGroupConfig};
 use super::share_groups::{self, ShareGroupConfig};
+use super::streams_groups::{self, StreamsGroupConfig};
 use crate::error::Fault;
 use crate::resolved::Resolved;
 use crate::schema::Key;
@@ -101,6 +102,8 @@ pub struct GroupConfig {
     pub consumer: ConsumerGroupConfig,
     /// `group.share.*` and `share.coordinator.*`.
     pub share: ShareGroupConfig,
+    /// `group.streams.*`.
+    pub streams: StreamsGroupConfig,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.commit.timeout.ms`.
@@ -125,6 +128,7 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> GroupConfig {
         max_size: values.size("group.max.size"),
         consumer: consumer_groups::read(values, faults),
         share: share_groups::read(values, faults),
+        streams: streams_groups::read(values, faults),
         offset_metadata_max_bytes: values.size("offset.metadata.max.bytes"),
         offsets_commit_timeout: values.millis("offsets.commit.timeout.ms"),
         offsets_retention: Duration::from_secs(

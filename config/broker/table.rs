@@ -5,7 +5,8 @@ use super::listener_prefix::ListenerKey;
 use super::not_built::BROKER_NOT_BUILT;
 use super::{
     authorizer, chaos, cleaner, console, consumer_groups, groups, listeners, log, mirror, network,
-    node, quorum, quotas, replication, sasl, security, share_groups, topics, transactions,
+    node, quorum, quotas, replication, sasl, security, share_groups, streams_groups, topics,
+    transactions,
 };
 use crate::schema::Key;
 
@@ -25,6 +26,7 @@ const AREAS: &[&[Key]] = &[
     replication::KEYS,
     consumer_groups::KEYS,
     share_groups::KEYS,
+    streams_groups::KEYS,
     transactions::KEYS,
     quotas::KEYS,
     sasl::KEYS,

@@ -36,6 +36,10 @@ impl Profile {
                 ("group.share.heartbeat.interval.ms", "500"),
                 ("group.share.min.heartbeat.interval.ms", "100"),
                 ("group.share.min.record.lock.duration.ms", "1000"),
+                ("group.streams.assignment.interval.ms", "0"),
+                ("group.streams.heartbeat.interval.ms", "500"),
+                ("group.streams.initial.rebalance.delay.ms", "0"),
+                ("group.streams.min.heartbeat.interval.ms", "100"),
                 // The first transaction waits until all of them are created.
                 ("transaction.state.log.num.partitions", "6"),
                 ("share.coordinator.state.topic.num.partitions", "6"),

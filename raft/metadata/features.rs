@@ -28,6 +28,9 @@ const GROUP_VERSION: &str = "group.version";
 /// The feature that gates the share groups of KIP-932.
 const SHARE_VERSION: &str = "share.version";
 
+/// The feature that gates the streams groups of KIP-1071.
+const STREAMS_VERSION: &str = "streams.version";
+
 /// The feature that selects the transaction protocol; see [`MetadataImage::transaction_version`].
 const TRANSACTION_VERSION: &str = "transaction.version";
 
@@ -41,7 +44,7 @@ const FORMATS_MAX: i16 = 1;
 
 /// Supported features as name, lowest and highest level. The metadata and quorum levels are Kafka
 /// 4.4's.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 8] = [
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 9] = [
     (ELR_VERSION, 0, 1),
     (GROUP_VERSION, 0, 1),
     (HELIOGRAPH_VERSION, 1, FORMATS_MAX),
@@ -49,15 +52,12 @@ pub const SUPPORTED_FEATURES: [(&str, i16, i16); 8] = [
     ("metadata.version", 7, 33),
     (MIRROR_VERSION, 0, 1),
     (SHARE_VERSION, 0, 1),
+    (STREAMS_VERSION, 0, 1),
     (TRANSACTION_VERSION, 0, 2),
 ];
 
-/// Features of Kafka 4.4 whose function is not built, so that they stay at level 0. Its tools and
-/// clients may still request that level.
-const NOT_BUILT: [&str; 1] = ["streams.version"];
-
 /// Feature levels of a new cluster.
-const FIRST_LEVELS: [(&str, i16); 8] = [
+const FIRST_LEVELS: [(&str, i16); 9] = [
     (ELR_VERSION, 1),
     (GROUP_VERSION, 1),
     (HELIOGRAPH_VERSION, FORMATS_MAX),
@@ -65,6 +65,7 @@ const FIRST_LEVELS: [(&str, i16); 8] = [
     ("metadata.version", 33),
     (MIRROR_VERSION, 1),
     (SHARE_VERSION, 1),
+    (STREAMS_VERSION, 1),
     (TRANSACTION_VERSION, 2),
 ];
 
@@ -152,6 +153,11 @@ impl MetadataImage {
     /// The level of `share.version`: from 1, there are share groups.
     pub fn share_version(&self) -> i16 {
         self.feature_level(SHARE_VERSION)
+    }
+
+    /// The level of `streams.version`: from 1, there are streams groups.
+    pub fn streams_version(&self) -> i16 {
+        self.feature_level(STREAMS_VERSION)
     }
 
     /// The level of `transaction.version`: from 1, the transaction log has flexible records; from
@@ -250,7 +256,7 @@ impl MetadataImage {
         }
         match name {
             ELR_VERSION | GROUP_VERSION | HELIOGRAPH_VERSION | MIRROR_VERSION | SHARE_VERSION
-            | TRANSACTION_VERSION
+            | STREAMS_VERSION | TRANSACTION_VERSION
                 if level > current =>
             {
                 self.check_brokers_support(name, level)?
@@ -259,7 +265,8 @@ impl MetadataImage {
                 return Err(format!("Data in the formats of level {current} may exist."));
             }
             MIRROR_VERSION => self.check_unused()?,
-            ELR_VERSION | GROUP_VERSION | SHARE_VERSION | TRANSACTION_VERSION => {}
+            ELR_VERSION | GROUP_VERSION | SHARE_VERSION | STREAMS_VERSION
+            | TRANSACTION_VERSION => {}
             _ => return Err(format!("Heliograph works at level {current} only.")),
         }
         Ok(true)
@@ -297,8 +304,6 @@ fn check_supported(name: &str, level: i16) -> Result<(), String> {
         Some((_, lowest, highest)) => {
             Err(format!("Heliograph supports levels {lowest} to {highest}."))
         }
-        None if !NOT_BUILT.contains(&name) => Err("There is no such feature.".to_owned()),
-        None if level == 0 => Ok(()),
-        None => Err("The function of this feature is not built yet.".to_owned()),
+        None => Err("There is no such feature.".to_owned()),
     }
 }

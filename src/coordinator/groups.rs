@@ -1,5 +1,5 @@
-//! The group coordinator of one partition of `__consumer_offsets`: classic groups, consumer groups
-//! and committed offsets. The shard's state is here; each request has its own file.
+//! The group coordinator of one partition of `__consumer_offsets`: the groups of all types, and
+//! committed offsets. The shard's state is here; each request has its own file.
 
 mod cluster_metadata;
 mod commands;
@@ -9,6 +9,7 @@ mod join;
 mod listing;
 mod membership;
 mod mirrored;
+mod modern;
 mod offset_access;
 pub mod offset_fetch;
 mod offset_store;
@@ -17,6 +18,8 @@ mod rebalance;
 mod records;
 mod refusals;
 mod removal;
+mod share;
+mod streams;
 mod sync;
 mod topics_deleted;
 mod transactional_offsets;
@@ -32,18 +35,25 @@ use protocol::messages::{JoinGroupResponse, LeaveGroupResponse};
 use crate::machine::{
     CoordinatorRecord, Effect, Effects, Machine, RequestId, Token, UnreadableRecord,
 };
-pub use cluster_metadata::{ClusterMetadata, GroupTiming};
-pub use commands::{ClientIdentity, ConsumerHeartbeat, GroupCommand, GroupResponse, RegexMatches};
+pub use cluster_metadata::{ClusterMetadata, GroupTiming, StreamsSettings};
+pub use commands::{
+    ClientIdentity, ConsumerHeartbeat, GroupCommand, GroupResponse, RegexMatches, ShareCommand,
+    StreamsHeartbeat,
+};
 pub use consumer::{Assignor, ConsumerLimits};
-use consumer::{ConsumerGroup, Journal};
+use consumer::{Consumer, ConsumerGroup};
 use group::{Group, GroupState, Member};
 use join::Join;
 pub use mirrored::MirroredPartitions;
+pub use modern::GroupKind;
+use modern::journal::Journal;
 use offset_store::OffsetStore;
 use offsets::Commit;
 pub use records::GroupRecord;
 use refusals::join_refusal;
 use removal::{Removal, RemovalReply};
+use share::{Share, ShareGroup};
+use streams::{Streams, StreamsGroup};
 
 /// The limits of a group coordinator, each with the name of its Kafka setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +76,10 @@ pub struct GroupLimits {
     pub new_member_timeout_ms: i32,
     /// The limits of consumer groups.
     pub consumer: ConsumerLimits,
+    /// `group.share.max.size`
+    pub share_group_size_max: usize,
+    /// `group.streams.max.size`
+    pub streams_group_size_max: usize,
 }
 
 impl Default for GroupLimits {
@@ -80,6 +94,8 @@ impl Default for GroupLimits {
             offsets_retention_check_interval_ms: 10 * 60 * 1_000,
             new_member_timeout_ms: 300_000,
             consumer: ConsumerLimits::default(),
+            share_group_size_max: 200,
+            streams_group_size_max: usize::MAX,
         }
     }
 }
@@ -104,14 +120,14 @@ pub enum GroupTimer {
         /// The group.
         group_id: String,
     },
-    /// A member of a consumer group did not revoke its partitions, rejoin or sync in time.
+    /// A member of a modern group did not revoke its partitions, rejoin or sync in time.
     Rebalance {
         /// The group.
         group_id: String,
         /// The member.
         member_id: String,
     },
-    /// Time to repeat a consumer group's failed append.
+    /// Time to repeat a modern group's failed append.
     Retry {
         /// The group.
         group_id: String,
@@ -133,7 +149,7 @@ enum Pending {
     EmptyGeneration { leave: Option<LeaveReply> },
     /// A static member returned under a new id, and nothing else changed.
     StaticMember { group_id: String, old: Box<Member>, new_id: String, reply: JoinReply },
-    /// The changes of a consumer group.
+    /// The changes of a modern group.
     Journal { group_id: String },
     /// Committed offsets.
     Offsets { group_id: String, to: RequestId, commit: Commit },
@@ -180,27 +196,30 @@ pub struct GroupMachine {
     last_token: u64,
 }
 
-/// The groups that have or had members. No id is in use for both kinds.
+/// The groups that have or had members. No id is in use for two kinds.
 #[derive(Debug, Default)]
 struct Groups {
     classic: BTreeMap<String, Group>,
     consumer: BTreeMap<String, ConsumerGroup>,
+    share: BTreeMap<String, ShareGroup>,
+    streams: BTreeMap<String, StreamsGroup>,
     /// Only for groups whose records are out of date.
     journals: BTreeMap<String, Journal>,
 }
 
 impl Groups {
     fn contains(&self, group_id: &str) -> bool {
-        self.classic.contains_key(group_id) || self.consumer.contains_key(group_id)
+        self.classic.contains_key(group_id) || self.modern(group_id).is_some()
     }
 
     fn ids(&self) -> impl Iterator<Item = &String> {
-        self.classic.keys().chain(self.consumer.keys())
+        let modern = self.consumer.keys().chain(self.share.keys()).chain(self.streams.keys());
+        self.classic.keys().chain(modern)
     }
 
     fn has_members(&self, group_id: &str) -> bool {
         self.classic.get(group_id).is_some_and(|group| group.state != GroupState::Empty)
-            || self.consumer.get(group_id).is_some_and(|group| !group.is_empty())
+            || self.modern(group_id).is_some_and(|group| group.has_members())
     }
 
     fn generation(&self, group_id: &str) -> i32 {
@@ -241,6 +260,11 @@ struct Context<'a> {
 }
 
 impl Context<'_> {
+    /// Whether a pause that began at `since` still lasts. It ends if the clock is set back.
+    fn is_within(&self, since: TimestampMs, pause_ms: i32) -> bool {
+        (0..i64::from(pause_ms)).contains(&self.now.0.saturating_sub(since.0))
+    }
+
     fn append(&mut self, records: Vec<CoordinatorRecord>, pending: Pending) -> Token {
         let token = self.begin_append(pending);
         self.out.push(Effect::Append { records, token });
@@ -319,7 +343,10 @@ impl Machine for GroupMachine {
     type Timer = GroupTimer;
 
     fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
-        if self.groups.replay_consumer(key, value)? {
+        if self.groups.replay::<Consumer>(key, value)?
+            || self.groups.replay::<Share>(key, value)?
+            || self.groups.replay::<Streams>(key, value)?
+        {
             return Ok(());
         }
         records::replay(&mut self.groups, &mut self.offsets, key, value)
@@ -346,7 +373,7 @@ impl Machine for GroupMachine {
                 cx.set_timer(group.member_timer(&member.id), member.session_timeout_ms);
             }
         }
-        groups.start_consumer_groups(&mut cx);
+        groups.start_modern(&mut cx);
         cx.out
     }
 
@@ -374,6 +401,9 @@ impl Machine for GroupMachine {
                 let group = self.describe_consumer_group(now, group_id);
                 reply(GroupResponse::DescribeConsumerGroup(group))
             }
+            GroupCommand::Share(id, command) => self.on_share(now, request, &id, command),
+            GroupCommand::StreamsHeartbeat(body) => self.on_streams_heartbeat(now, request, *body),
+            GroupCommand::DescribeStreamsGroup(id) => reply(self.describe_streams_group(now, &id)),
             GroupCommand::CommitOffsets { request: body, api_version } => {
                 self.on_commit(now, request, body, api_version, None)
             }

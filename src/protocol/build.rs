@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     write(&out, "messages.rs", &emit::messages(&messages))?;
     write(&out, "api.rs", &emit_api::api(&apis))?;
     write(&out, "items.rs", &emit_items::items(&apis))?;
-    write(&out, "inspect.rs", &emit_inspect::inspect(&apis))?;
+    write(&out, "inspect.rs", &emit_inspect::inspect(&messages, &apis))?;
     write(&out, "fill.rs", &emit_fill::fill(&messages))?;
     Ok(())
 }

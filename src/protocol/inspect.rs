@@ -1,4 +1,4 @@
-//! Reads the fields of any request or response by name, for code that treats all APIs alike.
+//! Reads the fields of any message by name, for code that treats all APIs alike.
 
 use bytes::Bytes;
 use uuid::Uuid;

@@ -25,14 +25,8 @@ Exit codes:
   1  invalid usage, or no response";
 
 /// The APIs of Kafka 4.4's brokers that Heliograph has no messages for.
-const OTHER_APIS: [(i16, &str); 6] = [
-    (71, "GetTelemetrySubscriptions"),
-    (72, "PushTelemetry"),
-    (88, "StreamsGroupHeartbeat"),
-    (89, "StreamsGroupDescribe"),
-    (93, "StreamsGroupTopologyDescriptionUpdate"),
-    (94, "UnregisterController"),
-];
+const OTHER_APIS: [(i16, &str); 3] =
+    [(71, "GetTelemetrySubscriptions"), (72, "PushTelemetry"), (94, "UnregisterController")];
 
 /// Only controllers serve these, so no broker lacks them.
 const CONTROLLER_APIS: [ApiKey; 4] = [

@@ -142,6 +142,7 @@ mod tests {
                 "metadata.version",
                 "mirror.version",
                 "share.version",
+                "streams.version",
                 "transaction.version"
             ]
         );

@@ -49,6 +49,7 @@ fn group_fault(
     };
     let groups = &host.config.groups;
     let checked = groups.consumer.check_group(&GroupSettings::of(&after));
+    let checked = checked.and(groups.streams.check_group(&after));
     checked.and(groups.share.check_group(&after)).err().map(|fault| fault.to_string())
 }
 

@@ -13,21 +13,15 @@ use protocol::messages::{
 };
 use raft::acl::{Operation, ResourceType};
 
-use super::{CALL_DEADLINE, call_coordinator, check_group_id, client_identity};
+use super::{
+    CALL_DEADLINE, GroupError, call_coordinator, check_group_id, check_topics, check_visible,
+    client_identity,
+};
 use crate::api::merging;
 use crate::request::context::RequestContext;
 
 /// First version of ConsumerGroupHeartbeat in which members choose their ids (KIP-1082).
 const OWN_MEMBER_ID_VERSION: i16 = 1;
-
-/// An error code, perhaps with a message.
-struct GroupError(ErrorCode, Option<String>);
-
-impl From<ErrorCode> for GroupError {
-    fn from(code: ErrorCode) -> GroupError {
-        GroupError(code, None)
-    }
-}
 
 fn check_enabled(context: &RequestContext) -> Result<(), ErrorCode> {
     let host = &context.broker.host;
@@ -54,10 +48,7 @@ async fn try_heartbeat(
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerGroupHeartbeatResponse, GroupError> {
     check_enabled(context)?;
-    let access = context.access();
-    for topic in request.subscribed_topic_names.iter().flatten() {
-        access.check(Operation::Describe, ResourceType::Topic, topic).map_err(|it| it.code())?;
-    }
+    check_topics(context, request.subscribed_topic_names.iter().flatten())?;
     let is_named_here = context.version < OWN_MEMBER_ID_VERSION;
     let fresh_id = is_named_here.then(|| context.broker.host.entropy.next_uuid());
     let client = client_identity(context);
@@ -145,14 +136,8 @@ async fn describe_group(
     let GroupResponse::DescribeConsumerGroup(group) = response else {
         return Err(ErrorCode::UnknownServerError.into());
     };
-    let access = context.access();
     let assignments = group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-    let is_visible = assignments
-        .flat_map(|assignment| &assignment.topic_partitions)
-        .all(|topic| access.allows(Operation::Describe, ResourceType::Topic, &topic.topic_name));
-    if !is_visible {
-        let message = "The group reads topics that the client is not authorized to describe.";
-        return Err(GroupError(ErrorCode::TopicAuthorizationFailed, Some(message.to_owned())));
-    }
+    let topics = assignments.flat_map(|assignment| &assignment.topic_partitions);
+    check_visible(context, topics.map(|topic| &topic.topic_name))?;
     Ok(group)
 }

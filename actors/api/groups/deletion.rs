@@ -14,7 +14,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::{call_coordinator, check_group_id};
+use super::{GroupError, call_coordinator, check_group_id, share};
 use crate::api::merging;
 use crate::request::context::RequestContext;
 
@@ -24,12 +24,7 @@ pub async fn delete_groups(
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let groups = merging::names(request.groups_names).into_iter().map(async |group_id| {
-        let command = GroupCommand::DeleteGroup { group_id: group_id.clone() };
-        let code = match call(context, &group_id, command).await {
-            Ok(GroupResponse::DeleteGroup(code)) => code,
-            Ok(_) => ErrorCode::UnknownServerError,
-            Err(code) => code,
-        };
+        let (Ok(code) | Err(code)) = delete_group(context, &group_id).await;
         DeletableGroupResult {
             group_id,
             error_code: code.code(),
@@ -38,6 +33,27 @@ pub async fn delete_groups(
     });
     let results = join_all(groups).await;
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
+}
+
+/// A share group is deleted after its state.
+async fn delete_group(context: &RequestContext, group_id: &str) -> Result<ErrorCode, ErrorCode> {
+    let command = || GroupCommand::DeleteGroup { group_id: group_id.to_owned() };
+    let mut response = call(context, group_id, command()).await?;
+    if let GroupResponse::DeleteShareState(request) = response {
+        // Boxed, because a request holds one of these futures for each group.
+        Box::pin(share::delete_state(context, request)).await?;
+        response = call(context, group_id, command()).await?;
+    }
+    match response {
+        GroupResponse::DeleteGroup(code) => Ok(code),
+        // It has been used in the meantime.
+        GroupResponse::DeleteShareState(request) => {
+            Box::pin(share::delete_state(context, request))
+                .await
+                .and(Err(ErrorCode::NonEmptyGroup))
+        }
+        other => Err(GroupError::from(other).0),
+    }
 }
 
 /// Calls a group's coordinator with a command that writes.

@@ -37,9 +37,6 @@ const MANY_GROUPS_VERSION: i16 = 8;
 /// The protocol types of groups that commit offsets; groups that never had members have none.
 const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 
-/// The type of groups whose offsets are copied, but whose members cannot join here as they are.
-const STREAMS_TYPE: &str = "streams";
-
 pub(super) const HIDDEN: &str =
     "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
 
@@ -49,8 +46,6 @@ pub(super) struct SourceGroups {
     pub(super) offsets: GroupOffsets,
     /// Groups of other types, such as share groups, each with its type.
     pub(super) skipped: Vec<String>,
-    /// Groups in `offsets` that use the streams protocol.
-    pub(super) streams: Vec<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
     /// The groups whose error is a missing right.
@@ -79,9 +74,6 @@ pub(super) async fn read(
         sees_groups |= !listed.is_empty();
         let mut names = Vec::new();
         for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
-            if group.group_type.eq_ignore_ascii_case(STREAMS_TYPE) {
-                groups.streams.push(group.group_id.clone());
-            }
             if COMMITTING.contains(&group.protocol_type.as_str()) {
                 names.push(group.group_id);
             } else {
@@ -109,8 +101,6 @@ pub(super) async fn read(
         return Err(HIDDEN.to_owned());
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
-    groups.streams.retain(|name| groups.offsets.contains_key(name));
-    groups.streams.sort_unstable();
     groups.skipped.sort_unstable();
     groups.patterns = Some(patterns);
     Ok(groups)

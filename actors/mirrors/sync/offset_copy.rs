@@ -66,11 +66,9 @@ async fn copy(
         Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
     };
     let waiting = committed.incomplete.iter().filter_map(name).collect();
-    let streams = ["streams group needs", "streams groups need"];
     let skipped = ["group of another type is", "groups of other types are"];
     let partitions = ["partition gets", "partitions get"];
     let remarks = join([
-        sentence(streams, "group.protocol=classic to run here", source.streams),
         sentence(skipped, "skipped", source.skipped),
         sentence(partitions, "no offsets before the state MIRRORING", waiting),
     ]);

@@ -1,18 +1,35 @@
-//! What consumer groups need from the cluster's metadata: topics, and the settings of each group.
+//! What modern groups need from the cluster's metadata: topics, and the settings of each group.
 
 use std::fmt::Debug;
 
 use uuid::Uuid;
 
-/// The timing of a consumer group: its own settings, or else the broker's.
+use super::GroupKind;
+
+/// The timing of a modern group: its own settings, or else the broker's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupTiming {
-    /// `consumer.session.timeout.ms`
+    /// `*.session.timeout.ms`
     pub session_timeout_ms: i32,
-    /// `consumer.heartbeat.interval.ms`
+    /// `*.heartbeat.interval.ms`
     pub heartbeat_interval_ms: i32,
-    /// `consumer.assignment.interval.ms`: the least time between two target assignments.
+    /// `*.assignment.interval.ms`: the least time between two target assignments.
     pub assignment_interval_ms: i32,
+}
+
+/// The settings that only a streams group has: its own, or else the broker's.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamsSettings {
+    /// `streams.num.standby.replicas`
+    pub standby_replicas: usize,
+    /// `streams.initial.rebalance.delay.ms`
+    pub initial_rebalance_delay_ms: i32,
+    /// `streams.task.offset.interval.ms`
+    pub task_offset_interval_ms: i32,
+    /// `streams.acceptable.recovery.lag`
+    pub acceptable_recovery_lag: i64,
+    /// `streams.rack.aware.assignment.tags`
+    pub rack_aware_tags: Vec<String>,
 }
 
 /// The cluster's current metadata. It may change between any two calls.
@@ -30,7 +47,10 @@ pub trait ClusterMetadata: Debug + Send {
     fn topic_name(&self, id: Uuid) -> Option<String>;
 
     /// The settings in force for a group.
-    fn timing(&self, group_id: &str) -> GroupTiming;
+    fn timing(&self, kind: GroupKind, group_id: &str) -> GroupTiming;
+
+    /// The further settings in force for a streams group.
+    fn streams_settings(&self, group_id: &str) -> StreamsSettings;
 }
 
 /// A cluster whose topics a test sets.
@@ -38,6 +58,7 @@ pub trait ClusterMetadata: Debug + Send {
 #[derive(Clone, Debug, Default)]
 pub(super) struct FakeCluster {
     pub version: i64,
+    pub streams: StreamsSettings,
     pub names_version: i64,
     pub topics: std::collections::BTreeMap<String, (Uuid, i32)>,
     pub assignment_interval_ms: i32,
@@ -74,7 +95,11 @@ impl ClusterMetadata for FakeCluster {
         self.topics.iter().find(|(_, topic)| topic.0 == id).map(|(name, _)| name.clone())
     }
 
-    fn timing(&self, _group_id: &str) -> GroupTiming {
+    fn streams_settings(&self, _group_id: &str) -> StreamsSettings {
+        self.streams.clone()
+    }
+
+    fn timing(&self, _kind: GroupKind, _group_id: &str) -> GroupTiming {
         GroupTiming {
             session_timeout_ms: 45_000,
             heartbeat_interval_ms: 5_000,

@@ -5,15 +5,19 @@ use std::collections::BTreeSet;
 use protocol::control::EndTransactionMarker;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicIdPartition};
+use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
-    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
-    ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
-    OffsetDeleteRequest, OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
-    consumer_group_describe_response,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteShareGroupStateRequest,
+    HeartbeatRequest, HeartbeatResponse, InitializeShareGroupStateRequest, JoinGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
+    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
+    OffsetDeleteResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, SyncGroupRequest,
+    SyncGroupResponse, consumer_group_describe_response, share_group_describe_response,
+    streams_group_describe_response,
 };
 use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
@@ -62,6 +66,12 @@ pub enum GroupCommand {
         /// The group.
         group_id: String,
     },
+    /// A request for the share group with this id.
+    Share(String, ShareCommand),
+    /// StreamsGroupHeartbeat.
+    StreamsHeartbeat(Box<StreamsHeartbeat>),
+    /// StreamsGroupDescribe: the group with this id.
+    DescribeStreamsGroup(String),
     /// OffsetCommit for partitions that exist; each topic has its name and its id.
     CommitOffsets {
         /// The request.
@@ -134,6 +144,22 @@ pub enum GroupResponse {
     ResolveRegex(String),
     /// To DescribeConsumerGroup.
     DescribeConsumerGroup(consumer_group_describe_response::DescribedGroup),
+    /// To any request for a share group or a streams group: an error and its message.
+    Refused(ErrorCode, String),
+    /// To a share group's heartbeat. The caller sends the request to the share coordinators, and
+    /// reports with [`ShareCommand::Initialized`].
+    ShareHeartbeat(ShareGroupHeartbeatResponse, Option<InitializeShareGroupStateRequest>),
+    /// To [`ShareCommand::Describe`].
+    DescribeShareGroup(share_group_describe_response::DescribedGroup),
+    /// To DeleteGroup, for a share group that has state. The caller sends the request to the share
+    /// coordinators, reports with [`ShareCommand::Deleted`], and repeats the command.
+    DeleteShareState(DeleteShareGroupStateRequest),
+    /// To a report about share state, which the log has now.
+    ShareStateRecorded,
+    /// To StreamsHeartbeat, with the internal topics that the caller has to create.
+    StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse>, Vec<CreatableTopic>),
+    /// To DescribeStreamsGroup.
+    DescribeStreamsGroup(Box<streams_group_describe_response::DescribedGroup>),
     /// To CommitOffsets.
     CommitOffsets(OffsetCommitResponse),
     /// To EndTransaction: the code of the log, or NOT_COORDINATOR.
@@ -152,6 +178,30 @@ pub enum GroupResponse {
     /// To TopicsDeleted: the tombstones are committed, or none were needed. On an error the caller
     /// retries.
     TopicsDeleted(ErrorCode),
+}
+
+/// A request for one share group.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShareCommand {
+    /// ShareGroupHeartbeat.
+    Heartbeat(ShareGroupHeartbeatRequest, ClientIdentity),
+    /// ShareGroupDescribe.
+    Describe,
+    /// This request has ended, and the share coordinators have confirmed these partitions.
+    Initialized(InitializeShareGroupStateRequest, BTreeSet<(Uuid, i32)>),
+    /// The share coordinators have deleted the state in these topics.
+    Deleted(Vec<Uuid>),
+}
+
+/// A StreamsGroupHeartbeat request with its context.
+#[derive(Clone, Debug, PartialEq)]
+pub struct StreamsHeartbeat {
+    /// The request.
+    pub request: StreamsGroupHeartbeatRequest,
+    /// Its version: from 1 on, missing client tags are reported.
+    pub api_version: i16,
+    /// The sender.
+    pub client: ClientIdentity,
 }
 
 /// A ConsumerGroupHeartbeat request with its context.

@@ -1,30 +1,19 @@
 //! Consumer groups (KIP-848), in which the coordinator assigns the partitions.
-//!
-//! A change of members, subscriptions or topics raises the *group epoch*. An assignor then
-//! computes the *target assignment* for that epoch, and each member moves towards its share with
-//! its own heartbeats: first it gives up partitions, then it reaches the epoch, and it gets each
-//! new partition once nobody else holds it.
-//!
-//! A group changes in memory at once, and its responses wait until the log has caught up.
 
 mod assignor;
 mod classic_members;
 mod describe;
 mod group;
 mod heartbeat;
-mod journal;
 mod member;
 mod migration;
 mod records;
 mod target;
 
-use protocol::error_code::ErrorCode;
-
 pub use assignor::Assignor;
 
 pub(super) use classic_members::parse_subscription;
-pub(super) use group::ConsumerGroup;
-pub(super) use journal::Journal;
+pub(super) use group::{Consumer, ConsumerGroup};
 
 /// The protocol type of consumers, in both kinds of group.
 pub(super) const PROTOCOL_TYPE: &str = "consumer";
@@ -56,10 +45,6 @@ impl Default for ConsumerLimits {
         }
     }
 }
-
-/// Why a request is refused, with a message for the APIs that carry one.
-#[derive(Debug)]
-struct Refusal(ErrorCode, String);
 
 #[cfg(test)]
 mod tests {

@@ -94,10 +94,15 @@ impl GroupMachine {
             groups.join_consumer_group(&mut cx, &join);
             return cx.out;
         }
-        let group_is_new = groups.consumer.contains_key(&group_id)
-            || !(groups.contains(&group_id) || cx.offsets.has_group(&group_id));
+        let modern = groups.modern(&group_id);
+        if groups.share.contains_key(&group_id) || modern.is_some_and(|it| it.has_members()) {
+            join.refuse(&mut cx, ErrorCode::InconsistentGroupProtocol);
+            return cx.out;
+        }
+        let group_is_new =
+            modern.is_some() || !(groups.contains(&group_id) || cx.offsets.has_group(&group_id));
         if join.request.member_id.is_empty() {
-            groups.delete_consumer_group(&mut cx, &group_id);
+            groups.delete_modern(&mut cx, &group_id);
             groups.classic.entry(group_id.clone()).or_insert_with(|| Group::new(&group_id, now));
         }
         match groups.classic.get_mut(&group_id) {

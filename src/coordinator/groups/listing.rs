@@ -11,12 +11,10 @@ use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use super::GroupMachine;
-use super::consumer::PROTOCOL_TYPE;
 use super::group::{Group, GroupState};
 
-/// The types of groups, as named in the types filter.
+/// The type of classic groups, as named in the types filter.
 const CLASSIC: &str = "classic";
-const CONSUMER: &str = "consumer";
 
 /// The first version in which a missing group is an error (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
@@ -31,8 +29,10 @@ impl GroupMachine {
     }
 
     fn listed(&self, group_id: &str) -> Option<ListedGroup> {
-        let (protocol_type, state, group_type) = match self.groups.consumer.get(group_id) {
-            Some(group) => (Some(PROTOCOL_TYPE.to_owned()), group.state_name(), CONSUMER),
+        let (protocol_type, state, group_type) = match self.groups.modern(group_id) {
+            Some(group) => {
+                (Some(group.kind().name().to_owned()), group.state(), group.kind().name())
+            }
             None => {
                 let group = self.classic_group(group_id)?;
                 (group.protocol_type.clone(), group.state_name(), CLASSIC)

@@ -25,9 +25,10 @@ pub(super) enum Subscriptions {
 }
 
 impl Subscriptions {
-    fn of(group: Option<&ConsumerGroup>) -> Subscriptions {
-        let topics = group.into_iter().flat_map(ConsumerGroup::subscribed_topics);
-        Subscriptions::Topics(topics.cloned().collect())
+    fn of(groups: &Groups, id: &str) -> Subscriptions {
+        let topics = groups.consumer.get(id).map(ConsumerGroup::subscribed_topics);
+        let topics = topics.or_else(|| Some(groups.streams.get(id)?.subscribed_topics()));
+        Subscriptions::Topics(topics.into_iter().flatten().cloned().collect())
     }
 
     pub(super) fn contain(&self, topic: &str) -> bool {
@@ -61,6 +62,10 @@ impl Groups {
         if let Some(group) = self.consumer.get(committer.group_id) {
             return group.check_commit(committer, partitions);
         }
+        if let Some(group) = self.streams.get(committer.group_id) {
+            return group.check_commit(committer, partitions.map(|it| group.task_of(cx, it)));
+        }
+        self.check_has_offsets(committer.group_id)?;
         match self.classic.get(committer.group_id) {
             Some(group) => {
                 group.check_commit(committer)?;
@@ -79,8 +84,16 @@ impl Groups {
         }
     }
 
+    /// A share group has no committed offsets, and never expires.
+    fn check_has_offsets(&self, group_id: &str) -> Result<(), ErrorCode> {
+        if self.share.contains_key(group_id) { Err(ErrorCode::GroupIdNotFound) } else { Ok(()) }
+    }
+
     /// Whether the sender may fetch the group's offsets. Classic groups allow everybody.
     pub(super) fn check_fetch(&self, request: &OffsetFetchRequestGroup) -> Result<(), ErrorCode> {
+        if let Some(group) = self.streams.get(&request.group_id) {
+            return group.check_fetch(request.member_id.as_deref(), request.member_epoch);
+        }
         let group = self.consumer.get(&request.group_id);
         group.map_or(Ok(()), |it| {
             it.check_fetch(request.member_id.as_deref(), request.member_epoch)
@@ -92,20 +105,22 @@ impl Groups {
     /// # Errors
     /// NON_EMPTY_GROUP if the group has members that are not consumers.
     pub(super) fn subscriptions(&self, group_id: &str) -> Result<Subscriptions, ErrorCode> {
+        self.check_has_offsets(group_id)?;
         match self.classic.get(group_id) {
             Some(group) if group.state != GroupState::Empty && !group.has_consumers() => {
                 Err(ErrorCode::NonEmptyGroup)
             }
             Some(group) => Ok(group.subscriptions()),
-            None => Ok(Subscriptions::of(self.consumer.get(group_id))),
+            None => Ok(Subscriptions::of(self, group_id)),
         }
     }
 
     /// `None` while no offset of the group can expire.
     pub(super) fn retention(&self, group_id: &str) -> Option<Retention> {
+        self.check_has_offsets(group_id).ok()?;
         let group = self.classic.get(group_id).filter(|group| group.protocol_type.is_some());
         let Some(group) = group else {
-            let subscriptions = Subscriptions::of(self.consumer.get(group_id));
+            let subscriptions = Subscriptions::of(self, group_id);
             return Some(Retention { emptied: None, subscriptions });
         };
         let emptied = match group.state {

@@ -1,8 +1,8 @@
 //! Encodes groups and offsets as records of `__consumer_offsets`, in Kafka's own formats, and
 //! decodes them.
 //!
-//! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Consumer groups have
-//! their own types, in `consumer/records.rs`.
+//! Types 0 and 1 are offsets (0 in an older format), type 2 is a group. Modern groups have
+//! their own types, in `modern/records.rs`.
 
 use std::collections::BTreeMap;
 
@@ -154,7 +154,8 @@ pub(super) fn replay(
         GroupRecord::Offset { key, value, .. } => replay_offset(offsets, key, value),
         GroupRecord::Group { key, value } => {
             if value.is_some() {
-                groups.on_classic_group_replayed(&key.group);
+                // The tombstones of the group that it replaced may not have been written.
+                groups.remove_modern(&key.group);
             }
             replay_group(&mut groups.classic, &key.group, value);
         }

@@ -146,6 +146,10 @@ impl GroupMachine {
             reply.send(&mut cx, ErrorCode::GroupIdNotFound);
         } else if groups.has_members(group_id) {
             reply.send(&mut cx, ErrorCode::NonEmptyGroup);
+        } else if let Some(group) = groups.share.get_mut(group_id)
+            && let Some(request) = group.begin_deletion(&cx, |_| true)
+        {
+            groups.respond(&mut cx, group_id, to, Ok(GroupResponse::DeleteShareState(request)));
         } else {
             let mut removal = Removal::default();
             removal.groups.insert(group_id.to_owned(), groups.generation(group_id));
@@ -153,7 +157,7 @@ impl GroupMachine {
             removal.offsets.extend(offsets.map(|(place, _)| name_of(group_id, place)));
             // These are committed before the tombstones.
             removal.offsets.extend(pending.into_iter().filter(|(id, ..)| id == group_id));
-            groups.delete_consumer_group(&mut cx, group_id);
+            groups.delete_modern(&mut cx, group_id);
             cx.remove(removal, reply);
         }
         cx.out
@@ -220,14 +224,14 @@ impl GroupMachine {
             let generation = groups.generation(group_id);
             let is_stored = generation > 0
                 || cx.offsets.has_group(group_id)
-                || groups.consumer.contains_key(group_id);
+                || groups.modern(group_id).is_some();
             if !groups.has_members(group_id) && keeps_none && is_stored {
                 removal.groups.insert(group_id.clone(), generation);
             }
             removal.offsets.extend(expired);
         }
         for group_id in removal.groups.keys() {
-            groups.delete_consumer_group(&mut cx, group_id);
+            groups.delete_modern(&mut cx, group_id);
         }
         cx.remove(removal, RemovalReply::Nobody);
         cx.out

@@ -18,7 +18,9 @@ impl GroupMachine {
     pub fn topics_with_offsets(&self) -> BTreeSet<(String, Uuid)> {
         let committed = self.offsets.iter().map(|(_, (topic, _), offset)| (topic, offset));
         let pending = self.offsets.transactional.iter().map(|(name, offset)| (&name.1, offset));
-        committed.chain(pending).map(|(topic, offset)| (topic.clone(), offset.topic_id)).collect()
+        let topics =
+            committed.chain(pending).map(|(topic, offset)| (topic.clone(), offset.topic_id));
+        topics.chain(self.groups.share.values().flat_map(|it| it.topics_with_state())).collect()
     }
 
     pub(super) fn on_topics_deleted(
@@ -28,7 +30,8 @@ impl GroupMachine {
         topics: &BTreeSet<(String, Uuid)>,
         until: TimestampMs,
     ) -> Effects<Self> {
-        let (_, mut cx) = self.split(now);
+        let (groups, mut cx) = self.split(now);
+        groups.forget_share_state(&mut cx, topics, until);
         let deleted: BTreeSet<&str> = topics.iter().map(|(name, _)| name.as_str()).collect();
         let mut newest: BTreeMap<OffsetName, &CommittedOffset> = BTreeMap::new();
         for (group_id, (topic, partition), committed) in cx.offsets.iter() {

@@ -1,16 +1,16 @@
-//! Generates `Inspect` for all requests and responses.
+//! Generates `Inspect` for all messages.
 
 use crate::emit::{field_name, line, snake, structs};
-use crate::schema::Api;
+use crate::schema::{Api, Message};
 
 /// The implementations as Rust source.
-pub fn inspect(apis: &[Api<'_>]) -> String {
+pub fn inspect(messages: &[Message], apis: &[Api<'_>]) -> String {
     let mut out = String::new();
     let mut emit = |name: &str, body: String| {
         let function = format!("fn inspect(&self) -> Value<'_> {{ {body} }}");
         line(&mut out, &format!("impl Inspect for crate::{name} {{ {function} }}"));
     };
-    for message in apis.iter().flat_map(|api| [api.request, api.response]) {
+    for message in messages {
         for each in structs(message) {
             let names = Vec::from_iter(each.fields.iter().map(|it| snake(&it.name))).join(" ");
             let values = each.fields.iter().map(|it| format!("&self.{}", field_name(it)));

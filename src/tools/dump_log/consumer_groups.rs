@@ -1,76 +1,104 @@
-//! The records of KIP-848's consumer groups as Kafka's JSON, which leaves out a tagged field that
-//! has its default.
+//! The records of consumer, share and streams groups as Kafka's JSON, which leaves out a tagged
+//! field that has its default.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use coordinator::{UnreadableRecord, record_form};
 use protocol::ids::TopicId;
-use protocol::messages::consumer_group_current_member_assignment_value::TopicPartitions;
+use protocol::inspect::{Inspect, Value};
 use protocol::messages::consumer_group_member_metadata_value::ClassicMemberMetadata;
-use protocol::messages::{
-    ConsumerGroupCurrentMemberAssignmentValue, ConsumerGroupMemberMetadataKey,
-    ConsumerGroupMemberMetadataValue, ConsumerGroupMetadataKey, ConsumerGroupMetadataValue,
-    ConsumerGroupPartitionMetadataValue, ConsumerGroupRegularExpressionKey,
-    ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberValue,
-    ConsumerGroupTargetAssignmentMetadataValue,
-};
+use protocol::messages::{self, ConsumerGroupMemberMetadataValue, Message};
 
-use super::json::{Decoded, Object, array, decode_with};
+use super::json::{Decoded, Object, array};
 
 /// Decodes a record of `__consumer_offsets`; `None` if it is of another type.
 pub(super) fn decode(
     key: &Bytes,
     value: Option<&Bytes>,
 ) -> Option<Result<Decoded, UnreadableRecord>> {
-    Some(match record_form::split(key).0 {
-        3 => decode_with(key, group_key, value, metadata),
-        4 => decode_with(key, group_key, value, partition_metadata),
-        5 => decode_with(key, member_key, value, member),
-        6 => decode_with(key, group_key, value, target_metadata),
-        7 => decode_with(key, member_key, value, target),
-        8 => decode_with(key, member_key, value, current_assignment),
-        16 => decode_with(key, regex_key, value, resolved_regex),
+    let record_type = record_form::split(key).0;
+    let print_value = match record_type {
+        5 => |record_type, value: &Bytes| record_form::read_value(record_type, value).map(member),
+        3 => print::<messages::ConsumerGroupMetadataValue>,
+        4 => print::<messages::ConsumerGroupPartitionMetadataValue>,
+        6 | 12 | 20 => print::<messages::ConsumerGroupTargetAssignmentMetadataValue>,
+        7 | 13 => print::<messages::ConsumerGroupTargetAssignmentMemberValue>,
+        8 => print::<messages::ConsumerGroupCurrentMemberAssignmentValue>,
+        10 => print::<messages::ShareGroupMemberMetadataValue>,
+        11 => print::<messages::ShareGroupMetadataValue>,
+        14 => print::<messages::ShareGroupCurrentMemberAssignmentValue>,
+        15 => print::<messages::ShareGroupStatePartitionMetadataValue>,
+        16 => print::<messages::ConsumerGroupRegularExpressionValue>,
+        17 => print::<messages::StreamsGroupMetadataValue>,
+        19 => print::<messages::StreamsGroupMemberMetadataValue>,
+        21 => print::<messages::StreamsGroupTargetAssignmentMemberValue>,
+        22 => print::<messages::StreamsGroupCurrentMemberAssignmentValue>,
+        23 => print::<messages::StreamsGroupTopologyValue>,
         _ => return None,
-    })
+    };
+    let key = match record_type {
+        5 | 7 | 8 | 10 | 13 | 14 | 19 | 21 | 22 => {
+            print_key::<messages::ConsumerGroupMemberMetadataKey>(key)
+        }
+        16 => print_key::<messages::ConsumerGroupRegularExpressionKey>(key),
+        _ => print_key::<messages::ConsumerGroupMetadataKey>(key),
+    };
+    let value = value.map(|value| print_value(record_type, value)).transpose();
+    Some(key.and_then(|key| Ok((record_type, key, value?))))
 }
 
-/// All keys that name only a group have this layout.
-fn group_key(key: ConsumerGroupMetadataKey) -> Object {
-    Object::new().field("groupId", key.group_id)
+fn print_key<M: Message + Inspect>(key: &Bytes) -> Result<Object, UnreadableRecord> {
+    let (record_type, fields) = record_form::split(key);
+    Ok(object(record_type, &record_form::read::<M>(record_type, 0, fields)?))
 }
 
-/// All keys that name a member have this layout.
-fn member_key(key: ConsumerGroupMemberMetadataKey) -> Object {
-    Object::new().field("groupId", key.group_id).field("memberId", key.member_id)
+fn print<M: Message + Inspect>(
+    record_type: i16,
+    value: &Bytes,
+) -> Result<Object, UnreadableRecord> {
+    Ok(object(record_type, &record_form::read_value::<M>(record_type, value)?))
 }
 
-fn regex_key(key: ConsumerGroupRegularExpressionKey) -> Object {
-    Object::new().field("groupId", key.group_id).field("regularExpression", key.regular_expression)
+fn is_tagged_default(record_type: i16, name: &str, json: &str) -> bool {
+    match (record_type, name) {
+        (3, "metadata_hash") | (_, "assignment_timestamp") => json == "0",
+        (8, "assignment_epochs") => json == "[]",
+        (22, "assignment_epochs") | (17, "last_assignment_configs") => json == "null",
+        (17, _) => name.ends_with("topology_epoch") && json == "-1",
+        _ => false,
+    }
 }
 
-fn topic(topic_id: TopicId) -> Object {
-    Object::new().field("topicId", topic_id.to_string())
+fn object(record_type: i16, message: &dyn Inspect) -> Object {
+    let mut object = Object::new();
+    let Value::Struct(fields) = message.inspect() else { return object };
+    for (name, field) in fields {
+        let json = json(record_type, field);
+        if !is_tagged_default(record_type, name, &json) {
+            let mut words = name.split('_');
+            let first = words.next().unwrap_or_default().to_owned();
+            let name = words.fold(first, |name, it| name + &it[..1].to_uppercase() + &it[1..]);
+            object = object.json(&name, json);
+        }
+    }
+    object
 }
 
-fn metadata(value: ConsumerGroupMetadataValue) -> Object {
-    let hash = value.metadata_hash;
-    Object::new().field("epoch", value.epoch).field_if(hash != 0, "metadataHash", hash)
+fn json(record_type: i16, field: &dyn Inspect) -> String {
+    match field.inspect() {
+        Value::Null | Value::Bytes => "null".to_owned(),
+        Value::Bool(it) => it.to_string(),
+        Value::Integer(it) => it.to_string(),
+        Value::Float(it) => it.to_string(),
+        Value::Id(id) => format!("\"{}\"", TopicId(id)),
+        Value::Text(text) => serde_json::Value::from(text).to_string(),
+        Value::List(len, entry) => array((0..len).map(|at| json(record_type, entry(at)))),
+        Value::Struct(_) => object(record_type, field).to_string(),
+    }
 }
 
-fn partition_metadata(value: ConsumerGroupPartitionMetadataValue) -> Object {
-    let topics = value.topics.into_iter().map(|one| {
-        let partitions = one.partition_metadata.into_iter().map(|partition| {
-            Object::new().field("partition", partition.partition).field("racks", partition.racks)
-        });
-        topic(TopicId(one.topic_id))
-            .field("topicName", one.topic_name)
-            .field("numPartitions", one.num_partitions)
-            .json("partitionMetadata", array(partitions))
-    });
-    Object::new().json("topics", array(topics))
-}
-
+/// The only record with bytes, which cannot be inspected.
 fn member(value: ConsumerGroupMemberMetadataValue) -> Object {
     let object = Object::new()
         .field("instanceId", value.instance_id)
@@ -96,39 +124,4 @@ fn classic_member(classic: ClassicMemberMetadata) -> Object {
     Object::new()
         .field("sessionTimeoutMs", classic.session_timeout_ms)
         .json("supportedProtocols", array(protocols))
-}
-
-fn target_metadata(value: ConsumerGroupTargetAssignmentMetadataValue) -> Object {
-    let timestamp = value.assignment_timestamp;
-    let object = Object::new().field("assignmentEpoch", value.assignment_epoch);
-    object.field_if(timestamp != 0, "assignmentTimestamp", timestamp)
-}
-
-fn target(value: ConsumerGroupTargetAssignmentMemberValue) -> Object {
-    let topics = value.topic_partitions.into_iter();
-    let topics =
-        topics.map(|one| topic(TopicId(one.topic_id)).field("partitions", one.partitions));
-    Object::new().json("topicPartitions", array(topics))
-}
-
-fn current_assignment(value: ConsumerGroupCurrentMemberAssignmentValue) -> Object {
-    let owned = |one: TopicPartitions| {
-        let has_epochs = one.assignment_epochs.as_ref().is_none_or(|epochs| !epochs.is_empty());
-        let object = topic(TopicId(one.topic_id)).field("partitions", one.partitions);
-        object.field_if(has_epochs, "assignmentEpochs", one.assignment_epochs)
-    };
-    let pending = value.partitions_pending_revocation.into_iter().map(owned);
-    Object::new()
-        .field("memberEpoch", value.member_epoch)
-        .field("previousMemberEpoch", value.previous_member_epoch)
-        .field("state", value.state)
-        .json("assignedPartitions", array(value.assigned_partitions.into_iter().map(owned)))
-        .json("partitionsPendingRevocation", array(pending))
-}
-
-fn resolved_regex(value: ConsumerGroupRegularExpressionValue) -> Object {
-    Object::new()
-        .field("topics", value.topics)
-        .field("version", value.version)
-        .field("timestamp", value.timestamp)
 }

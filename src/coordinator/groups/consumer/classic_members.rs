@@ -20,12 +20,14 @@ use protocol::messages::{
 };
 use protocol::reader::Reader;
 
-use super::group::{ConsumerGroup, Duty};
-use super::journal::PendingReply;
-use super::member::{Member, MemberState, Partitions, Profile, by_topic, of_topic, sorted};
-use super::{PROTOCOL_TYPE, Refusal, records};
+use super::PROTOCOL_TYPE;
+use super::group::ConsumerGroup;
+use super::member::{Member, Profile, blank_profile};
 use crate::groups::group::Member as ClassicMember;
 use crate::groups::join::Join;
+use crate::groups::modern::journal::PendingReply;
+use crate::groups::modern::member::{MemberState, Partitions, by_topic, of_topic, sorted};
+use crate::groups::modern::{Duty, Refusal, records};
 use crate::groups::refusals::{join_refusal, sync_refusal};
 use crate::groups::{Context, Groups, membership};
 use crate::machine::RequestId;
@@ -74,7 +76,7 @@ pub(super) fn profile(member: &ClassicMember, sent: &ConsumerProtocolSubscriptio
             session_timeout_ms: member.session_timeout_ms,
             supported_protocols: protocols.collect(),
         }),
-        ..Member::default().profile
+        ..blank_profile()
     }
 }
 

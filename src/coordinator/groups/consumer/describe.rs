@@ -5,8 +5,9 @@ use protocol::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
 };
 
-use super::Refusal;
-use super::member::{Member, Partitions, by_topic};
+use super::member::Member;
+use crate::groups::modern::member::{Partitions, by_topic};
+use crate::groups::modern::{GroupKind, Refusal};
 use crate::groups::{Context, GroupMachine};
 
 /// The types of members (KIP-1099).
@@ -21,7 +22,7 @@ impl GroupMachine {
     ) -> DescribedGroup {
         let (groups, cx) = self.split(now);
         let Some(group) = groups.consumer.get(&group_id) else {
-            let Refusal(code, message) = groups.not_a_consumer_group(&cx, &group_id);
+            let Refusal(code, message) = groups.not_found(&cx, GroupKind::Consumer, &group_id);
             return DescribedGroup {
                 error_code: code.code(),
                 error_message: Some(message),

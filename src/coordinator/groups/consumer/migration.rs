@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ConsumerProtocolAssignment;
 
+use super::PROTOCOL_TYPE;
 use super::classic_members::{self, owned, parse, parse_subscription, partitions_of};
 use super::group::ConsumerGroup;
-use super::member::{Member, MemberState, Partitions, Progress};
-use super::records::{self, Key};
-use super::{PROTOCOL_TYPE, Refusal};
+use super::member::Member;
 use crate::groups::group::{Group, GroupState, Member as ClassicMember, Waiting};
+use crate::groups::modern::member::{MemberState, Partitions, Progress};
+use crate::groups::modern::records::{self, Key};
+use crate::groups::modern::{GroupKind, Refusal};
 use crate::groups::{ConsumerHeartbeat, Context, Groups};
 use crate::record_form::KEY_STRING_BYTES_MAX;
 
@@ -27,6 +29,9 @@ impl Groups {
         join: &ConsumerHeartbeat,
     ) -> Result<(), Refusal> {
         let group_id = join.request.group_id.as_str();
+        if self.modern(group_id).is_some() {
+            return Err(self.not_found(cx, GroupKind::Consumer, group_id));
+        }
         let mut group = match self.classic.get(group_id) {
             Some(classic) if !classic.members.is_empty() => {
                 upgraded(cx, classic).map_err(|reason| {
@@ -51,7 +56,11 @@ impl Groups {
         Ok(())
     }
 
-    pub(super) fn downgrade_if_all_classic(&mut self, cx: &mut Context<'_>, group_id: &str) {
+    pub(in crate::groups) fn downgrade_if_all_classic(
+        &mut self,
+        cx: &mut Context<'_>,
+        group_id: &str,
+    ) {
         let Some(group) = self.consumer.get_mut(group_id) else { return };
         let Some(mut classic) = downgraded(cx, group) else { return };
         for id in classic.members.keys() {
@@ -60,9 +69,9 @@ impl Groups {
         if !group.is_stable() {
             classic.prepare_rebalance(cx);
         }
-        self.take_consumer_group(group_id);
+        self.remove_modern(group_id);
         self.classic.insert(group_id.to_owned(), classic);
-        self.outdate(group_id, [Key::Classic]);
+        self.outdate(group_id, GroupKind::Consumer, vec![Key::Classic]);
         self.append_now(cx, group_id);
     }
 }

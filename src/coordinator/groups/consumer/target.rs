@@ -7,25 +7,18 @@ use uuid::Uuid;
 use super::assignor::{Assignor, Subscriber};
 use super::group::{ConsumerGroup, Resolution};
 use super::member::{Member, Profile, regex_of};
-use super::records::Key;
+use crate::groups::modern::records::Key;
+use crate::groups::modern::topics::{Topics, existing, hash};
 use crate::groups::{Context, RegexMatches};
 
-/// The subscribed topics that exist, by name: each with its id and number of partitions.
-type Topics<'a> = BTreeMap<&'a String, (Uuid, i32)>;
-
 impl ConsumerGroup {
-    pub(super) fn raise_epoch(&mut self) {
-        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
-        self.changed.insert(Key::Epoch);
-    }
-
     pub(super) fn on_subscriptions_changed(&mut self) {
         self.hashed_version = None;
         let used: BTreeSet<&str> =
             self.members().values().filter_map(|member| regex_of(&member.profile)).collect();
-        let unused = self.regexes.keys().filter(|regex| !used.contains(regex.as_str()));
+        let unused = self.protocol.regexes.keys().filter(|regex| !used.contains(regex.as_str()));
         for regex in unused.cloned().collect::<Vec<_>>() {
-            self.regexes.remove(&regex);
+            self.protocol.regexes.remove(&regex);
             self.changed.insert(Key::Regex(regex));
         }
     }
@@ -49,7 +42,7 @@ impl ConsumerGroup {
     pub(super) fn must_resolve(&self, cx: &Context<'_>, regex: &str) -> bool {
         let interval = 0..i64::from(cx.config.consumer.regex_refresh_interval_ms);
         let current = cx.metadata.names_version()..=cx.metadata.version();
-        self.regexes.get(regex).is_none_or(|resolution| {
+        self.protocol.regexes.get(regex).is_none_or(|resolution| {
             !current.contains(&resolution.version)
                 || !interval.contains(&cx.now.0.saturating_sub(resolution.timestamp.0))
         })
@@ -58,7 +51,7 @@ impl ConsumerGroup {
     /// Returns whether other topics match than before.
     pub(super) fn resolve(&mut self, cx: &Context<'_>, matches: RegexMatches) -> bool {
         let RegexMatches { regex, version, topics } = matches;
-        let known = self.regexes.get(&regex);
+        let known = self.protocol.regexes.get(&regex);
         // Another member's lookup may have overtaken this one.
         if known.is_some_and(|it| it.version > version && it.version <= cx.metadata.version()) {
             return false;
@@ -68,36 +61,26 @@ impl ConsumerGroup {
             self.changed.insert(Key::Regex(regex.clone()));
             self.hashed_version = None;
         }
-        self.regexes.insert(regex, Resolution { topics, version, timestamp: cx.now });
+        self.protocol.regexes.insert(regex, Resolution { topics, version, timestamp: cx.now });
         differs
     }
 
     /// Raises the epoch if the target `is_outdated` or the topics have changed, and computes the
     /// target if it is due.
     pub(super) fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
-        let version = Some(cx.metadata.version());
-        if self.hashed_version != version {
-            let hash = hash(&self.topics(cx));
-            is_outdated |= hash != self.metadata_hash;
-            (self.metadata_hash, self.hashed_version) = (hash, version);
+        if self.must_check_topics(cx) {
+            is_outdated |= self.set_hash(hash(&self.topics(cx)));
         }
         if is_outdated {
             self.raise_epoch();
         }
-        if self.epoch == self.assignment_epoch {
-            return;
-        }
-        // Changes in quick succession share one assignment (KIP-1263).
-        let pause = 0..i64::from(cx.metadata.timing(&self.id).assignment_interval_ms);
-        if self.assigned_at.0 == 0 || !pause.contains(&cx.now.0.saturating_sub(self.assigned_at.0))
-        {
+        if self.is_assignment_due(cx) {
             self.assign(cx);
         }
     }
 
     fn topics(&self, cx: &Context<'_>) -> Topics<'_> {
-        let names = self.subscribed_topics().into_iter();
-        names.filter_map(|name| Some((name, cx.metadata.topic(name)?))).collect()
+        existing(cx, self.subscribed_topics())
     }
 
     /// The assignor that most members prefer, or the default.
@@ -137,17 +120,6 @@ impl ConsumerGroup {
             let target = share.into_iter().map(|(topic, index)| (ids[topic], index));
             self.set_target(id, target.collect());
         }
-        (self.assignment_epoch, self.assigned_at) = (self.epoch, cx.now);
-        self.changed.extend([Key::Epoch, Key::AssignmentEpoch]);
+        self.on_assigned(cx.now);
     }
-}
-
-/// FNV-1a, which is the same in every build; 0 without topics.
-fn hash(topics: &Topics<'_>) -> i64 {
-    if topics.is_empty() {
-        return 0;
-    }
-    let fields = |(id, size): &(Uuid, i32)| id.into_bytes().into_iter().chain(size.to_be_bytes());
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-    topics.values().flat_map(fields).fold(0xcbf2_9ce4_8422_2325, step).cast_signed()
 }

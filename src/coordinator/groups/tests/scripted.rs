@@ -511,6 +511,13 @@ fn show(response: GroupResponse) -> String {
         }
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
+        other @ (GroupResponse::Refused(..)
+        | GroupResponse::ShareHeartbeat(..)
+        | GroupResponse::DescribeShareGroup(_)
+        | GroupResponse::DeleteShareState(_)
+        | GroupResponse::ShareStateRecorded
+        | GroupResponse::StreamsHeartbeat(..)
+        | GroupResponse::DescribeStreamsGroup(_)) => format!("{other:?}"),
     }
 }
 

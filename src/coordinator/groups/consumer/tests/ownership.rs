@@ -12,8 +12,8 @@ use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatRe
 use uuid::Uuid;
 
 use crate::groups::cluster_metadata::FakeCluster;
-use crate::groups::consumer::member::{Partitions, by_topic, of_topic};
 use crate::groups::mirrored::FakeMirror;
+use crate::groups::modern::member::{Partitions, by_topic, of_topic};
 use crate::groups::*;
 
 const CLIENTS: usize = 4;

@@ -1,4 +1,4 @@
-//! Brings the log up to date with a consumer group, and holds back responses until it is.
+//! Brings the log up to date with a modern group, and holds back responses until it is.
 //!
 //! An append has the current value of every record that the log may lack, so the log always holds
 //! a state that the group once had, whichever appends fail. Changes that are made while an append
@@ -11,8 +11,8 @@ use protocol::messages::{
     ConsumerGroupHeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 
-use super::Refusal;
 use super::records::{self, Key};
+use super::{GroupKind, Refusal};
 use crate::groups::refusals::{join_refusal, sync_refusal};
 use crate::groups::{Context, GroupResponse, GroupTimer, Groups, Pending};
 use crate::machine::{RequestId, Token, client_code};
@@ -22,16 +22,25 @@ const RETRY_PAUSE_MS: i32 = 1_000;
 
 /// A response that waits for the log.
 #[derive(Debug)]
-pub(super) enum PendingReply {
+pub(in crate::groups) enum PendingReply {
     Heartbeat(ConsumerGroupHeartbeatResponse),
-    Join { api_version: i16, response: JoinGroupResponse },
+    Join {
+        api_version: i16,
+        response: JoinGroupResponse,
+    },
     Sync(SyncGroupResponse),
     Leave(LeaveGroupResponse),
+    /// One whose errors are [`GroupResponse::Refused`].
+    Other(GroupResponse),
 }
 
 impl PendingReply {
     fn after(self, result: Result<(), ErrorCode>) -> GroupResponse {
         match (self, result) {
+            (PendingReply::Other(response), Ok(())) => response,
+            (PendingReply::Other(_), Err(code)) => {
+                GroupResponse::Refused(code, code.message().to_owned())
+            }
             (PendingReply::Heartbeat(response), Ok(())) => {
                 GroupResponse::ConsumerHeartbeat(response)
             }
@@ -56,7 +65,7 @@ impl PendingReply {
 /// Outdated records, and the responses that wait for them.
 #[derive(Debug, Default)]
 struct Batch {
-    keys: BTreeSet<Key>,
+    keys: BTreeSet<(GroupKind, Key)>,
     replies: Vec<(RequestId, PendingReply)>,
 }
 
@@ -86,22 +95,24 @@ impl Journal {
 
 impl Groups {
     /// Notes records to write with the next append.
-    pub(super) fn outdate(&mut self, group_id: &str, keys: impl IntoIterator<Item = Key>) {
+    pub(in crate::groups) fn outdate(&mut self, group_id: &str, kind: GroupKind, keys: Vec<Key>) {
+        let keys = keys.into_iter().map(|key| (kind, key));
         self.journals.entry(group_id.to_owned()).or_default().next.keys.extend(keys);
     }
 
     /// Writes the group's changes, and sends the response once the log has them and all earlier
     /// ones.
-    pub(super) fn store(
+    pub(in crate::groups) fn store(
         &mut self,
         cx: &mut Context<'_>,
         group_id: &str,
         reply: Option<(RequestId, PendingReply)>,
     ) {
-        let journal = self.journals.entry(group_id.to_owned()).or_default();
-        if let Some(group) = self.consumer.get_mut(group_id) {
-            journal.next.keys.append(&mut group.changed);
+        if let Some(group) = self.modern_mut(group_id) {
+            let (kind, keys) = (group.kind(), Vec::from_iter(group.take_changed()));
+            self.outdate(group_id, kind, keys);
         }
+        let journal = self.journals.entry(group_id.to_owned()).or_default();
         match &mut journal.appending {
             Some((_, batch)) if journal.next.keys.is_empty() => batch.replies.extend(reply),
             Some(_) => journal.next.replies.extend(reply),
@@ -112,9 +123,26 @@ impl Groups {
         }
     }
 
+    /// Like [`Groups::store`], but a refusal is sent at once.
+    pub(in crate::groups) fn respond(
+        &mut self,
+        cx: &mut Context<'_>,
+        group_id: &str,
+        to: RequestId,
+        result: Result<GroupResponse, Refusal>,
+    ) {
+        match result {
+            Ok(response) => self.store(cx, group_id, Some((to, PendingReply::Other(response)))),
+            Err(Refusal(code, message)) => {
+                cx.reply(to, GroupResponse::Refused(code, message));
+                self.store(cx, group_id, None);
+            }
+        }
+    }
+
     /// Appends without waiting for an append in progress, which this one then repeats and
     /// replaces. That keeps it ahead of the records of a classic group or a deletion.
-    pub(super) fn append_now(&mut self, cx: &mut Context<'_>, group_id: &str) {
+    pub(in crate::groups) fn append_now(&mut self, cx: &mut Context<'_>, group_id: &str) {
         let Some(Journal { appending, mut next }) = self.journals.remove(group_id) else { return };
         let mut batch = appending.map(|(_, batch)| batch).unwrap_or_default();
         batch.keys.append(&mut next.keys);
@@ -154,27 +182,32 @@ impl Groups {
         self.store(cx, group_id, None);
     }
 
-    /// Starts the loaded consumer groups, and deletes records that a conversion left behind.
-    pub(in crate::groups) fn start_consumer_groups(&mut self, cx: &mut Context<'_>) {
-        for group in self.consumer.values_mut() {
-            group.changed.clear();
-            group.start_timers(cx);
+    /// Starts the loaded modern groups, and deletes records that a conversion left behind.
+    pub(in crate::groups) fn start_modern(&mut self, cx: &mut Context<'_>) {
+        for group_id in self.ids().cloned().collect::<Vec<_>>() {
+            if let Some(group) = self.modern_mut(&group_id) {
+                group.on_loaded(cx);
+            }
         }
         for group_id in self.journals.keys().cloned().collect::<Vec<_>>() {
             self.append_now(cx, &group_id);
         }
     }
 
-    /// Removes a consumer group from memory, and with the next append from the log.
-    pub(super) fn take_consumer_group(&mut self, group_id: &str) -> Option<super::ConsumerGroup> {
-        let group = self.consumer.remove(group_id)?;
-        self.outdate(group_id, Key::of_group(&group).chain(group.changed.iter().cloned()));
-        Some(group)
+    /// Removes a group from memory, and with the next append from the log. Returns whether there
+    /// was one.
+    pub(in crate::groups) fn remove_modern(&mut self, group_id: &str) -> bool {
+        let Some(group) = self.modern(group_id) else { return false };
+        self.outdate(group_id, group.kind(), group.keys());
+        self.consumer.remove(group_id);
+        self.share.remove(group_id);
+        self.streams.remove(group_id);
+        true
     }
 
-    /// Deletes a consumer group, if there is one with this id. It must have no members.
-    pub(in crate::groups) fn delete_consumer_group(&mut self, cx: &mut Context<'_>, id: &str) {
-        if self.take_consumer_group(id).is_some() {
+    /// Deletes a modern group, if there is one with this id. It must have no members.
+    pub(in crate::groups) fn delete_modern(&mut self, cx: &mut Context<'_>, id: &str) {
+        if self.remove_modern(id) {
             self.append_now(cx, id);
         }
     }

@@ -1,0 +1,269 @@
+//! What consumer groups, share groups and streams groups have in common. Kafka calls them modern,
+//! as opposed to classic: members only send heartbeats, and the coordinator assigns the work.
+//!
+//! A change of members, subscriptions or topics raises the *group epoch*. An assignor then
+//! computes the *target assignment* for that epoch, and each member moves towards its share with
+//! its own heartbeats: first it gives up partitions, then it reaches the epoch, and it gets each
+//! new partition once nobody else holds it.
+//!
+//! A group changes in memory at once, and tracks which records that makes stale. Its responses
+//! wait until the log has caught up.
+
+pub(super) mod journal;
+mod kinds;
+pub(super) mod member;
+pub(super) mod records;
+pub(super) mod sessions;
+pub(super) mod topics;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::Message;
+
+use super::{Context, GroupTiming, Groups};
+use crate::machine::UnreadableRecord;
+pub use kinds::GroupKind;
+use member::{Member, Progress};
+use records::{Key, Stored};
+
+/// What differs between the kinds of group. A value holds the state that only its kind has.
+pub(super) trait Protocol: Debug + Default {
+    const KIND: GroupKind;
+    /// What a member has reported about itself, as it is stored.
+    type Profile: Message + Debug + Default + PartialEq;
+    /// What is assigned: a partition or a task.
+    type Item: Clone + Debug + Default + Ord;
+
+    fn groups(all: &mut Groups) -> &mut BTreeMap<String, ModernGroup<Self>>;
+
+    fn instance_id(_profile: &Self::Profile) -> Option<&String> {
+        None
+    }
+
+    /// How long a member may take to revoke, in the kinds where it has to.
+    fn rebalance_timeout_ms(_profile: &Self::Profile) -> i32 {
+        0
+    }
+
+    /// Set if the member speaks the classic protocol.
+    fn classic_session_timeout_ms(_profile: &Self::Profile) -> Option<i32> {
+        None
+    }
+
+    /// The state of a group with members, if it does not follow from the epochs.
+    fn state_name(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Called after the epoch was raised for the removal.
+    fn on_member_removed(group: &mut ModernGroup<Self>);
+
+    /// The records that only this kind has.
+    fn keys(&self) -> Vec<Key> {
+        vec![Key::Topics]
+    }
+
+    /// The current value of a record whose layout depends on the kind.
+    fn encode(group: &ModernGroup<Self>, key: &Key) -> Option<Bytes>;
+
+    /// The reverse of [`Protocol::encode`].
+    fn replay(
+        group: &mut ModernGroup<Self>,
+        key: Key,
+        value: Stored<'_>,
+    ) -> Result<(), UnreadableRecord>;
+
+    /// Only needed for a record that is deleted while its member or group stays.
+    fn replay_tombstone(&mut self, _key: &Key) {}
+}
+
+pub(super) type MemberOf<P> = Member<<P as Protocol>::Profile, <P as Protocol>::Item>;
+
+/// Why a request is refused, with a message for the APIs that carry one.
+#[derive(Debug)]
+pub(super) struct Refusal(pub ErrorCode, pub String);
+
+/// What a member must do within its rebalance timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Duty {
+    Revoke,
+    Join,
+    Sync,
+}
+
+#[derive(Debug)]
+pub(super) struct ModernGroup<P: Protocol> {
+    pub(super) id: String,
+    pub(super) epoch: i32,
+    /// A hash of the subscribed topics that exist, as of `epoch`.
+    pub(super) metadata_hash: i64,
+    /// The metadata version that the hash was last compared with, if no subscription changed
+    /// since.
+    pub(super) hashed_version: Option<i64>,
+    /// The epoch that the members' targets were computed for.
+    pub(super) assignment_epoch: i32,
+    /// When they were computed; 0 if never.
+    pub(super) assigned_at: TimestampMs,
+    pub(super) protocol: P,
+    pub(super) duties: BTreeMap<String, Duty>,
+    /// The records that are out of date, until the journal takes them.
+    pub(super) changed: BTreeSet<Key>,
+    members: BTreeMap<String, MemberOf<P>>,
+    /// Member ids by instance id.
+    static_members: BTreeMap<String, String>,
+    /// How many members hold each partition.
+    holders: BTreeMap<P::Item, usize>,
+}
+
+impl<P: Protocol> ModernGroup<P> {
+    /// As in Kafka, epoch 1 has the empty assignment: 0 is the epoch of a member that joins.
+    pub(super) fn new(id: &str) -> Self {
+        ModernGroup {
+            id: id.to_owned(),
+            epoch: 1,
+            metadata_hash: 0,
+            hashed_version: None,
+            assignment_epoch: 1,
+            assigned_at: TimestampMs(0),
+            protocol: P::default(),
+            duties: BTreeMap::new(),
+            changed: BTreeSet::from([Key::Epoch, Key::AssignmentEpoch]),
+            members: BTreeMap::new(),
+            static_members: BTreeMap::new(),
+            holders: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn members(&self) -> &BTreeMap<String, MemberOf<P>> {
+        &self.members
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn is_held(&self, partition: &P::Item) -> bool {
+        self.holders.contains_key(partition)
+    }
+
+    pub(super) fn static_member(&self, instance_id: Option<&str>) -> Option<&String> {
+        self.static_members.get(instance_id?)
+    }
+
+    pub(super) fn is_stable(&self) -> bool {
+        self.epoch == self.assignment_epoch
+            && self.members.values().all(|member| member.progress.has_reached(self.epoch))
+    }
+
+    /// Kafka's name of the state.
+    pub(super) fn state_name(&self) -> &'static str {
+        if self.is_empty() {
+            "Empty"
+        } else if let Some(name) = self.protocol.state_name() {
+            name
+        } else if self.epoch != self.assignment_epoch {
+            "Assigning"
+        } else if self.is_stable() {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    /// The member with this id, which is added if it is new.
+    fn entry(&mut self, id: &str) -> &mut MemberOf<P> {
+        if !self.members.contains_key(id) {
+            self.changed.extend(Key::of_member(id));
+        }
+        self.members.entry(id.to_owned()).or_default()
+    }
+
+    pub(super) fn set_profile(&mut self, id: &str, profile: P::Profile) {
+        let instance_id = P::instance_id(&profile).cloned();
+        let old = std::mem::replace(&mut self.entry(id).profile, profile);
+        if old != self.members[id].profile {
+            self.changed.insert(Key::Profile(id.to_owned()));
+        }
+        self.release_instance_id(id, &old);
+        self.static_members.extend(instance_id.map(|instance_id| (instance_id, id.to_owned())));
+    }
+
+    fn release_instance_id(&mut self, id: &str, profile: &P::Profile) {
+        if let Some(instance_id) = P::instance_id(profile)
+            && self.static_members.get(instance_id).is_some_and(|known| known == id)
+        {
+            self.static_members.remove(instance_id);
+        }
+    }
+
+    pub(super) fn set_target(&mut self, id: &str, target: BTreeSet<P::Item>) {
+        let member = self.entry(id);
+        if member.target != target {
+            member.target = target;
+            self.changed.insert(Key::Target(id.to_owned()));
+        }
+    }
+
+    pub(super) fn set_progress(&mut self, id: &str, progress: Progress<P::Item>) {
+        if self.entry(id).progress == progress {
+            return;
+        }
+        progress.held().for_each(|held| *self.holders.entry(held.clone()).or_default() += 1);
+        let old = std::mem::replace(&mut self.entry(id).progress, progress);
+        self.release(&old);
+        self.changed.insert(Key::Progress(id.to_owned()));
+    }
+
+    fn release(&mut self, progress: &Progress<P::Item>) {
+        for partition in progress.held() {
+            if let Some(count) = self.holders.remove(partition).filter(|count| *count > 1) {
+                self.holders.insert(partition.clone(), count - 1);
+            }
+        }
+    }
+
+    pub(super) fn take_member(&mut self, id: &str) -> Option<MemberOf<P>> {
+        let member = self.members.remove(id)?;
+        self.release(&member.progress);
+        self.release_instance_id(id, &member.profile);
+        self.changed.extend(Key::of_member(id));
+        Some(member)
+    }
+
+    pub(super) fn raise_epoch(&mut self) {
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.changed.insert(Key::Epoch);
+    }
+
+    pub(super) fn timing(&self, cx: &Context<'_>) -> GroupTiming {
+        cx.metadata.timing(P::KIND, &self.id)
+    }
+
+    /// Whether the topics may have changed since the last call.
+    pub(super) fn must_check_topics(&mut self, cx: &Context<'_>) -> bool {
+        let version = cx.metadata.version();
+        self.hashed_version.replace(version) != Some(version)
+    }
+
+    /// Returns whether the hash of the topics has changed.
+    pub(super) fn set_hash(&mut self, hash: i64) -> bool {
+        std::mem::replace(&mut self.metadata_hash, hash) != hash
+    }
+
+    /// Changes in quick succession share one assignment (KIP-1263).
+    pub(super) fn is_assignment_due(&self, cx: &Context<'_>) -> bool {
+        self.epoch != self.assignment_epoch
+            && (self.assigned_at.0 == 0
+                || !cx.is_within(self.assigned_at, self.timing(cx).assignment_interval_ms))
+    }
+
+    /// Notes that the members' targets are those of the current epoch.
+    pub(super) fn on_assigned(&mut self, at: TimestampMs) {
+        (self.assignment_epoch, self.assigned_at) = (self.epoch, at);
+        self.changed.extend([Key::Epoch, Key::AssignmentEpoch]);
+    }
+}

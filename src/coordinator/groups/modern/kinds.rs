@@ -1,0 +1,160 @@
+//! The kinds of modern group, and what the coordinator does with a group of any of them.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+
+use super::member::JOIN_EPOCH;
+use super::records::Key;
+use super::sessions::Sender;
+use super::{ModernGroup, Protocol, Refusal};
+use crate::groups::{Context, Groups};
+
+/// The types of group in which the coordinator assigns the work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupKind {
+    /// KIP-848.
+    Consumer,
+    /// KIP-932.
+    Share,
+    /// KIP-1071.
+    Streams,
+}
+
+impl GroupKind {
+    /// Both the group type and the protocol type in ListGroups.
+    pub(in crate::groups) fn name(self) -> &'static str {
+        match self {
+            GroupKind::Consumer => "consumer",
+            GroupKind::Share => "share",
+            GroupKind::Streams => "streams",
+        }
+    }
+}
+
+/// A [`ModernGroup`] of any kind.
+pub(in crate::groups) trait AnyGroup {
+    fn kind(&self) -> GroupKind;
+    fn state(&self) -> &'static str;
+    fn has_members(&self) -> bool;
+    fn has_duty(&self, id: &str) -> bool;
+    /// Returns whether there was such a member.
+    fn expel(&mut self, cx: &mut Context<'_>, id: &str) -> bool;
+    fn on_loaded(&mut self, cx: &mut Context<'_>);
+    fn take_changed(&mut self) -> BTreeSet<Key>;
+    /// The keys of all records that the log may have.
+    fn keys(&self) -> Vec<Key>;
+    fn value(&self, key: &Key) -> Option<Bytes>;
+}
+
+impl<P: Protocol> AnyGroup for ModernGroup<P> {
+    fn kind(&self) -> GroupKind {
+        P::KIND
+    }
+
+    fn state(&self) -> &'static str {
+        self.state_name()
+    }
+
+    fn has_members(&self) -> bool {
+        !self.is_empty()
+    }
+
+    fn has_duty(&self, id: &str) -> bool {
+        self.duties.contains_key(id)
+    }
+
+    fn expel(&mut self, cx: &mut Context<'_>, id: &str) -> bool {
+        let is_member = self.members.contains_key(id);
+        if is_member {
+            self.remove_member(cx, id);
+        }
+        is_member
+    }
+
+    fn on_loaded(&mut self, cx: &mut Context<'_>) {
+        self.changed.clear();
+        self.start_timers(cx);
+    }
+
+    fn take_changed(&mut self) -> BTreeSet<Key> {
+        std::mem::take(&mut self.changed)
+    }
+
+    fn keys(&self) -> Vec<Key> {
+        let mut keys = self.protocol.keys();
+        keys.extend(self.members.keys().flat_map(|id| Key::of_member(id)));
+        keys.extend(self.changed.iter().cloned().chain([Key::Epoch, Key::AssignmentEpoch]));
+        keys
+    }
+
+    fn value(&self, key: &Key) -> Option<Bytes> {
+        self.encode(key)
+    }
+}
+
+impl Groups {
+    pub(in crate::groups) fn modern(&self, id: &str) -> Option<&dyn AnyGroup> {
+        let consumer = self.consumer.get(id).map(|it| it as &dyn AnyGroup);
+        consumer.or_else(|| Some(self.share.get(id)?)).or_else(|| Some(self.streams.get(id)?))
+    }
+
+    pub(super) fn modern_mut(&mut self, id: &str) -> Option<&mut dyn AnyGroup> {
+        Some(match self.modern(id)?.kind() {
+            GroupKind::Consumer => self.consumer.get_mut(id)?,
+            GroupKind::Share => self.share.get_mut(id)?,
+            GroupKind::Streams => self.streams.get_mut(id)?,
+        })
+    }
+
+    /// The refusal of a request for a group that is missing, or of another kind.
+    pub(in crate::groups) fn not_found(
+        &self,
+        cx: &Context<'_>,
+        kind: GroupKind,
+        group_id: &str,
+    ) -> Refusal {
+        let message = if self.contains(group_id) || cx.offsets.has_group(group_id) {
+            format!("Group {group_id} is not a {} group.", kind.name())
+        } else {
+            format!("Group {group_id} not found.")
+        };
+        Refusal(ErrorCode::GroupIdNotFound, message)
+    }
+
+    /// Like [`Groups::not_found`], on which clients give up. A member that `has_moved` here from a
+    /// mirror's source is made to rejoin instead.
+    pub(in crate::groups) fn refuse_stranger(
+        &self,
+        cx: &Context<'_>,
+        kind: GroupKind,
+        Sender { group_id, id, epoch, .. }: Sender<'_>,
+        has_moved: bool,
+    ) -> Refusal {
+        if epoch > JOIN_EPOCH && has_moved {
+            let message = format!("Member {id} must join group {group_id} in this cluster.");
+            return Refusal(ErrorCode::UnknownMemberId, message);
+        }
+        self.not_found(cx, kind, group_id)
+    }
+
+    /// Removes a member whose session has ended.
+    pub(in crate::groups) fn expel(&mut self, cx: &mut Context<'_>, group_id: &str, id: &str) {
+        if self.modern_mut(group_id).is_some_and(|group| group.expel(cx, id)) {
+            self.downgrade_if_all_classic(cx, group_id);
+            self.store(cx, group_id, None);
+        }
+    }
+
+    pub(in crate::groups) fn on_rebalance_timeout(
+        &mut self,
+        cx: &mut Context<'_>,
+        group_id: &str,
+        id: &str,
+    ) {
+        if self.modern(group_id).is_some_and(|group| group.has_duty(id)) {
+            self.expel(cx, group_id, id);
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! A member, and how it moves towards its target assignment. What is said of partitions here also
+//! holds for the tasks of a streams group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
+
+/// A topic's id and a partition of it.
+pub(in crate::groups) type Partition = (Uuid, i32);
+
+pub(in crate::groups) type Partitions = BTreeSet<Partition>;
+
+/// Partitions, each with the member epoch in which it was assigned (KIP-1251).
+pub(in crate::groups) type Held<T = Partition> = BTreeMap<T, i32>;
+
+/// The epoch with which a member joins.
+pub(in crate::groups) const JOIN_EPOCH: i32 = 0;
+
+/// The epoch with which a member leaves.
+pub(in crate::groups) const LEAVE_EPOCH: i32 = -1;
+
+/// The rebalance timeout in a request that does not change it.
+pub(in crate::groups) const SAME_TIMEOUT: i32 = -1;
+
+/// The epoch of a static member that has left and is expected back.
+pub(in crate::groups) const AWAY_EPOCH: i32 = -2;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::groups) enum MemberState {
+    /// It has its whole target of its epoch.
+    #[default]
+    Stable,
+    /// It stays in its epoch until it has given up some partitions.
+    Unrevoked,
+    /// It waits for partitions that others still hold.
+    Unreleased,
+}
+
+/// A member's progress towards its target.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::groups) struct Progress<T = Partition> {
+    pub epoch: i32,
+    /// The epoch that the member still has if it missed the last response.
+    pub previous_epoch: i32,
+    pub state: MemberState,
+    pub assigned: Held<T>,
+    /// Partitions that it has to revoke; it has not confirmed that yet.
+    pub revoking: Held<T>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(in crate::groups) struct Member<Profile, T> {
+    pub profile: Profile,
+    pub target: BTreeSet<T>,
+    pub progress: Progress<T>,
+}
+
+impl MemberState {
+    /// The number that it is stored as.
+    pub(in crate::groups) fn code(self) -> i8 {
+        match self {
+            MemberState::Stable => 0,
+            MemberState::Unrevoked => 1,
+            MemberState::Unreleased => 2,
+        }
+    }
+
+    /// A member in an unknown state is reconciled again.
+    pub(in crate::groups) fn from_code(code: i8) -> MemberState {
+        match code {
+            0 => MemberState::Stable,
+            1 => MemberState::Unrevoked,
+            _ => MemberState::Unreleased,
+        }
+    }
+}
+
+pub(in crate::groups) fn sorted(mut topics: Vec<String>) -> Vec<String> {
+    topics.sort_unstable();
+    topics.dedup();
+    topics
+}
+
+/// Groups sorted partitions by topic, as messages and records list them.
+pub(in crate::groups) fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a Partition>,
+) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
+    for &(topic_id, index) in partitions {
+        match topics.last_mut() {
+            Some((last, indexes)) if *last == topic_id => indexes.push(index),
+            Some(_) | None => topics.push((topic_id, vec![index])),
+        }
+    }
+    topics.into_iter()
+}
+
+/// The reverse of [`by_topic`], for one topic.
+pub(in crate::groups) fn of_topic(
+    topic_id: Uuid,
+    indexes: &[i32],
+) -> impl Iterator<Item = Partition> {
+    indexes.iter().map(move |index| (topic_id, *index))
+}
+
+impl<T: Clone + Ord> Progress<T> {
+    /// The partitions that nobody else may get.
+    pub(in crate::groups) fn held(&self) -> impl Iterator<Item = &T> {
+        self.assigned.keys().chain(self.revoking.keys())
+    }
+
+    pub(in crate::groups) fn assignment_epoch(&self, partition: &T) -> Option<i32> {
+        self.assigned.get(partition).or_else(|| self.revoking.get(partition)).copied()
+    }
+
+    pub(in crate::groups) fn has_reached(&self, assignment_epoch: i32) -> bool {
+        self.state == MemberState::Stable && self.epoch == assignment_epoch
+    }
+
+    /// What a static member leaves to its successor, which has its own epochs.
+    pub(in crate::groups) fn inherited(&self, epoch: i32) -> Self {
+        Progress {
+            epoch,
+            previous_epoch: 0,
+            state: MemberState::Unreleased,
+            assigned: self.assigned.keys().map(|partition| (partition.clone(), 0)).collect(),
+            revoking: Held::new(),
+        }
+    }
+
+    /// The next step towards `target`, the assignment of `target_epoch`. `owned` has the
+    /// partitions that the member reports, if it reports any. `None` while a revocation is
+    /// outstanding.
+    pub(in crate::groups) fn advance(
+        &self,
+        (target_epoch, target): (i32, &BTreeSet<T>),
+        owned: Option<&BTreeSet<T>>,
+        is_held: impl Fn(&T) -> bool,
+    ) -> Option<Self> {
+        let owns_any = |held: &Held<T>| {
+            held.keys().any(|partition| owned.is_none_or(|owned| owned.contains(partition)))
+        };
+        if owns_any(&self.revoking) {
+            return None;
+        }
+        let (mut assigned, revoking): (Held<T>, Held<T>) = self
+            .assigned
+            .clone()
+            .into_iter()
+            .partition(|(partition, _)| target.contains(partition));
+        if owns_any(&revoking) {
+            return Some(Progress { state: MemberState::Unrevoked, assigned, revoking, ..*self });
+        }
+        let mut state = MemberState::Stable;
+        for partition in target {
+            if is_held(partition) && self.assignment_epoch(partition).is_none() {
+                state = MemberState::Unreleased;
+            } else {
+                assigned.entry(partition.clone()).or_insert(target_epoch);
+            }
+        }
+        let previous_epoch =
+            if self.epoch == target_epoch { self.previous_epoch } else { self.epoch };
+        let revoking = Held::new();
+        Some(Progress { epoch: target_epoch, previous_epoch, state, assigned, revoking })
+    }
+}

@@ -1,0 +1,237 @@
+//! Encodes modern groups as records of `__consumer_offsets`, in Kafka's own formats, and replays
+//! them. Compaction keeps only the last record of each key, so they may come in any order.
+//!
+//! Where the kinds have the same layout, the message of consumer groups stands for all.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::consumer_group_target_assignment_member_value::TopicPartition;
+use protocol::messages::{
+    ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMetadataKey as GroupKey,
+    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMetadataValue as AssignmentEpochValue, Message,
+};
+
+use super::member::{Partitions, by_topic, of_topic};
+use super::{GroupKind, ModernGroup, Protocol, Refusal};
+use crate::groups::group::{Group, GroupState};
+use crate::groups::{Groups, records as classic};
+use crate::machine::{CoordinatorRecord, UnreadableRecord};
+use crate::record_form;
+
+/// The only version of all keys and values.
+const VERSION: i16 = 0;
+
+/// A record that the log refuses would hold up its whole group, so what a member sends stays well
+/// below the default size of a batch.
+pub(in crate::groups) const VALUE_BYTES_MAX: usize = 900 * 1024;
+
+/// A record of one group. Values are written in this order, after the tombstones in the reverse.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::groups) enum Key {
+    Epoch,
+    /// The topology of a streams group, or the topics in which a share group has state.
+    Topics,
+    Profile(String),
+    Regex(String),
+    AssignmentEpoch,
+    Target(String),
+    Progress(String),
+    /// The record of the classic group with the same id.
+    Classic,
+}
+
+/// The record types, each with the kind of group and a blank key.
+static TYPES: [(i16, GroupKind, Key); 18] = [
+    (3, GroupKind::Consumer, Key::Epoch),
+    (5, GroupKind::Consumer, Key::Profile(String::new())),
+    (6, GroupKind::Consumer, Key::AssignmentEpoch),
+    (7, GroupKind::Consumer, Key::Target(String::new())),
+    (8, GroupKind::Consumer, Key::Progress(String::new())),
+    (16, GroupKind::Consumer, Key::Regex(String::new())),
+    (11, GroupKind::Share, Key::Epoch),
+    (10, GroupKind::Share, Key::Profile(String::new())),
+    (12, GroupKind::Share, Key::AssignmentEpoch),
+    (13, GroupKind::Share, Key::Target(String::new())),
+    (14, GroupKind::Share, Key::Progress(String::new())),
+    (15, GroupKind::Share, Key::Topics),
+    (17, GroupKind::Streams, Key::Epoch),
+    (19, GroupKind::Streams, Key::Profile(String::new())),
+    (20, GroupKind::Streams, Key::AssignmentEpoch),
+    (21, GroupKind::Streams, Key::Target(String::new())),
+    (22, GroupKind::Streams, Key::Progress(String::new())),
+    (23, GroupKind::Streams, Key::Topics),
+];
+
+impl Key {
+    pub(super) fn of_member(id: &str) -> [Key; 3] {
+        [Key::Profile, Key::Target, Key::Progress].map(|key| key(id.to_owned()))
+    }
+
+    /// The field after the group's id.
+    fn name_mut(&mut self) -> Option<&mut String> {
+        match self {
+            Key::Profile(it) | Key::Regex(it) | Key::Target(it) | Key::Progress(it) => Some(it),
+            Key::Epoch | Key::Topics | Key::AssignmentEpoch | Key::Classic => None,
+        }
+    }
+
+    fn encode(mut self, kind: GroupKind, id: &str) -> Bytes {
+        if self == Key::Classic {
+            return classic::group_tombstone(id).key;
+        }
+        let (group_id, name) = (id.to_owned(), self.name_mut().map(std::mem::take));
+        let row = TYPES.iter().find(|row| row.1 == kind && row.2 == self);
+        let record_type = row.expect("a group has only the records of its kind").0;
+        match name {
+            Some(member_id) => {
+                record_form::key(record_type, VERSION, &MemberKey { group_id, member_id })
+            }
+            None => record_form::key(record_type, VERSION, &GroupKey { group_id }),
+        }
+    }
+}
+
+/// A record's type and its value.
+#[derive(Clone, Copy)]
+pub(in crate::groups) struct Stored<'a>(i16, &'a Bytes);
+
+impl Stored<'_> {
+    pub(in crate::groups) fn read<M: Message>(self) -> Result<M, UnreadableRecord> {
+        record_form::read_value(self.0, self.1)
+    }
+
+    pub(in crate::groups) fn read_target(self) -> Result<Partitions, UnreadableRecord> {
+        let topics = self.read::<TargetValue>()?.topic_partitions;
+        Ok(topics.iter().flat_map(|it| of_topic(it.topic_id, &it.partitions)).collect())
+    }
+}
+
+pub(in crate::groups) fn value(fields: &impl Message) -> Bytes {
+    record_form::value(VERSION, fields)
+}
+
+pub(in crate::groups) fn target_value(target: &Partitions) -> Bytes {
+    let topics =
+        by_topic(target).map(|(topic_id, partitions)| TopicPartition { topic_id, partitions });
+    value(&TargetValue { topic_partitions: topics.collect() })
+}
+
+pub(in crate::groups) fn check_size(fields: &impl Message) -> Result<(), Refusal> {
+    let size = value(fields).len();
+    if size > VALUE_BYTES_MAX {
+        let message =
+            format!("The subscription has {size} bytes; the limit is {VALUE_BYTES_MAX}.");
+        return Err(Refusal(ErrorCode::InvalidRequest, message));
+    }
+    Ok(())
+}
+
+/// The current records with these keys. Should only the first ones reach the log, members have
+/// left before others get their partitions, and an epoch has its targets.
+pub(super) fn encode(
+    groups: &Groups,
+    group_id: &str,
+    keys: &BTreeSet<(GroupKind, Key)>,
+) -> Vec<CoordinatorRecord> {
+    let (last, rest): (Vec<_>, _) = keys.iter().partition(|(_, key)| *key == Key::AssignmentEpoch);
+    let records = rest.into_iter().chain(last).map(|(kind, key)| {
+        let value = match groups.modern(group_id) {
+            Some(group) if group.kind() == *kind => group.value(key),
+            None if *key == Key::Classic => groups.classic.get(group_id).and_then(classic_value),
+            Some(_) | None => None,
+        };
+        CoordinatorRecord { key: key.clone().encode(*kind, group_id), value }
+    });
+    let (values, tombstones): (Vec<_>, _) = records.partition(|record| record.value.is_some());
+    tombstones.into_iter().rev().chain(values).collect()
+}
+
+/// A classic group is loaded as stable. One that must rebalance is stored with a generation that
+/// no member has, so that they rejoin at a new coordinator too.
+fn classic_value(group: &Group) -> Option<Bytes> {
+    let is_settled = matches!(group.state, GroupState::Stable { .. } | GroupState::Empty);
+    let generation = group.generation.saturating_add(i32::from(!is_settled));
+    let assignments: BTreeMap<String, Bytes> =
+        group.members.values().map(|it| (it.id.clone(), it.assignment.clone())).collect();
+    classic::group(&Group { generation, ..group.clone() }, &assignments).value
+}
+
+impl<P: Protocol> ModernGroup<P> {
+    pub(super) fn encode(&self, key: &Key) -> Option<Bytes> {
+        if let Key::Profile(id) = key {
+            Some(value(&self.members.get(id)?.profile))
+        } else if *key == Key::AssignmentEpoch {
+            Some(value(&AssignmentEpochValue {
+                assignment_epoch: self.assignment_epoch,
+                assignment_timestamp: self.assigned_at.0,
+            }))
+        } else {
+            P::encode(self, key)
+        }
+    }
+
+    fn replay(&mut self, key: Key, value: Stored<'_>) -> Result<(), UnreadableRecord> {
+        if let Key::Profile(id) = key {
+            self.set_profile(&id, value.read()?);
+        } else if key == Key::AssignmentEpoch {
+            let value: AssignmentEpochValue = value.read()?;
+            self.assignment_epoch = value.assignment_epoch;
+            self.assigned_at = TimestampMs(value.assignment_timestamp);
+        } else {
+            P::replay(self, key, value)?;
+        }
+        Ok(())
+    }
+}
+
+impl Groups {
+    /// Applies a record of a group of this kind. Returns false for a record of another type.
+    pub(in crate::groups) fn replay<P: Protocol>(
+        &mut self,
+        key: &Bytes,
+        value: Option<&Bytes>,
+    ) -> Result<bool, UnreadableRecord> {
+        let (record_type, fields) = record_form::split(key);
+        let row = TYPES.iter().find(|row| row.0 == record_type && row.1 == P::KIND);
+        let Some((.., mut key)) = row.cloned() else { return Ok(false) };
+        let group_id;
+        if let Some(name) = key.name_mut() {
+            MemberKey { group_id, member_id: *name } =
+                record_form::read(record_type, VERSION, fields)?;
+        } else {
+            GroupKey { group_id } = record_form::read(record_type, VERSION, fields)?;
+        }
+        match (P::groups(self).get_mut(&group_id), value.map(|it| Stored(record_type, it))) {
+            (Some(group), Some(value)) => group.replay(key, value)?,
+            (None, Some(value)) => {
+                let mut group = ModernGroup::<P>::new(&group_id);
+                group.replay(key, value)?;
+                self.insert(group);
+            }
+            (Some(_), None) if key == Key::Epoch => drop(P::groups(self).remove(&group_id)),
+            (Some(group), None) => {
+                if let Key::Profile(id) = &key {
+                    group.take_member(id);
+                }
+                group.protocol.replay_tombstone(&key);
+                // Otherwise a long log would leave a key for every member that it ever had.
+                group.changed.clear();
+            }
+            (None, None) => {}
+        }
+        Ok(true)
+    }
+
+    /// Adds a group in place of any other with its id, whose records the next append deletes.
+    pub(in crate::groups) fn insert<P: Protocol>(&mut self, group: ModernGroup<P>) {
+        self.remove_modern(&group.id);
+        if self.classic.remove(&group.id).is_some() {
+            self.outdate(&group.id, P::KIND, vec![Key::Classic]);
+        }
+        P::groups(self).insert(group.id.clone(), group);
+    }
+}

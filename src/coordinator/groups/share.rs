@@ -1,0 +1,280 @@
+//! The membership of share groups (KIP-932): ShareGroupHeartbeat and ShareGroupDescribe.
+//!
+//! Members share partitions, so none has to revoke any: each gets its target at once. A partition
+//! is assigned only after a share coordinator has initialized its state.
+
+mod assignor;
+mod records;
+mod state;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use protocol::ids::TimestampMs;
+use protocol::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
+use protocol::messages::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+    ShareGroupMemberMetadataValue as Profile, share_group_describe_response as described,
+};
+use uuid::Uuid;
+
+use super::modern::member::{JOIN_EPOCH, Partition, Partitions, by_topic, sorted};
+use super::modern::records::{Key, Stored, check_size};
+use super::modern::sessions::Sender;
+use super::modern::topics::{Topics, existing, follows_a_mirror, hash};
+use super::modern::{GroupKind, MemberOf, ModernGroup, Protocol, Refusal};
+use super::{ClientIdentity, Context, GroupMachine, GroupResponse, Groups, ShareCommand};
+use crate::machine::{Effects, RequestId, UnreadableRecord};
+use state::TopicState;
+
+pub(super) type ShareGroup = ModernGroup<Share>;
+
+#[derive(Debug, Default)]
+pub(super) struct Share {
+    /// The topics in which the share coordinators may have state for this group.
+    topics: BTreeMap<Uuid, TopicState>,
+    /// Whether every subscribed partition was initialized when the topics were last checked.
+    is_initialized: bool,
+}
+
+impl Protocol for Share {
+    const KIND: GroupKind = GroupKind::Share;
+    type Profile = Profile;
+    type Item = Partition;
+
+    fn groups(all: &mut Groups) -> &mut BTreeMap<String, ShareGroup> {
+        &mut all.share
+    }
+
+    fn state_name(&self) -> Option<&'static str> {
+        Some("Stable")
+    }
+
+    fn on_member_removed(group: &mut ShareGroup) {
+        group.hashed_version = None;
+        if group.is_empty() {
+            group.on_assigned(TimestampMs(0));
+        }
+    }
+
+    fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
+        records::encode(group, key)
+    }
+
+    fn replay(
+        group: &mut ShareGroup,
+        key: Key,
+        value: Stored<'_>,
+    ) -> Result<(), UnreadableRecord> {
+        records::replay(group, key, value)
+    }
+}
+
+impl GroupMachine {
+    pub(super) fn on_share(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        group_id: &str,
+        command: ShareCommand,
+    ) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        let result = match (command, groups.share.get_mut(group_id)) {
+            (ShareCommand::Heartbeat(request, client), _) => {
+                groups.share_heartbeat(&mut cx, &request, client)
+            }
+            (_, None) => Err(groups.not_found(&cx, GroupKind::Share, group_id)),
+            (ShareCommand::Describe, Some(group)) => {
+                cx.reply(to, GroupResponse::DescribeShareGroup(group.describe(&cx)));
+                return cx.out;
+            }
+            (ShareCommand::Initialized(request, confirmed), Some(group)) => {
+                group.on_initialized(&request, &confirmed);
+                Ok(GroupResponse::ShareStateRecorded)
+            }
+            (ShareCommand::Deleted(topics), Some(group)) => {
+                group.forget(|id, topic| topic.is_deleting && topics.contains(&id));
+                Ok(GroupResponse::ShareStateRecorded)
+            }
+        };
+        groups.respond(&mut cx, group_id, to, result);
+        cx.out
+    }
+}
+
+impl Groups {
+    /// Creates a share group, unless any group has the id: no other type converts to it.
+    fn create_share_group(&mut self, cx: &Context<'_>, id: &str) {
+        if !self.contains(id) && !cx.offsets.has_group(id) {
+            self.insert(ShareGroup::new(id));
+        }
+    }
+
+    fn share_heartbeat(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: &ShareGroupHeartbeatRequest,
+        client: ClientIdentity,
+    ) -> Result<GroupResponse, Refusal> {
+        let (group_id, id, epoch) = (&request.group_id, &request.member_id, request.member_epoch);
+        let sender =
+            Sender { group_id, id, instance_id: None, rack_id: request.rack_id.as_deref(), epoch };
+        let names = request.subscribed_topic_names.as_deref();
+        let lacks_topics = epoch == JOIN_EPOCH && names.is_none_or(<[String]>::is_empty);
+        sender
+            .validate(&[(lacks_topics, "A member that joins must give SubscribedTopicNames.")])?;
+        let known = self.share.get(group_id).and_then(|it| Some(&it.members().get(id)?.profile));
+        let topics = names.or(known.map(|it| &it.subscribed_topic_names[..])).unwrap_or_default();
+        let profile = Profile {
+            rack_id: request.rack_id.clone().or_else(|| known?.rack_id.clone()),
+            client_id: client.id,
+            client_host: client.host,
+            subscribed_topic_names: sorted(topics.to_vec()),
+        };
+        if known != Some(&profile) {
+            check_size(&profile)?;
+        }
+        if epoch == JOIN_EPOCH {
+            self.create_share_group(cx, group_id);
+        }
+        let Some(group) = self.share.get_mut(group_id) else {
+            let has_moved =
+                follows_a_mirror(cx, group_id, names.unwrap_or_default(), Partitions::new());
+            return Err(self.refuse_stranger(cx, GroupKind::Share, sender, has_moved));
+        };
+        let mut response = ShareGroupHeartbeatResponse {
+            member_id: Some(id.clone()),
+            member_epoch: epoch,
+            ..Default::default()
+        };
+        if epoch < JOIN_EPOCH {
+            group.leave(cx, sender)?;
+            return Ok(GroupResponse::ShareHeartbeat(response, None));
+        }
+        let is_news = group.on_heartbeat(cx, sender, profile)?;
+        let progress = &group.members()[id].progress;
+        response.member_epoch = progress.epoch;
+        response.heartbeat_interval_ms = group.timing(cx).heartbeat_interval_ms;
+        // A client repeats its subscription after any error.
+        response.assignment = (is_news || names.is_some()).then(|| {
+            let topics = by_topic(progress.assigned.keys());
+            let topics =
+                topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
+            Assignment { topic_partitions: topics.collect() }
+        });
+        Ok(GroupResponse::ShareHeartbeat(response, group.initialize_missing(cx)))
+    }
+}
+
+impl ShareGroup {
+    /// Returns whether the member must be sent its assignment.
+    fn on_heartbeat(
+        &mut self,
+        cx: &mut Context<'_>,
+        sender: Sender<'_>,
+        profile: Profile,
+    ) -> Result<bool, Refusal> {
+        let (id, nothing) = (sender.id, Partitions::new());
+        self.identify(cx, sender, Some(&nothing))?;
+        let known = self.members().get(id).map(|it| &it.profile.subscribed_topic_names);
+        self.check_room(cx, known.is_none())?;
+        let has_other_topics = known != Some(&profile.subscribed_topic_names);
+        self.set_profile(id, profile);
+        self.refresh(cx, has_other_topics);
+
+        let member = &self.members()[id];
+        let (before, mut target) = (member.progress.clone(), member.target.clone());
+        if self.epoch != self.assignment_epoch {
+            let topics = &self.protocol.topics;
+            target.retain(|it| topics.get(&it.0).is_some_and(|it| subscribes(member, &it.name)));
+        }
+        if let Some(next) =
+            before.advance((self.assignment_epoch, &target), Some(&nothing), |_| false)
+        {
+            self.step(cx, id, next);
+        }
+        Ok(self.end_heartbeat(cx, id, sender.epoch, &before))
+    }
+
+    fn topics(&self, cx: &Context<'_>) -> Topics<'_> {
+        let mut names = BTreeSet::new();
+        names.extend(self.members().values().flat_map(|it| &it.profile.subscribed_topic_names));
+        existing(cx, names)
+    }
+
+    /// Raises the epoch if the target `is_outdated` or the partitions have changed, and computes
+    /// the target if it is due.
+    fn refresh(&mut self, cx: &Context<'_>, mut is_outdated: bool) {
+        if self.must_check_topics(cx) || is_outdated {
+            let topics = self.topics(cx);
+            let (mut ready, mut assigned) = (Partitions::new(), Partitions::new());
+            ready.extend(topics.values().flat_map(|(id, _)| self.initialized(*id)));
+            assigned.extend(self.members().values().flat_map(|it| &it.target));
+            is_outdated |= self.epoch == self.assignment_epoch && ready != assigned;
+            is_outdated |= self.set_hash(hash(&topics));
+            self.protocol.is_initialized = false;
+        }
+        if is_outdated {
+            self.raise_epoch();
+        }
+        if self.is_assignment_due(cx) {
+            self.assign(cx);
+        }
+    }
+
+    /// Topics with the same subscribers are spread over them together.
+    fn assign(&mut self, cx: &Context<'_>) {
+        let (ids, members): (Vec<_>, Vec<_>) =
+            self.members().iter().map(|(id, it)| (id.clone(), it)).unzip();
+        let mut pools: BTreeMap<Vec<usize>, Vec<Partition>> = BTreeMap::new();
+        for (name, (id, _)) in self.topics(cx) {
+            let subscribers = (0..members.len()).filter(|at| subscribes(members[*at], name));
+            pools.entry(subscribers.collect()).or_default().extend(self.initialized(id));
+        }
+        let mut targets = vec![Partitions::new(); members.len()];
+        for (subscribers, partitions) in pools {
+            let previous = Vec::from_iter(subscribers.iter().map(|at| &members[*at].target));
+            for (at, share) in subscribers.iter().zip(assignor::assign(&partitions, &previous)) {
+                targets[*at].extend(share);
+            }
+        }
+        for (id, target) in ids.iter().zip(targets) {
+            self.set_target(id, target);
+        }
+        self.on_assigned(cx.now);
+    }
+
+    fn describe(&self, cx: &Context<'_>) -> described::DescribedGroup {
+        let members = self.members().iter().map(|(id, member)| {
+            let topics = by_topic(member.progress.assigned.keys());
+            let topics = topics.filter_map(|(topic_id, partitions)| {
+                let topic_name = cx.metadata.topic_name(topic_id)?;
+                Some(described::TopicPartitions { topic_id, topic_name, partitions })
+            });
+            let Profile { rack_id, client_id, client_host, subscribed_topic_names } =
+                member.profile.clone();
+            described::Member {
+                member_id: id.clone(),
+                rack_id,
+                member_epoch: member.progress.epoch,
+                client_id,
+                client_host,
+                subscribed_topic_names,
+                assignment: described::Assignment { topic_partitions: topics.collect() },
+            }
+        });
+        described::DescribedGroup {
+            group_id: self.id.clone(),
+            group_state: self.state_name().to_owned(),
+            group_epoch: self.epoch,
+            assignment_epoch: self.assignment_epoch,
+            assignor_name: assignor::NAME.to_owned(),
+            members: members.collect(),
+            ..Default::default()
+        }
+    }
+}
+
+fn subscribes(member: &MemberOf<Share>, topic: &String) -> bool {
+    member.profile.subscribed_topic_names.binary_search(topic).is_ok()
+}

@@ -1,0 +1,106 @@
+//! The values of a share group's records.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use protocol::messages::share_group_current_member_assignment_value::TopicPartitions;
+use protocol::messages::share_group_state_partition_metadata_value::{
+    TopicInfo, TopicPartitionsInfo,
+};
+use protocol::messages::{
+    ShareGroupCurrentMemberAssignmentValue as ProgressValue,
+    ShareGroupMetadataValue as EpochValue, ShareGroupStatePartitionMetadataValue as TopicsValue,
+};
+
+use super::{Share, ShareGroup};
+use crate::groups::modern::member::{Progress, by_topic, of_topic};
+use crate::groups::modern::records::{Key, Stored, target_value, value};
+use crate::machine::UnreadableRecord;
+
+pub(super) fn encode(group: &ShareGroup, key: &Key) -> Option<Bytes> {
+    Some(match key {
+        Key::Epoch => {
+            value(&EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash })
+        }
+        Key::Topics => value(&stored_topics(&group.protocol)),
+        Key::Target(id) => target_value(&group.members().get(id)?.target),
+        Key::Progress(id) => {
+            let progress = &group.members().get(id)?.progress;
+            let topics = by_topic(progress.assigned.keys());
+            let topics =
+                topics.map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions });
+            value(&ProgressValue {
+                member_epoch: progress.epoch,
+                previous_member_epoch: progress.previous_epoch,
+                state: progress.state.code(),
+                assigned_partitions: topics.collect(),
+            })
+        }
+        Key::Profile(_) | Key::Regex(_) | Key::AssignmentEpoch | Key::Classic => return None,
+    })
+}
+
+pub(super) fn replay(
+    group: &mut ShareGroup,
+    key: Key,
+    value: Stored<'_>,
+) -> Result<(), UnreadableRecord> {
+    match key {
+        Key::Epoch => {
+            EpochValue { epoch: group.epoch, metadata_hash: group.metadata_hash } = value.read()?
+        }
+        Key::Topics => group.protocol = loaded_topics(value.read()?),
+        Key::Target(id) => group.set_target(&id, value.read_target()?),
+        Key::Progress(id) => {
+            let value: ProgressValue = value.read()?;
+            let (epoch, previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+            let mut progress = Progress { epoch, previous_epoch, ..Progress::default() };
+            for topic in &value.assigned_partitions {
+                progress
+                    .assigned
+                    .extend(of_topic(topic.topic_id, &topic.partitions).map(|it| (it, epoch)));
+            }
+            group.set_progress(&id, progress);
+        }
+        Key::Profile(_) | Key::Regex(_) | Key::AssignmentEpoch | Key::Classic => {}
+    }
+    Ok(())
+}
+
+fn stored_topics(share: &Share) -> TopicsValue {
+    let mut value = TopicsValue::default();
+    for (&topic_id, topic) in &share.topics {
+        let info = |indexes: &BTreeSet<i32>| {
+            let (topic_name, partitions) = (topic.name.clone(), indexes.iter().copied().collect());
+            (!indexes.is_empty()).then_some(TopicPartitionsInfo {
+                topic_id,
+                topic_name,
+                partitions,
+            })
+        };
+        value.initializing_topics.extend(info(&topic.initializing));
+        value.initialized_topics.extend(info(&topic.initialized));
+        if topic.is_deleting {
+            value.deleting_topics.push(TopicInfo { topic_id, topic_name: topic.name.clone() });
+        }
+    }
+    value
+}
+
+fn loaded_topics(value: TopicsValue) -> Share {
+    let mut share = Share::default();
+    for (infos, is_done) in [(value.initializing_topics, false), (value.initialized_topics, true)]
+    {
+        for info in infos {
+            let topic = share.topics.entry(info.topic_id).or_default();
+            topic.name = info.topic_name;
+            let indexes = if is_done { &mut topic.initialized } else { &mut topic.initializing };
+            indexes.extend(info.partitions);
+        }
+    }
+    for info in value.deleting_topics {
+        let topic = share.topics.entry(info.topic_id).or_default();
+        (topic.name, topic.is_deleting) = (info.topic_name, true);
+    }
+    share
+}

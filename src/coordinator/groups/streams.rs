@@ -1,0 +1,269 @@
+//! Streams groups (KIP-1071), in which the coordinator assigns the tasks of a Kafka Streams
+//! topology.
+//!
+//! A task is active on at most one member, and runs at most once in a process, whose members share
+//! a state directory. As in Kafka 4.4, a topology cannot change, and no warm-up tasks are assigned.
+
+mod assignor;
+mod describe;
+mod heartbeat;
+mod records;
+mod topology;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use protocol::ids::TimestampMs;
+use protocol::messages::StreamsGroupMemberMetadataValue as Profile;
+use protocol::messages::streams_group_heartbeat_request::TaskOffset;
+use protocol::messages::streams_group_heartbeat_response::{EndpointToPartitions, Status};
+use protocol::messages::streams_group_metadata_value::LastAssignmentConfig;
+
+use super::modern::member::Partition;
+use super::modern::records::{Key, Stored};
+use super::modern::topics::{existing, hash};
+use super::modern::{GroupKind, ModernGroup, Protocol};
+use super::{Context, Groups, StreamsSettings};
+use crate::machine::UnreadableRecord;
+use assignor::Candidate;
+use topology::{Layout, Topology, inputs};
+
+pub(super) type StreamsGroup = ModernGroup<Streams>;
+
+#[derive(Debug, Default)]
+pub(super) struct Streams {
+    topology: Topology,
+    /// Whether all topics fit the topology, as of the group epoch.
+    is_ready: bool,
+    /// The settings that the assignment depends on, as of the group epoch.
+    assignment_configs: Vec<LastAssignmentConfig>,
+    // The remaining fields are not stored.
+    layout: Layout,
+    /// When a member last joined the group while it was empty.
+    started_at: Option<TimestampMs>,
+    /// The member that has requested that all members shut down.
+    shutdown_by: Option<String>,
+    /// By member: the changelog offsets of its local state, and the ends of those changelogs.
+    task_offsets: BTreeMap<String, [Vec<TaskOffset>; 2]>,
+    /// A cache of what each endpoint serves, with its epoch.
+    endpoints: Option<(i32, Vec<EndpointToPartitions>)>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    #[default]
+    Active,
+    Standby,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Task {
+    subtopology: String,
+    partition: i32,
+    role: Role,
+}
+
+type Tasks = BTreeSet<Task>;
+
+impl Role {
+    fn task(self, subtopology: &str, partition: i32) -> Task {
+        Task { subtopology: subtopology.to_owned(), partition, role: self }
+    }
+
+    /// Groups the sorted tasks that have this role by subtopology, as messages list them.
+    fn list<'a>(
+        self,
+        tasks: impl IntoIterator<Item = &'a Task>,
+    ) -> std::vec::IntoIter<(String, Vec<i32>)> {
+        let mut list: Vec<(String, Vec<i32>)> = Vec::new();
+        for task in tasks.into_iter().filter(|task| task.role == self) {
+            match list.last_mut() {
+                Some((id, partitions)) if *id == task.subtopology => {
+                    partitions.push(task.partition)
+                }
+                Some(_) | None => list.push((task.subtopology.clone(), vec![task.partition])),
+            }
+        }
+        list.into_iter()
+    }
+}
+
+/// The conditions that a heartbeat's response reports.
+#[derive(Clone, Copy)]
+enum StatusCode {
+    StaleTopology = 0,
+    MissingSourceTopics = 1,
+    IncorrectlyPartitionedTopics = 2,
+    MissingInternalTopics = 3,
+    ShutdownApplication = 4,
+    AssignmentDelayed = 5,
+    MissingClientTags = 6,
+}
+
+impl StatusCode {
+    fn with(self, status_detail: String) -> Status {
+        Status { status_code: self as i8, status_detail }
+    }
+}
+
+impl Protocol for Streams {
+    const KIND: GroupKind = GroupKind::Streams;
+    type Profile = Profile;
+    type Item = Task;
+
+    fn groups(all: &mut Groups) -> &mut BTreeMap<String, StreamsGroup> {
+        &mut all.streams
+    }
+
+    fn instance_id(profile: &Profile) -> Option<&String> {
+        profile.instance_id.as_ref()
+    }
+
+    fn rebalance_timeout_ms(profile: &Profile) -> i32 {
+        profile.rebalance_timeout_ms
+    }
+
+    fn state_name(&self) -> Option<&'static str> {
+        (!self.is_ready).then_some("NotReady")
+    }
+
+    fn on_member_removed(group: &mut StreamsGroup) {
+        group.drop_stale_reports();
+        group.protocol.endpoints = None;
+        if group.is_empty() {
+            group.protocol.shutdown_by = None;
+            group.on_assigned(TimestampMs(0));
+        }
+    }
+
+    fn encode(group: &StreamsGroup, key: &Key) -> Option<Bytes> {
+        records::encode(group, key)
+    }
+
+    fn replay(
+        group: &mut StreamsGroup,
+        key: Key,
+        value: Stored<'_>,
+    ) -> Result<(), UnreadableRecord> {
+        records::replay(group, key, value)
+    }
+}
+
+impl StreamsGroup {
+    /// The topics that its members read; none if it has no members.
+    pub(super) fn subscribed_topics(&self) -> BTreeSet<&String> {
+        let mut topics = BTreeSet::new();
+        topics.extend(
+            self.protocol
+                .topology
+                .subtopologies
+                .iter()
+                .filter(|_| !self.is_empty())
+                .flat_map(inputs),
+        );
+        topics
+    }
+
+    /// The active task that reads a partition; if there is none, one that nobody has.
+    pub(super) fn task_of(&self, cx: &Context<'_>, (topic_id, partition): Partition) -> Task {
+        let name = cx.metadata.topic_name(topic_id);
+        let mut all = self.protocol.topology.subtopologies.iter();
+        let reader = all.find(|it| inputs(it).any(|input| Some(input) == name.as_ref()));
+        reader.map_or_else(
+            || Role::Active.task("", -1),
+            |it| Role::Active.task(&it.subtopology_id, partition),
+        )
+    }
+
+    fn drop_stale_reports(&mut self) {
+        let mut offsets = std::mem::take(&mut self.protocol.task_offsets);
+        offsets.retain(|id, _| self.members().contains_key(id));
+        self.protocol.task_offsets = offsets;
+    }
+
+    /// Raises the epoch if the target `is_outdated`, or topics or settings have changed.
+    fn refresh(&mut self, cx: &Context<'_>, settings: &StreamsSettings, mut is_outdated: bool) {
+        let is_first_check = self.hashed_version.is_none();
+        if self.must_check_topics(cx) {
+            let topics = existing(cx, topology::required_topics(&self.protocol.topology));
+            let hash = hash(&topics);
+            if is_first_check || hash != self.metadata_hash {
+                self.protocol.layout = Layout::of(&self.protocol.topology, &topics);
+                self.protocol.is_ready = self.protocol.layout.fault.is_none();
+            }
+            is_outdated |= self.set_hash(hash);
+        }
+        let configs = [
+            ("num.standby.replicas", settings.standby_replicas.to_string()),
+            ("rack.aware.assignment.tags", settings.rack_aware_tags.join(",")),
+        ];
+        let configs = configs.into_iter().filter(|(_, value)| !value.is_empty());
+        let configs = Vec::from_iter(
+            configs.map(|(key, value)| LastAssignmentConfig { key: key.to_owned(), value }),
+        );
+        if is_outdated || configs != self.protocol.assignment_configs {
+            self.protocol.assignment_configs = configs;
+            self.raise_epoch();
+        }
+    }
+
+    /// Computes the target for the group epoch, or returns which setting delays that.
+    fn assign_if_due(
+        &mut self,
+        cx: &Context<'_>,
+        settings: &StreamsSettings,
+    ) -> Option<&'static str> {
+        if self.epoch == self.assignment_epoch {
+            return None;
+        }
+        let Streams { started_at, topology, layout, task_offsets, .. } = &self.protocol;
+        if started_at.is_some_and(|at| cx.is_within(at, settings.initial_rebalance_delay_ms)) {
+            return Some("initial rebalance delay");
+        }
+        if !self.is_assignment_due(cx) {
+            return Some("assignment interval");
+        }
+        let candidates = self.members().iter().map(|(id, member)| Candidate {
+            process: &member.profile.process_id,
+            previous: &member.target,
+            local_state: task_offsets.get(id).map_or(&[], |[offsets, _]| offsets),
+        });
+        let targets = assignor::assign(
+            &layout.tasks(topology),
+            &Vec::from_iter(candidates),
+            settings.standby_replicas,
+        );
+        for (id, target) in Vec::from_iter(self.members().keys().cloned()).iter().zip(targets) {
+            self.set_target(id, target);
+        }
+        self.on_assigned(cx.now);
+        None
+    }
+
+    /// Moves a member towards its target. `owned` has the tasks that it reports, if it does.
+    fn reconcile(&mut self, cx: &mut Context<'_>, id: &str, owned: Option<&Tasks>) {
+        let member = &self.members()[id];
+        if member.progress.has_reached(self.assignment_epoch) {
+            return;
+        }
+        let mut in_process = Tasks::new();
+        for (other_id, other) in self.members() {
+            if other_id != id && other.profile.process_id == member.profile.process_id {
+                in_process.extend(
+                    other
+                        .progress
+                        .held()
+                        .map(|it| Role::Active.task(&it.subtopology, it.partition)),
+                );
+            }
+        }
+        let is_taken = |task: &Task| {
+            (task.role == Role::Active && self.is_held(task))
+                || in_process.contains(&Role::Active.task(&task.subtopology, task.partition))
+        };
+        let target = (self.assignment_epoch, &member.target);
+        if let Some(next) = member.progress.advance(target, owned, is_taken) {
+            self.step(cx, id, next);
+        }
+    }
+}

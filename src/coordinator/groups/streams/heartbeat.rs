@@ -1,0 +1,297 @@
+//! StreamsGroupHeartbeat, versions 0 and 1: how members join a streams group, stay and leave.
+
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::streams_group_heartbeat_response::{Status, TaskIds};
+use protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue};
+use protocol::messages::{
+    StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
+};
+
+use super::topology::{self, Topology};
+use super::{Profile, Role, StatusCode, StreamsGroup, Tasks};
+use crate::groups::modern::member::{JOIN_EPOCH, Partitions, SAME_TIMEOUT};
+use crate::groups::modern::records::{Key, check_size};
+use crate::groups::modern::sessions::Sender;
+use crate::groups::modern::topics::follows_a_mirror;
+use crate::groups::modern::{GroupKind, Refusal};
+use crate::groups::{Context, GroupMachine, GroupResponse, Groups, StreamsHeartbeat};
+use crate::machine::{Effects, RequestId};
+
+/// The first version whose clients know the status for missing tags.
+const CLIENT_TAGS_VERSION: i16 = 1;
+
+/// How many of a member's task offsets are kept.
+const TASK_OFFSETS_MAX: usize = 10_000;
+
+impl StreamsHeartbeat {
+    fn sender(&self) -> Sender<'_> {
+        let request = &self.request;
+        Sender {
+            group_id: &request.group_id,
+            id: &request.member_id,
+            instance_id: request.instance_id.as_deref(),
+            rack_id: request.rack_id.as_deref(),
+            epoch: request.member_epoch,
+        }
+    }
+
+    /// Checks what does not depend on the group.
+    fn validate(&self) -> Result<(), Refusal> {
+        let (request, is_join) = (&self.request, self.request.member_epoch == JOIN_EPOCH);
+        let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+        self.sender().validate(&[
+            (
+                is_join && request.rebalance_timeout_ms == SAME_TIMEOUT,
+                "A member that joins must give its RebalanceTimeoutMs.",
+            ),
+            (
+                is_join && !lists.iter().all(|it| it.as_ref().is_some_and(Vec::is_empty)),
+                "A member that joins must give empty lists of tasks.",
+            ),
+            (
+                is_join != request.topology.is_some(),
+                "A member must give its Topology when it joins, and only then.",
+            ),
+            (
+                lists.iter().any(|it| it.is_some() != lists[0].is_some()),
+                "A member must give all three lists of tasks, or none.",
+            ),
+        ])
+    }
+
+    /// The sender's profile: fields that the request leaves out stay as they were.
+    fn profile(&self, known: Option<&Profile>, topology: Option<&Topology>) -> Profile {
+        let request = &self.request;
+        let old = known.cloned().unwrap_or(Profile {
+            instance_id: None,
+            rack_id: None,
+            ..Profile::default()
+        });
+        let endpoint =
+            request.user_endpoint.clone().map(|it| Endpoint { host: it.host, port: it.port });
+        let tags = request.client_tags.clone().map(|tags| {
+            tags.into_iter().map(|it| KeyValue { key: it.key, value: it.value }).collect()
+        });
+        let timeout = Some(request.rebalance_timeout_ms).filter(|it| *it != SAME_TIMEOUT);
+        Profile {
+            instance_id: request.instance_id.clone().or(old.instance_id),
+            rack_id: request.rack_id.clone().or(old.rack_id),
+            client_id: self.client.id.clone(),
+            client_host: self.client.host.clone(),
+            rebalance_timeout_ms: timeout.unwrap_or(old.rebalance_timeout_ms),
+            topology_epoch: topology.map_or(old.topology_epoch, |it| it.epoch),
+            process_id: request.process_id.clone().unwrap_or(old.process_id),
+            user_endpoint: endpoint.or(old.user_endpoint.filter(|_| topology.is_none())),
+            client_tags: tags.unwrap_or(old.client_tags),
+        }
+    }
+
+    /// The tasks that the sender reports as its own. A warm-up task is a standby.
+    fn owned(&self, topology: &Topology) -> Result<Option<Tasks>, Refusal> {
+        let Request { active_tasks, standby_tasks, warmup_tasks, .. } = &self.request;
+        let mut tasks = Tasks::new();
+        for (role, list) in [
+            (Role::Active, active_tasks),
+            (Role::Standby, standby_tasks),
+            (Role::Standby, warmup_tasks),
+        ] {
+            for entry in list.iter().flatten() {
+                let id = &entry.subtopology_id;
+                if topology::find(topology, id).is_none() {
+                    let message = format!("The topology has no subtopology {id}.");
+                    return Err(Refusal(ErrorCode::InvalidRequest, message));
+                }
+                tasks.extend(entry.partitions.iter().map(|index| role.task(id, *index)));
+            }
+        }
+        Ok(active_tasks.is_some().then_some(tasks))
+    }
+}
+
+impl GroupMachine {
+    pub(in crate::groups) fn on_streams_heartbeat(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        mut heartbeat: StreamsHeartbeat,
+    ) -> Effects<Self> {
+        let (groups, mut cx) = self.split(now);
+        let result = groups.streams_heartbeat(&mut cx, &mut heartbeat);
+        groups.respond(&mut cx, &heartbeat.request.group_id, to, result);
+        cx.out
+    }
+}
+
+impl Groups {
+    fn streams_heartbeat(
+        &mut self,
+        cx: &mut Context<'_>,
+        heartbeat: &mut StreamsHeartbeat,
+    ) -> Result<GroupResponse, Refusal> {
+        heartbeat.validate()?;
+        let topology = heartbeat.request.topology.take().map(topology::accept).transpose()?;
+        let sender @ Sender { group_id, id, instance_id, epoch, .. } = heartbeat.sender();
+        let known = self
+            .streams
+            .get(group_id)
+            .and_then(|it| Some(&it.predecessor(id, instance_id)?.profile));
+        let (profile, is_new) = (heartbeat.profile(known, topology.as_ref()), known.is_none());
+        if known != Some(&profile) {
+            check_size(&profile)?;
+        }
+        if let Some(topology) = topology {
+            self.join_with(group_id, topology)?;
+        }
+        let Some(group) = self.streams.get_mut(group_id) else {
+            let has_moved = follows_a_mirror(cx, group_id, &[], Partitions::new());
+            return Err(self.refuse_stranger(cx, GroupKind::Streams, sender, has_moved));
+        };
+        if epoch < JOIN_EPOCH {
+            group.leave(cx, sender)?;
+            group.note_shutdown(&heartbeat.request);
+            let response =
+                Response { member_id: id.to_owned(), member_epoch: epoch, ..Response::default() };
+            return Ok(GroupResponse::StreamsHeartbeat(Box::new(response), Vec::new()));
+        }
+        group.check_room(cx, is_new && epoch == JOIN_EPOCH)?;
+        let response = Box::new(group.on_heartbeat(cx, heartbeat, profile)?);
+        Ok(GroupResponse::StreamsHeartbeat(response, group.protocol.layout.missing.clone()))
+    }
+
+    /// Compares a topology with the group's, or creates the group. It takes the place and the
+    /// offsets of a classic group without members.
+    fn join_with(&mut self, group_id: &str, topology: Topology) -> Result<(), Refusal> {
+        if self.modern(group_id).is_none() && !self.has_members(group_id) {
+            self.insert(StreamsGroup::new(group_id));
+        }
+        let Some(group) = self.streams.get_mut(group_id) else { return Ok(()) };
+        let known = &group.protocol.topology;
+        if *known == Topology::default() {
+            (group.protocol.topology, group.hashed_version) = (topology, None);
+            group.changed.insert(Key::Topics);
+        } else if topology.epoch >= known.epoch && topology != *known {
+            let message = "Topology updates are not supported yet. Use a new application.id, or \
+                           delete the group, which also deletes its offsets.";
+            return Err(Refusal(ErrorCode::InvalidRequest, message.to_owned()));
+        }
+        Ok(())
+    }
+}
+
+impl StreamsGroup {
+    fn on_heartbeat(
+        &mut self,
+        cx: &mut Context<'_>,
+        heartbeat: &StreamsHeartbeat,
+        profile: Profile,
+    ) -> Result<Response, Refusal> {
+        let (request, owned) = (&heartbeat.request, heartbeat.owned(&self.protocol.topology)?);
+        let (id, settings) = (&request.member_id, cx.metadata.streams_settings(&self.id));
+        self.identify(cx, heartbeat.sender(), owned.as_ref())?;
+        if self.is_empty() {
+            self.protocol.started_at = Some(cx.now);
+        }
+        let is_outdated = self.update_member(id, profile);
+        self.note_offsets(request);
+        self.note_shutdown(request);
+        self.refresh(cx, &settings, is_outdated);
+        let delay = self.assign_if_due(cx, &settings);
+
+        let before = self.members()[id].progress.clone();
+        self.reconcile(cx, id, owned.as_ref());
+        let is_news = self.end_heartbeat(cx, id, request.member_epoch, &before);
+        let (endpoint_information_epoch, partitions_by_user_endpoint) =
+            self.endpoints_since(request.endpoint_information_epoch);
+        let member = &self.members()[id];
+        let assigned = || member.progress.assigned.keys();
+        // A member that reports other tasks may have missed a response.
+        let is_news = is_news || owned.is_some_and(|owned| !assigned().eq(&owned));
+        let list = |role: Role| {
+            role.list(assigned())
+                .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })
+                .collect()
+        };
+        let tags = if heartbeat.api_version < CLIENT_TAGS_VERSION {
+            &[]
+        } else {
+            &settings.rack_aware_tags[..]
+        };
+        Ok(Response {
+            member_id: id.clone(),
+            member_epoch: member.progress.epoch,
+            heartbeat_interval_ms: self.timing(cx).heartbeat_interval_ms,
+            task_offset_interval_ms: settings.task_offset_interval_ms,
+            acceptable_recovery_lag: settings.acceptable_recovery_lag,
+            status: Some(self.status(&member.profile, delay, tags)),
+            active_tasks: is_news.then(|| list(Role::Active)),
+            standby_tasks: is_news.then(|| list(Role::Standby)),
+            warmup_tasks: is_news.then(Vec::new),
+            endpoint_information_epoch,
+            partitions_by_user_endpoint,
+            ..Response::default()
+        })
+    }
+
+    /// Stores a profile, and returns whether the target assignment depends on the change.
+    fn update_member(&mut self, id: &str, new: Profile) -> bool {
+        let known = self.members().get(id);
+        let has_moved = known.is_none_or(|it| it.profile.process_id != new.process_id);
+        if let Some(member) = known.filter(|it| has_moved && it.progress.epoch == JOIN_EPOCH) {
+            // A static member's new process may already run the tasks that it has inherited.
+            let mut progress = member.progress.clone();
+            progress.assigned.clear();
+            self.set_progress(id, progress);
+        }
+        self.set_profile(id, new);
+        has_moved
+    }
+
+    fn note_offsets(&mut self, request: &Request) {
+        if request.member_epoch == JOIN_EPOCH {
+            self.drop_stale_reports();
+        }
+        let topology = &self.protocol.topology;
+        let kept = self.protocol.task_offsets.entry(request.member_id.clone()).or_default();
+        for (kept, sent) in kept.iter_mut().zip([&request.task_offsets, &request.task_end_offsets])
+        {
+            let Some(sent) = sent else { continue };
+            let valid =
+                sent.iter().filter(|it| topology::find(topology, &it.subtopology_id).is_some());
+            *kept = valid.take(TASK_OFFSETS_MAX).cloned().collect();
+        }
+    }
+
+    fn note_shutdown(&mut self, request: &Request) {
+        if request.shutdown_application && !self.is_empty() {
+            self.protocol.shutdown_by.get_or_insert_with(|| request.member_id.clone());
+        }
+    }
+
+    fn status(&self, of: &Profile, delay: Option<&str>, tags: &[String]) -> Vec<Status> {
+        let mut all = Vec::new();
+        let (own, current) = (of.topology_epoch, self.protocol.topology.epoch);
+        if own < current {
+            let detail = format!("The member has topology epoch {own}, and its group {current}.");
+            all.push(StatusCode::StaleTopology.with(detail));
+        }
+        if let Some(setting) = delay {
+            all.push(
+                StatusCode::AssignmentDelayed
+                    .with(format!("The assignment waits for the {setting}.")),
+            );
+        }
+        all.extend(self.protocol.layout.fault.clone());
+        if let Some(id) = &self.protocol.shutdown_by {
+            let detail = format!("Member {id} has failed, and shuts down the whole application.");
+            all.push(StatusCode::ShutdownApplication.with(detail));
+        }
+        let mut missing = tags.to_vec();
+        missing.retain(|tag| of.client_tags.iter().all(|it| it.key != *tag));
+        if !missing.is_empty() {
+            let detail = format!("Set client.tag.NAME for these names: {}.", missing.join(", "));
+            all.push(StatusCode::MissingClientTags.with(detail));
+        }
+        all
+    }
+}
