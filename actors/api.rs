@@ -12,6 +12,7 @@ pub(crate) mod merging;
 pub(crate) mod mirrors;
 pub(crate) mod records;
 pub(crate) mod security;
+mod shares;
 pub(crate) mod special;
 pub(crate) mod transactions;
 
@@ -350,20 +351,22 @@ apis! {
         ListTransactions, Clients, InHandler(TransactionalId, Describe):
             listing::list(&context, request).await;
 
-        ShareFetch, Clients, Groups(Read), implies(special::no_session):
-            Request::from(request).refused_whole(35, "Not built.");
-        ShareAcknowledge, Clients, Groups(Read):
-            Request::from(request).refused_whole(35, "Not built.");
+        // Both also need READ on each topic.
+        ShareFetch, Clients, InHandler(Group, Read),
+        implies(shares::add_session_partitions), on_fault(shares::serve_whole):
+            shares::fetch(&context, request).await;
+        ShareAcknowledge, Clients, InHandler(Group, Read), on_fault(shares::serve_whole):
+            shares::acknowledge(&context, request).await;
         InitializeShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::initialize(&context.broker.shards, request).await;
         ReadShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::read(&context.broker.shards, request).await;
         WriteShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::write(&context.broker.shards, request).await;
         DeleteShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::delete(&context.broker.shards, request).await;
         ReadShareGroupStateSummary, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::summarize(&context.broker.shards, request).await;
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.

@@ -259,6 +259,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     holding: Holding,
     throttle: &Throttle,
 ) -> Result<(), Error> {
+    let connected = context.disconnected.get_or_insert_default().clone().drop_guard();
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
     let mut admitted = cost::admit_connection(&context)?;
@@ -316,7 +317,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
         drop(waiting);
         throttle.until_unmuted().await;
     }
-    drop(queue);
+    drop((queue, connected));
     tokio::time::sleep(RESPONSES_AFTER_CLOSE).await;
     Ok(())
 }

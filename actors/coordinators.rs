@@ -8,6 +8,7 @@ pub(crate) mod handle;
 pub mod locate;
 pub mod mirror_states;
 pub(crate) mod served_states;
+pub mod share_states;
 
 mod coordinator_shard;
 mod shard_machine;
@@ -22,6 +23,7 @@ mod timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinator::shares::ShareMachine;
 use coordinator::{GroupMachine, MirrorStateMachine, TransactionMachine};
 use protocol::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicIdPartition};
 use ractor::{ActorCell, ActorRef};
@@ -51,10 +53,13 @@ pub enum ShardKind {
     MirrorState,
     /// Transactions, on `__transaction_state`.
     Transaction,
+    /// Share partitions, on `__share_group_state`.
+    Share,
 }
 
 impl ShardKind {
-    const ALL: [ShardKind; 3] = [ShardKind::Group, ShardKind::MirrorState, ShardKind::Transaction];
+    const ALL: [ShardKind; 4] =
+        [ShardKind::Group, ShardKind::MirrorState, ShardKind::Transaction, ShardKind::Share];
 
     /// The topic it keeps its records in.
     pub const fn topic(self) -> &'static str {
@@ -62,6 +67,7 @@ impl ShardKind {
             ShardKind::Group => raft::CONSUMER_OFFSETS,
             ShardKind::MirrorState => raft::MIRROR_STATE,
             ShardKind::Transaction => raft::TRANSACTION_STATE,
+            ShardKind::Share => raft::SHARE_GROUP_STATE,
         }
     }
 
@@ -167,6 +173,7 @@ impl Supervisor for CoordinatorsState {
             ShardKind::Group => ShardHandle::new::<GroupMachine>,
             ShardKind::MirrorState => ShardHandle::new::<MirrorStateMachine>,
             ShardKind::Transaction => ShardHandle::new::<TransactionMachine>,
+            ShardKind::Share => ShardHandle::new::<ShareMachine>,
         };
         self.shards.insert(id, handle(cell, in_flight));
     }
@@ -290,6 +297,11 @@ impl CoordinatorsState {
             ShardKind::MirrorState => {
                 let shard = CoordinatorShard::<MirrorStateMachine>::default();
                 let name = format!("mirror-coordinator/{}", id.partition);
+                self.children.spawn_and_wait(id, &name, shard, args).await
+            }
+            ShardKind::Share => {
+                let shard = CoordinatorShard::<ShareMachine>::default();
+                let name = format!("share-coordinator/{}", id.partition);
                 self.children.spawn_and_wait(id, &name, shard, args).await
             }
             ShardKind::Transaction => {

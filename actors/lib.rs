@@ -24,6 +24,8 @@ pub mod request;
 
 pub mod mirrors;
 
+mod shares;
+
 pub mod coordinators;
 
 mod replicas;

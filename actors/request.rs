@@ -11,6 +11,7 @@ pub(crate) mod login;
 pub(crate) mod pending_logins;
 mod producer_ids;
 pub mod session;
+pub(crate) mod share_sessions;
 pub mod started;
 pub(crate) mod throttle;
 pub(crate) mod totals;

@@ -96,5 +96,3 @@ pub(super) fn fetch_whole(
         Reply::Response(Response::Fetch(fetch::fetch_except(context, whole, &codes).await))
     }))
 }
-
-pub(super) fn no_session(_: &RequestContext, _: &mut protocol::messages::ShareFetchRequest) {}

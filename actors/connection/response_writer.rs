@@ -12,7 +12,7 @@ use bytes::{Bytes, BytesMut};
 use net::{Account, Grant};
 use protocol::api::{ApiKey, Response};
 use protocol::error_code::ErrorCode;
-use protocol::fetch_response::fetch_response_chunks;
+use protocol::fetch_response::{fetch_response_chunks, share_fetch_response_chunks};
 use protocol::frame::{put_frame, response_frame};
 use tokio::io::AsyncWrite;
 
@@ -117,7 +117,10 @@ fn admit(
     };
     let bytes = chunks.iter().map(Bytes::len).sum();
     let key = response.api_key();
-    if key == ApiKey::Fetch || callers(key).are_nodes() || bytes < COUNTED_BYTES_MIN {
+    if matches!(key, ApiKey::Fetch | ApiKey::ShareFetch)
+        || callers(key).are_nodes()
+        || bytes < COUNTED_BYTES_MIN
+    {
         return Ok(Admitted { chunks, loan: None, fault: None });
     }
     match account.clone().try_take(bytes) {
@@ -158,6 +161,7 @@ fn encode(
 ) -> Result<Vec<Bytes>, protocol::Error> {
     match response {
         Response::Fetch(fetch) => fetch_response_chunks(fetch, version, correlation_id),
+        Response::ShareFetch(it) => share_fetch_response_chunks(it, version, correlation_id),
         // Clients read this error in version 0, whichever they have sent (KIP-511).
         Response::ApiVersions(it) if it.error_code == ErrorCode::UnsupportedVersion.code() => {
             response_frame(response, 0, correlation_id).map(|frame| vec![frame])

@@ -326,13 +326,14 @@ fn factor(configured: i32) -> i16 {
 }
 
 /// The internal topics in which coordinators keep their state.
-fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [InternalTopic; 3] {
-    // Any client may cause the creation of the first two, as soon as the first broker is up. The
+fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [InternalTopic; 4] {
+    // Any client may cause the creation of the first three, once the first broker is up. The
     // number of dedicated controllers says too little about how many will follow.
     let brokers_min =
         if config.roles.broker { brokers_expected(config, forward) } else { i16::MAX };
     let (groups, transactions) = (&config.groups, &config.transactions);
     let min_isr = explicit_size(config, forward, "transaction.state.log.min.isr");
+    let share_min_isr = explicit_size(config, forward, "share.coordinator.state.topic.min.isr");
     [
         InternalTopic {
             name: raft::CONSUMER_OFFSETS,
@@ -349,6 +350,14 @@ fn internal_topics(config: &BrokerConfig, forward: &ForwardRequest) -> [Internal
             brokers_min,
             segment_bytes: Some(transactions.topic_segment_bytes),
             min_isr: Some(min_isr.unwrap_or(transactions.topic_min_isr)),
+        },
+        InternalTopic {
+            name: raft::SHARE_GROUP_STATE,
+            partitions: groups.share.topic_num_partitions,
+            replication_factor: factor(groups.share.topic_replication_factor),
+            brokers_min,
+            segment_bytes: Some(groups.share.topic_segment_bytes),
+            min_isr: Some(share_min_isr.unwrap_or(groups.share.topic_min_isr)),
         },
         mirror_state_topic(config, forward),
     ]

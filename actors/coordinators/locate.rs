@@ -185,6 +185,16 @@ pub(crate) fn automatic_topic(config: &config::BrokerConfig, name: &str) -> Crea
                 transactions.topic_replication_factor,
             ),
         ),
+        raft::SHARE_GROUP_STATE => (
+            if_set(
+                "share.coordinator.state.topic.num.partitions",
+                groups.share.topic_num_partitions,
+            ),
+            if_set(
+                "share.coordinator.state.topic.replication.factor",
+                groups.share.topic_replication_factor,
+            ),
+        ),
         // It must be the same as when the controller creates it along with the first mirror.
         raft::MIRROR_STATE => (-1, -1),
         _ => (
@@ -220,6 +230,7 @@ async fn create_topic(host: &Arc<Host>, kind: ShardKind) {
             let topic = kind.topic();
             let setting = match topic {
                 raft::TRANSACTION_STATE => "transaction.state.log.replication.factor",
+                raft::SHARE_GROUP_STATE => "share.coordinator.state.topic.replication.factor",
                 _ => "offsets.topic.replication.factor",
             };
             let advice = (code == ErrorCode::InvalidReplicationFactor)

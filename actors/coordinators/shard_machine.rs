@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use coordinator::groups::{Assignor, ConsumerLimits};
+use coordinator::shares::{ShareCommand, ShareMachine, ShareResult};
 use coordinator::transactions::TransactionLimits;
 use coordinator::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
@@ -118,5 +119,21 @@ impl ShardMachine for TransactionMachine {
 
     fn is_stale_left(_response: &TransactionResponse) -> bool {
         false
+    }
+}
+
+impl ShardMachine for ShareMachine {
+    const KIND: ShardKind = ShardKind::Share;
+
+    fn start(host: &Arc<Host>) -> ShareMachine {
+        ShareMachine::new(host.config.groups.share.updates_per_snapshot)
+    }
+
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<ShareCommand> {
+        Some(stale::remove_shares(self, &host.image(), stale))
+    }
+
+    fn is_stale_left(response: &ShareResult) -> bool {
+        response.is_err()
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::mirror_state::LiveRows;
+use coordinator::shares::{ShareCommand, ShareMachine};
 use coordinator::{GroupCommand, GroupMachine, MirrorStateCommand, MirrorStateMachine};
 use protocol::ids::{TimestampMs, TopicId, TopicName};
 use raft::{MetadataDelta, MetadataImage};
@@ -49,7 +50,7 @@ impl StaleTopics {
     /// Whether shards of this kind may hold any of it.
     pub fn affects(&self, kind: ShardKind) -> bool {
         match kind {
-            ShardKind::Group => !self.deleted.is_empty(),
+            ShardKind::Group | ShardKind::Share => !self.deleted.is_empty(),
             ShardKind::MirrorState => !self.deleted.is_empty() || !self.mirrored.is_empty(),
             // Open transactions on topics that have failed back.
             ShardKind::Transaction => !self.mirrored.is_empty(),
@@ -102,4 +103,19 @@ pub fn remove_rows(
     });
     let live: BTreeMap<Uuid, LiveRows> = live.collect();
     (!live.is_empty()).then_some(MirrorStateCommand::Forget(live))
+}
+
+/// The command that removes the share partitions of deleted topics.
+pub fn remove_shares(
+    machine: &ShareMachine,
+    image: &MetadataImage,
+    stale: &Stale,
+) -> ShareCommand {
+    ShareCommand::Forget(match stale {
+        Stale::Anything => {
+            let topics = machine.keys().map(|key| key.topic_id);
+            topics.filter(|id| image.topics.by_id(TopicId(*id)).is_none()).collect()
+        }
+        Stale::Topics(topics) => topics.deleted.iter().map(|(id, _)| id.0).collect(),
+    })
 }

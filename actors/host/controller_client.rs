@@ -141,6 +141,7 @@ pub(crate) fn mirror_sizes(config: &config::BrokerConfig) -> Vec<SizeSetting> {
         ("mirror.topic.replication.factor", config.mirror.topic_replication_factor),
         ("mirror.topic.num.partitions", config.mirror.topic_num_partitions),
         ("transaction.state.log.min.isr", config.transactions.topic_min_isr),
+        ("share.coordinator.state.topic.min.isr", config.groups.share.topic_min_isr),
     ];
     let explicit = sizes.into_iter().filter(|(name, _)| config.is_set(name));
     explicit.map(|(name, value)| SizeSetting { name: name.to_owned(), value }).collect()

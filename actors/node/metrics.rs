@@ -6,6 +6,7 @@ mod groups;
 mod mirrors;
 mod node;
 mod protection;
+mod shares;
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 pub async fn text(broker: &Arc<Broker>) -> Result<String, prometheus::Error> {
     let mut families = Families::default();
     node::collect(broker, &mut families);
+    shares::collect(broker, &mut families).await;
     let ((), states, groups) = tokio::join!(
         mirrors::collect(broker, &mut families),
         protection::collect(broker),

@@ -26,6 +26,7 @@ use crate::partition::waiters::Waiters;
 use crate::replicas::isr_changes::SharedQueue;
 use crate::replicas::{Replicas, ReplicasArgs};
 use crate::request::broker::Broker;
+use crate::shares::{Shares, SharesArgs};
 use crate::supervision::children::Spawner;
 use crate::supervision::part::Part;
 use crate::supervision::registry::Registry;
@@ -121,6 +122,11 @@ pub(super) async fn spawn(
         Part::Coordinators => {
             let args = CoordinatorsArgs { host, partitions, shards: wiring.shards };
             spawner.spawn(Coordinators::default(), args).await
+        }
+        Part::Shares => {
+            let (shards, shares) =
+                (broker.shards.clone(), broker.share_sessions.partitions.clone());
+            spawner.spawn(Shares::default(), SharesArgs { shards, partitions, shares }).await
         }
         Part::Mirrors => {
             let args = MirrorsArgs { host, partitions, mirrors: wiring.mirrors };

@@ -383,6 +383,11 @@ fn node_config(
     set("transaction.state.log.replication.factor", replicas.clone());
     // Transactions keep working while any one node is down.
     set("transaction.state.log.min.isr", if spec.nodes < 3 { "1" } else { "2" }.to_owned());
+    set("share.coordinator.state.topic.replication.factor", replicas.clone());
+    set(
+        "share.coordinator.state.topic.min.isr",
+        if spec.nodes < 3 { "1" } else { "2" }.to_owned(),
+    );
     set("mirror.topic.replication.factor", replicas);
     let DevSecurity { protocol, settings: secured, plain_users } = &spec.clients.security;
     let names =

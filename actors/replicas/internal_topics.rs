@@ -14,12 +14,13 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// For each internal topic, the number of partitions with too few replicas. Those that a
 /// reassignment is adding do not count yet.
-pub(crate) fn lacking_replicas(host: &Host, image: &MetadataImage) -> [(&'static str, usize); 3] {
+pub(crate) fn lacking_replicas(host: &Host, image: &MetadataImage) -> [(&'static str, usize); 4] {
     let brokers = image.cluster.unfenced().count();
     let settings = [
         (raft::CONSUMER_OFFSETS, host.config.groups.offsets_topic_replication_factor),
         (raft::TRANSACTION_STATE, host.config.transactions.topic_replication_factor),
         (raft::MIRROR_STATE, host.config.mirror.topic_replication_factor),
+        (raft::SHARE_GROUP_STATE, host.config.groups.share.topic_replication_factor),
     ];
     settings.map(|(name, setting)| {
         let wanted = wanted_replicas(setting, brokers);

@@ -15,6 +15,7 @@ use super::fetch_session_cache::FetchSessions;
 use super::login::SaslListener;
 use super::pending_logins::{self, PendingLogins};
 use super::producer_ids::ProducerIdSupply;
+use super::share_sessions::ShareSessions;
 use super::totals::RequestTotals;
 use crate::controller::ControllerHandle;
 use crate::coordinators::{ShardKind, Shards};
@@ -45,6 +46,8 @@ pub struct Broker {
     pub(crate) bootstrap_ports: Mutex<BTreeMap<MirrorName, BrokerBootstrapPort>>,
     /// Fetch sessions of clients and followers.
     pub fetch_sessions: FetchSessions,
+    /// Share sessions, and the share partitions that they read.
+    pub(crate) share_sessions: ShareSessions,
     /// What clients have used of their quotas here.
     pub quota_usage: QuotaUsage,
     /// Clients whose topics have become mirror topics.
@@ -100,6 +103,7 @@ impl Broker {
             mirrors,
             bootstrap_ports: Mutex::default(),
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
+            share_sessions: ShareSessions::new(host.config.groups.share.max_sessions),
             quota_usage: QuotaUsage::new(network.quota_windows),
             displaced_clients: DisplacedClients::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),

@@ -46,6 +46,8 @@ pub struct RequestContext {
     /// Cancelled when the connection's next request arrives, which has to wait for this response.
     /// On a link between nodes nothing waits, and only a fetch is superseded, by the next fetch.
     pub superseded: CancellationToken,
+    /// Cancelled when the client has closed or lost its connection; `None` without one.
+    pub(crate) disconnected: Option<CancellationToken>,
 }
 
 impl RequestContext {
@@ -70,6 +72,7 @@ impl RequestContext {
             claimed_node: None,
             session: Arc::new(Session::anonymous(client)),
             superseded: CancellationToken::new(),
+            disconnected: None,
         }
     }
 
@@ -91,6 +94,7 @@ impl RequestContext {
             claimed_node: None,
             session: Arc::new(Session::internal()),
             superseded: CancellationToken::new(),
+            disconnected: None,
         }
     }
 

@@ -50,6 +50,8 @@ parts! {
     Replicas "replicas" on Data;
     /// Supervisor of coordinator shards.
     Coordinators "coordinators" on Data;
+    /// Supervisor of share partitions.
+    Shares "shares" on Data;
     /// Supervisor of mirrors.
     Mirrors "mirrors" on Data;
     /// Supervisor of listeners.

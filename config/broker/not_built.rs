@@ -196,6 +196,7 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("server.max.startup.time.ms", Long, Some("9223372036854775807")),
     key("share.coordinator.append.linger.ms", Int, Some("-1")),
     key("share.coordinator.cached.buffer.max.bytes", Int, Some("1048588")),
+    key("share.coordinator.cold.partition.snapshot.interval.ms", Int, Some("300000")),
     key("share.coordinator.load.buffer.size", Int, Some("5242880")),
     key("share.coordinator.state.topic.compression.codec", Int, Some("0")),
     key("share.coordinator.threads", Int, Some("1")),

@@ -152,13 +152,6 @@ pub(super) const KEYS: &[Key] = &[
     )
     .at_least(1),
     Key::new(
-        "share.coordinator.cold.partition.snapshot.interval.ms",
-        Int,
-        Some("300000"),
-        "A snapshot of this age is written again if it keeps other records from being deleted.",
-    )
-    .at_least(1),
-    Key::new(
         "share.coordinator.snapshot.update.records.per.snapshot",
         Int,
         Some("500"),
@@ -302,8 +295,6 @@ pub struct ShareGroupConfig {
     pub max_sessions: usize,
     /// `share.coordinator.snapshot.update.records.per.snapshot`.
     pub updates_per_snapshot: usize,
-    /// `share.coordinator.cold.partition.snapshot.interval.ms`.
-    pub cold_snapshot_interval: Duration,
     /// `share.coordinator.state.topic.prune.interval.ms`.
     pub prune_interval: Duration,
     /// `share.coordinator.write.timeout.ms`.
@@ -410,8 +401,6 @@ pub(super) fn read(values: &Resolved, faults: &mut Vec<Fault>) -> ShareGroupConf
         max_sessions: values.size("group.share.max.share.sessions"),
         updates_per_snapshot: values
             .size("share.coordinator.snapshot.update.records.per.snapshot"),
-        cold_snapshot_interval: values
-            .millis("share.coordinator.cold.partition.snapshot.interval.ms"),
         prune_interval: values.millis("share.coordinator.state.topic.prune.interval.ms"),
         write_timeout: values.millis("share.coordinator.write.timeout.ms"),
         topic_num_partitions: values.int("share.coordinator.state.topic.num.partitions"),

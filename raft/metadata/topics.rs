@@ -21,7 +21,7 @@ pub use growth::Authority;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage};
-use crate::metadata::internal_topics::{MIRROR_STATE, TRANSACTION_STATE};
+use crate::metadata::internal_topics::{MIRROR_STATE, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::records::{
     ConfigRecord, MetadataRecord, PartitionRecord, ResourceKind, TopicRecord,
@@ -88,12 +88,20 @@ impl InternalTopic {
                 ("compression.type", "uncompressed"),
                 ("unclean.leader.election.enable", "false"),
             ],
+            // An update does not replace earlier ones, so its coordinators prune it instead.
+            SHARE_GROUP_STATE => &[
+                ("cleanup.policy", "delete"),
+                ("compression.type", "producer"),
+                ("retention.bytes", "-1"),
+                ("retention.ms", "-1"),
+                ("unclean.leader.election.enable", "false"),
+            ],
             _ => &[("compression.type", "producer")],
         };
         let rolls = self.segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
         let min_isr = self.min_isr.map(|count| ("min.insync.replicas", count.to_string()));
         own.iter()
-            .chain(&[("cleanup.policy", "compact")])
+            .chain((self.name != SHARE_GROUP_STATE).then_some(&("cleanup.policy", "compact")))
             .map(|(key, value)| (*key, (*value).to_owned()))
             .chain(rolls)
             .chain(min_isr)

@@ -43,7 +43,11 @@ impl ThroughputMeter {
             let mut bytes = [0; 2];
             for (api, totals) in broker.request_totals.requested() {
                 bytes[0] += if api == ApiKey::Produce { totals.request_bytes.get() } else { 0 };
-                bytes[1] += if api == ApiKey::Fetch { totals.response_bytes.get() } else { 0 };
+                bytes[1] += if matches!(api, ApiKey::Fetch | ApiKey::ShareFetch) {
+                    totals.response_bytes.get()
+                } else {
+                    0
+                };
             }
             self.on_bytes(id, member.starts, bytes);
             for partition in broker.partitions.all() {

@@ -2,10 +2,11 @@
 //! `heliograph rebalance` adds replicas by it.
 
 /// The internal topics, each with the setting for its replication factor.
-pub const FACTOR_SETTINGS: [(&str, &str); 3] = [
+pub const FACTOR_SETTINGS: [(&str, &str); 4] = [
     ("__consumer_offsets", "offsets.topic.replication.factor"),
     ("__transaction_state", "transaction.state.log.replication.factor"),
     ("__mirror_state", "mirror.topic.replication.factor"),
+    ("__share_group_state", "share.coordinator.state.topic.replication.factor"),
 ];
 
 /// How many replicas an internal topic should have. A setting of 1 counts as the default: a single

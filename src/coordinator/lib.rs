@@ -1,5 +1,6 @@
 //! Event-sourced state machines kept in internal topics, as pure code: consumer groups in
-//! `__consumer_offsets`, transactions in `__transaction_state`, mirror states in `__mirror_state`.
+//! `__consumer_offsets`, transactions in `__transaction_state`, mirror states in `__mirror_state`,
+//! share partitions in `__share_group_state`.
 //! They turn commands into records, and never read a clock, append, wait or communicate.
 //!
 //! # The contract with the actor that runs a machine
@@ -38,6 +39,7 @@ pub mod machine;
 pub mod mirror_state;
 pub mod partition_for;
 pub mod record_form;
+pub mod shares;
 pub mod transactions;
 
 pub use groups::{

@@ -4,7 +4,7 @@
 use crate::api::{ApiKey, ResponseHeader};
 use crate::error::Error;
 use crate::frame::PREFIX_BYTES;
-use crate::messages::FetchResponse;
+use crate::messages::{FetchResponse, ShareFetchResponse};
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// Enough for the fields around the records of a few partitions.
@@ -23,10 +23,32 @@ pub fn fetch_response_chunks(
     version: i16,
     correlation_id: i32,
 ) -> Result<Vec<Bytes>, Error> {
+    frame_chunks(ApiKey::Fetch, version, correlation_id, &|out| response.chunks(out, version))
+}
+
+/// The same for ShareFetch.
+///
+/// # Errors
+///
+/// As [`crate::Message::encode`].
+pub fn share_fetch_response_chunks(
+    response: &ShareFetchResponse,
+    version: i16,
+    correlation_id: i32,
+) -> Result<Vec<Bytes>, Error> {
+    frame_chunks(ApiKey::ShareFetch, version, correlation_id, &|out| response.chunks(out, version))
+}
+
+fn frame_chunks(
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    body: &dyn Fn(BytesMut) -> Result<Vec<Bytes>, Error>,
+) -> Result<Vec<Bytes>, Error> {
     let mut out = BytesMut::with_capacity(SMALL_CHUNK_BYTES);
     out.put_i32(0);
-    ResponseHeader { correlation_id }.encode(ApiKey::Fetch, version, &mut out);
-    let mut chunks = response.chunks(out, version)?;
+    ResponseHeader { correlation_id }.encode(key, version, &mut out);
+    let mut chunks = body(out)?;
     let length = chunks.iter().map(Bytes::len).sum::<usize>() - PREFIX_BYTES;
     let prefix =
         i32::try_from(length).map_err(|_| Error::TooLong { length, length_max: LENGTH_MAX })?;

@@ -85,15 +85,30 @@ mod generated {
         fn read(input: &mut Reader, version: i16) -> Result<Self, Error>;
     }
 
+    fn chunks<M: Message + Struct>(
+        message: &M,
+        mut out: BytesMut,
+        version: i16,
+    ) -> Result<Vec<Bytes>, Error> {
+        check_version::<M>(version)?;
+        let mut chunks = Some(Vec::new());
+        Struct::write(message, &mut out, version, &mut chunks)?;
+        let mut chunks = chunks.unwrap_or_default();
+        chunks.push(out.freeze());
+        Ok(chunks)
+    }
+
     impl FetchResponse {
         /// Encodes it after the bytes in `out`, as chunks that share its records.
-        pub(crate) fn chunks(&self, mut out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
-            check_version::<Self>(version)?;
-            let mut chunks = Some(Vec::new());
-            Struct::write(self, &mut out, version, &mut chunks)?;
-            let mut chunks = chunks.unwrap_or_default();
-            chunks.push(out.freeze());
-            Ok(chunks)
+        pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
+            chunks(self, out, version)
+        }
+    }
+
+    impl ShareFetchResponse {
+        /// Encodes it after the bytes in `out`, as chunks that share its records.
+        pub(crate) fn chunks(&self, out: BytesMut, version: i16) -> Result<Vec<Bytes>, Error> {
+            chunks(self, out, version)
         }
     }
 

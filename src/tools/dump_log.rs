@@ -6,6 +6,7 @@ mod decoder;
 mod indexes;
 mod json;
 mod segment;
+mod share_states;
 mod transactions;
 
 use std::io::{self, BufWriter, Write};
@@ -53,6 +54,9 @@ pub struct Arguments {
     /// Print records as those of __transaction_state
     #[arg(long, group = "decoder")]
     transaction_log_decoder: bool,
+    /// Print records as those of __share_group_state
+    #[arg(long, group = "decoder")]
+    share_group_state_decoder: bool,
     /// Print only keys and values of records
     #[arg(long)]
     skip_record_metadata: bool,
@@ -112,6 +116,7 @@ fn dump(arguments: &Arguments, output: &mut Output<'_>) -> io::Result<()> {
         (arguments.mirror_state_decoder, Decoder::MirrorStates),
         (arguments.offsets_decoder, Decoder::Offsets),
         (arguments.transaction_log_decoder, Decoder::Transactions),
+        (arguments.share_group_state_decoder, Decoder::ShareStates),
         (arguments.print_data_log, Decoder::Text),
     ];
     let decoder = decoders.into_iter().find_map(|(is_chosen, one)| is_chosen.then_some(one));

@@ -1,9 +1,8 @@
-//! FindCoordinator, versions 0 to 7: key types 0 (group), 1 (transaction) and 3 (mirror, from
-//! version 7). `coordinators::locate` maps keys to coordinators.
+//! FindCoordinator, versions 0 to 7: key types 0 (group), 1 (transaction), 2 (share partition, from
+//! version 6) and 3 (mirror, from version 7). `coordinators::locate` maps keys to coordinators.
 //!
-//! The first lookup creates the internal topic. Unsupported key types (2, share groups) get
-//! INVALID_REQUEST with a message, which no client retries. They would retry
-//! COORDINATOR_NOT_AVAILABLE forever.
+//! The first lookup creates the internal topic. Unknown key types get INVALID_REQUEST with a
+//! message, which no client retries. They would retry COORDINATOR_NOT_AVAILABLE forever.
 
 use std::time::Duration;
 
@@ -23,6 +22,9 @@ use crate::request::context::RequestContext;
 
 /// First version with several keys.
 const MANY_KEYS_VERSION: i16 = 4;
+
+/// First version with share partitions.
+const SHARE_VERSION: i16 = 6;
 
 /// First version with mirrors.
 const MIRROR_VERSION: i16 = 7;
@@ -102,7 +104,8 @@ fn kind_of(key_type: i8, version: i16) -> Result<ShardKind, Error> {
             "mirror coordinators need version {MIRROR_VERSION} or later, not {version}"
         ))),
         TRANSACTION_KEY_TYPE => Ok(ShardKind::Transaction),
-        SHARE_KEY_TYPE => Err(invalid("share groups are not served")),
+        SHARE_KEY_TYPE if version >= SHARE_VERSION => Ok(ShardKind::Share),
+        SHARE_KEY_TYPE => Err(invalid("share coordinators need version 6 or later")),
         other => Err(invalid(format!("coordinator type {other} is unknown"))),
     }
 }
@@ -118,6 +121,11 @@ fn find(
         ShardKind::Group => locate::group_partition(image, key),
         ShardKind::Transaction => locate::transaction_partition(image, key),
         ShardKind::MirrorState => mirror_partition(image, key)?,
+        ShardKind::Share => {
+            parse_partition_key(key).ok_or_else(|| invalid("write group:topicId:partition"))?;
+            locate::partition_count(image, kind)
+                .map(|count| coordinator::partition_for(key, count))
+        }
     };
     let partition = partition.ok_or_else(unavailable)?;
     let node = locate::leader(image, ShardId { kind, partition }).ok_or_else(unavailable)?;

@@ -140,6 +140,7 @@ async fn every_api_supports_its_declared_filters_and_splits_without_losing_items
                 request.select(version, &|item| {
                     let mut filters = filters.borrow_mut();
                     filters.extend(item.topic.map(|_| "topic"));
+                    filters.extend((!item.topic_id.is_nil()).then_some("topic"));
                     filters.extend(item.partition.map(|_| "partition"));
                     filters.extend(item.group.map(|_| "group"));
                     count.replace(count.get() + 1) % 2 == half

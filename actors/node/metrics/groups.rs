@@ -25,7 +25,7 @@ use crate::request::broker::Broker;
 const STEP_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Every series repeats the id, so groups with longer ones are left out.
-const GROUP_ID_BYTES_MAX: usize = 255;
+pub(super) const GROUP_ID_BYTES_MAX: usize = 255;
 
 const OF_OFFSET: &[&str] = &["group", "topic", "partition"];
 

@@ -55,6 +55,9 @@ go on, and so does all work that needs no message. `freeze` holds a whole node.
   group-coordinator/*   joins, heartbeats, commits   fetches
   transaction-coordinator/*
                         transactions: starts, ends   other writes, fetches
+  share-coordinator/*   deliveries to share groups   other fetches
+  shares                new share partitions         running ones
+  share-partition/*     its members' fetches         other groups
   mirror-coordinator/*  changes of mirror states     copying
   mirrors               new and restarting mirrors   running mirrors
   mirror/*              syncs, starts and stops      copying

@@ -18,7 +18,7 @@ use protocol::messages::{
 use protocol::record::Record;
 
 use super::json::{Decoded, Object, array};
-use super::{consumer_groups, transactions};
+use super::{consumer_groups, share_states, transactions};
 
 /// How keys and values are printed.
 #[derive(Clone, Copy)]
@@ -31,6 +31,8 @@ pub(super) enum Decoder {
     Transactions,
     /// As records of `__mirror_state`.
     MirrorStates,
+    /// As records of `__share_group_state`.
+    ShareStates,
 }
 
 /// Printed instead of the value of a record that deletes.
@@ -62,6 +64,7 @@ impl Decoder {
                 consumer_groups::decode(key, value).unwrap_or_else(other)
             }
             (Decoder::Transactions, Some(key)) => transactions::decode(key, value),
+            (Decoder::ShareStates, Some(key)) => share_states::decode(key, value),
             (Decoder::MirrorStates, Some(key)) => {
                 MirrorStateRecord::parse(key, value).map(mirror_state)
             }

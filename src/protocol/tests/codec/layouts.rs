@@ -88,7 +88,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 12] = [
+const OUR_FIELDS: [(&str, &str); 13] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -100,6 +100,7 @@ const OUR_FIELDS: [(&str, &str); 12] = [
     ("FetchResponse", "NewerEpochs"),
     ("FetchResponse", "IsCopyStart"),
     ("OffsetCommitValue", "truncation"),
+    ("ReadShareGroupStateRequest", "EpochStarts"),
     ("TransactionLogValue", "MirrorTruncations"),
 ];
 

@@ -1,0 +1,164 @@
+//! Supervises this node's share partitions: one for each share group and partition that is read
+//! here. A fetch starts one, and it stops by itself once it is no longer used.
+
+mod log;
+mod share_partition;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::shares::{ShareKey, ShareTotals};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use protocol::error_code::ErrorCode;
+use ractor::{ActorCell, ActorRef, RpcReplyPort};
+
+use crate::coordinators::{Shards, share_states};
+use crate::partition::Partitions;
+use crate::runtime::mailbox;
+use crate::runtime::runtimes::AbortOnDrop;
+use crate::supervision::children::{ChildMsg, Children, Ended};
+use crate::supervision::part::Part;
+use crate::supervision::registry::Registry;
+use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
+use crate::supervision::{RestartPolicy, Verdict};
+pub(crate) use log::{ReadLimits, settings_of};
+pub(crate) use share_partition::{Exchange, Exchanged};
+use share_partition::{SharePartitionActor, SharePartitionMsg};
+
+/// The most share partitions on a node.
+const SHARE_PARTITIONS_MAX: usize = 50_000;
+
+/// How long a share partition may take to start, or to reply.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// How the rest of the node reaches its share partitions.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct SharePartitions {
+    supervisor: Arc<Mutex<Option<ActorRef<SharesMsg>>>>,
+    running: Registry<ShareKey, ActorRef<SharePartitionMsg>>,
+}
+
+impl SharePartitions {
+    /// Passes a member's request to a share partition, which is started if necessary.
+    ///
+    /// # Errors
+    /// The log cannot be read, or NOT_LEADER_OR_FOLLOWER, which clients retry.
+    pub(crate) async fn exchange(
+        &self,
+        key: &ShareKey,
+        exchange: Exchange,
+    ) -> Result<Exchanged, ErrorCode> {
+        let gone = ErrorCode::NotLeaderOrFollower;
+        if self.running.get(key).is_none() {
+            let supervisor = self.supervisor.lock().clone().ok_or(gone)?;
+            let start = |reply| SharesMsg::Start(key.clone(), reply);
+            mailbox::call(&supervisor, Some(DEADLINE), start).await.or(Err(gone))?;
+        }
+        let actor = self.running.get(key).ok_or(gone)?;
+        let message = |reply| SharePartitionMsg::Exchange(exchange, reply);
+        mailbox::call(&actor, Some(DEADLINE), message).await.or(Err(gone))?
+    }
+
+    /// Ends a member's locks.
+    pub(crate) fn release(&self, key: &ShareKey, member: &Arc<str>) {
+        if let Some(actor) = self.running.get(key) {
+            drop(actor.cast(SharePartitionMsg::Release(Arc::clone(member))));
+        }
+    }
+
+    /// The totals of the share partitions that are loaded and reply within `deadline`.
+    pub(crate) async fn totals(&self, deadline: Duration) -> Vec<(ShareKey, ShareTotals)> {
+        let calls = self.running.entries().into_iter().map(|(key, actor)| async move {
+            Some((
+                key,
+                mailbox::call(&actor, Some(deadline), SharePartitionMsg::Totals).await.ok()??,
+            ))
+        });
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+}
+
+/// Messages to the supervisor.
+#[derive(Debug)]
+pub(crate) enum SharesMsg {
+    /// Start a share partition, unless it runs.
+    Start(ShareKey, RpcReplyPort<()>),
+    Child(ChildMsg<ShareKey>),
+}
+
+/// What the supervisor is started with.
+#[derive(Debug, Clone)]
+pub(crate) struct SharesArgs {
+    pub shards: Shards,
+    pub partitions: Partitions,
+    pub shares: SharePartitions,
+}
+
+/// The actor; everything mutable is in [`SharesState`].
+pub(crate) type Shares = SupervisorActor<SharesState>;
+
+/// The state of one incarnation of the supervisor.
+pub(crate) struct SharesState {
+    args: SharesArgs,
+    children: Children<ShareKey>,
+    count: usize,
+    _pruning: AbortOnDrop,
+}
+
+impl Supervisor for SharesState {
+    type Msg = SharesMsg;
+    type Args = SharesArgs;
+    type Child = ShareKey;
+
+    async fn start(myself: ActorRef<SharesMsg>, args: SharesArgs) -> ActorResult<Self> {
+        let (SharesArgs { shards, partitions, shares }, host) = (args.clone(), &args.shards.host);
+        let name = Part::Shares.name();
+        let children = host.children(name, &myself, SharesMsg::Child, |_| RestartPolicy::Always);
+        shares.running.entries().iter().for_each(|(dead, _)| shares.running.remove(dead));
+        *shares.supervisor.lock() = Some(myself);
+        let pruning = host.runtimes.spawn_data(share_states::prune_for_ever(shards, partitions));
+        Ok(SharesState { args, children, count: 0, _pruning: AbortOnDrop::new(pruning) })
+    }
+
+    async fn handle(&mut self, message: SharesMsg) -> ActorResult {
+        match message {
+            SharesMsg::Start(key, reply) => {
+                if !self.children.contains(&key) && self.count < SHARE_PARTITIONS_MAX {
+                    self.count += 1;
+                    self.restart(key).await?;
+                }
+                mailbox::respond(reply, ());
+                Ok(())
+            }
+            SharesMsg::Child(message) => self.on_child_message(message).await,
+        }
+    }
+
+    fn children(&mut self) -> &mut Children<ShareKey> {
+        &mut self.children
+    }
+
+    async fn restart(&mut self, key: ShareKey) -> ActorResult {
+        let image = self.args.shards.host.image();
+        let topic = image.topics.name_of(key.id().topic_id).map_or("", |name| name.as_str());
+        let name =
+            format!("share-partition/{topic}-{}:{}", key.partition, key.group.escape_debug());
+        let (actor, args) = (SharePartitionActor::default(), (key.clone(), self.args.clone()));
+        let change = self.children.spawn_and_wait(key, &name, actor, args).await;
+        self.on_start_or_end(change)
+    }
+
+    fn on_child_running(&mut self, key: ShareKey, cell: ActorCell) {
+        self.args.shares.running.insert(key, cell.into());
+    }
+
+    fn on_child_ended(&mut self, ended: &Ended<ShareKey>) -> ActorResult {
+        self.args.shares.running.remove(&ended.key);
+        if ended.verdict == Verdict::Stop {
+            self.children.stop_and_forget(&ended.key);
+            self.count -= 1;
+        }
+        Ok(())
+    }
+}

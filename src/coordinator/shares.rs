@@ -1,0 +1,245 @@
+//! The share coordinator of one partition of `__share_group_state` (KIP-932): it stores which
+//! records each share group has finished. [`SharePartition`] is the leader's side.
+//!
+//! Writes only ever move a record forward, so one that is repeated or late does no harm. Every
+//! operation of a leader appends a record: a deposed coordinator can then confirm nothing.
+
+mod deliveries;
+mod partition;
+mod stored;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
+use uuid::Uuid;
+
+use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
+use crate::{CoordinatorRecord, partition_for};
+pub use partition::{Demand, LogBatch, RENEW, ShareLimits, SharePartition, ShareTotals};
+pub use protocol::messages::share_snapshot_value::StateBatch;
+use stored::Stored;
+
+/// Copies state batches into another message's type for them.
+#[macro_export]
+macro_rules! state_batches {
+    ($batches:expr => $message:ident) => {
+        Vec::from_iter($batches.iter().map(|it| protocol::messages::$message::StateBatch {
+            first_offset: it.first_offset,
+            last_offset: it.last_offset,
+            delivery_state: it.delivery_state,
+            delivery_count: it.delivery_count,
+        }))
+    };
+}
+
+/// Names a share partition: one partition as one group reads it.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ShareKey {
+    /// The group's id.
+    pub group: Arc<str>,
+    /// The topic.
+    pub topic_id: Uuid,
+    /// The partition's index.
+    pub partition: i32,
+}
+
+impl ShareKey {
+    /// The partition that is read.
+    pub fn id(&self) -> TopicIdPartition {
+        let partition = PartitionIndex(self.partition);
+        TopicIdPartition { topic_id: TopicId(self.topic_id), partition }
+    }
+
+    /// Which of `count` partitions of `__share_group_state` has its state.
+    pub fn coordinator(&self, count: i32) -> PartitionIndex {
+        let ShareKey { group, topic_id, partition } = self;
+        partition_for(&format!("{group}:{}:{partition}", TopicId(*topic_id)), count)
+    }
+}
+
+/// The durable state of a share partition, or a change of it.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ShareState {
+    /// Rises when the state is reset.
+    pub state_epoch: i32,
+    /// That of the last leader to load it; −1 if none has.
+    pub leader_epoch: i32,
+    /// All records below it are finished; −1 until a leader has chosen it.
+    pub start_offset: i64,
+    /// How many offsets from there on are finished.
+    pub complete_count: i32,
+    /// The offsets from there on that are finished or were delivered, in order.
+    pub batches: Vec<StateBatch>,
+}
+
+/// What to do with the state of one share partition.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Operation {
+    /// Creates or resets it.
+    Initialize {
+        /// −1 for the next one.
+        state_epoch: i32,
+        /// −1 keeps existing state, and otherwise leaves the choice to the leader.
+        start_offset: i64,
+    },
+    /// Loads it for a leader, and fences earlier ones.
+    Read {
+        /// −1 fences nobody.
+        leader_epoch: i32,
+        /// The latest epochs of the leader's log, with their first offsets. The previous leader
+        /// never saw the records of later epochs, so its state for those offsets is dropped.
+        epoch_starts: Vec<(i32, i64)>,
+    },
+    /// Merges a leader's changes into it.
+    Write(ShareState),
+    /// Returns it; with start offset −1 if there is none.
+    Summarize,
+    /// Removes it, if there is any.
+    Delete,
+}
+
+/// A request to a share coordinator.
+#[derive(Clone, Debug)]
+pub enum ShareCommand {
+    /// An operation on one share partition.
+    One(ShareKey, Operation),
+    /// Removes the state of deleted topics.
+    Forget(BTreeSet<Uuid>),
+    /// Writes all state again, so that the given number of records before it can be deleted. Fails
+    /// with OFFSET_NOT_AVAILABLE if that would gain nothing.
+    Replace(usize),
+}
+
+/// The state after an operation.
+pub type ShareResult = Result<ShareState, ErrorCode>;
+
+/// The machine behind one partition of `__share_group_state`.
+#[derive(Debug, Default)]
+pub struct ShareMachine {
+    updates_per_snapshot: usize,
+    states: BTreeMap<ShareKey, Stored>,
+    /// The operations on a key run one at a time. The first in each queue is being appended.
+    queues: BTreeMap<ShareKey, VecDeque<(RequestId, Operation)>>,
+    appends: BTreeMap<Token, (ShareKey, CoordinatorRecord)>,
+    last_token: u64,
+    /// How many operations each request still waits for.
+    requests: BTreeMap<RequestId, usize>,
+}
+
+impl ShareMachine {
+    /// A machine without state.
+    pub fn new(updates_per_snapshot: usize) -> ShareMachine {
+        ShareMachine { updates_per_snapshot, ..ShareMachine::default() }
+    }
+
+    /// The share partitions that have state, or are about to.
+    pub fn keys(&self) -> impl Iterator<Item = &ShareKey> {
+        self.states.keys().chain(self.queues.keys().filter(|key| !self.states.contains_key(key)))
+    }
+
+    /// Runs a key's operations until one has to wait for its record.
+    fn advance(&mut self, now: TimestampMs, key: ShareKey, effects: &mut Effects<Self>) {
+        while let Some((_, operation)) = self.queues.get(&key).and_then(VecDeque::front) {
+            let stored = self.states.get(&key);
+            match stored::decide(&key, stored, operation, self.updates_per_snapshot, now) {
+                Ok(Some(record)) => {
+                    self.last_token += 1;
+                    let token = Token(self.last_token);
+                    effects.push(Effect::Append { records: vec![record.clone()], token });
+                    self.appends.insert(token, (key, record));
+                    return;
+                }
+                decided => effects.extend(self.finish(&key, decided.map(drop))),
+            }
+        }
+        self.queues.remove(&key);
+    }
+
+    /// Ends a key's first operation. A request ends with its last operation, or its first error.
+    fn finish(
+        &mut self,
+        key: &ShareKey,
+        result: Result<(), ErrorCode>,
+    ) -> Option<Effect<ShareResult, ()>> {
+        let (to, _) = self.queues.get_mut(key)?.pop_front()?;
+        let left = self.requests.remove(&to)? - 1;
+        if left > 0 && result.is_ok() {
+            self.requests.insert(to, left);
+            return None;
+        }
+        let none = ShareState { start_offset: -1, complete_count: -1, ..ShareState::default() };
+        let response = result.map(|()| self.states.get(key).map_or(none, Stored::state));
+        Some(Effect::Reply { to, response })
+    }
+}
+
+impl Machine for ShareMachine {
+    type Command = ShareCommand;
+    type Response = ShareResult;
+    type Timer = ();
+
+    fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), UnreadableRecord> {
+        stored::replay(&mut self.states, key, value)
+    }
+
+    fn on_loaded(&mut self, _now: TimestampMs) -> Effects<Self> {
+        Vec::new()
+    }
+
+    fn handle(&mut self, now: TimestampMs, to: RequestId, command: ShareCommand) -> Effects<Self> {
+        let (keys, operation) = match command {
+            ShareCommand::One(key, operation) => (vec![key], operation),
+            ShareCommand::Forget(topics) => {
+                let keys = self.keys().filter(|key| topics.contains(&key.topic_id));
+                (keys.cloned().collect(), Operation::Delete)
+            }
+            ShareCommand::Replace(records) if (1..records).contains(&self.states.len()) => {
+                let read = Operation::Read { leader_epoch: -1, epoch_starts: Vec::new() };
+                (self.keys().cloned().collect(), read)
+            }
+            ShareCommand::Replace(_) => {
+                return vec![Effect::Reply { to, response: Err(ErrorCode::OffsetNotAvailable) }];
+            }
+        };
+        if keys.is_empty() {
+            return vec![Effect::Reply { to, response: Ok(ShareState::default()) }];
+        }
+        self.requests.insert(to, keys.len());
+        let mut effects = Vec::new();
+        for key in keys {
+            let queue = self.queues.entry(key.clone()).or_default();
+            queue.push_back((to, operation.clone()));
+            if queue.len() == 1 {
+                self.advance(now, key, &mut effects);
+            }
+        }
+        effects
+    }
+
+    fn on_appended(
+        &mut self,
+        now: TimestampMs,
+        token: Token,
+        result: Result<(), ErrorCode>,
+    ) -> Effects<Self> {
+        let Some((key, record)) = self.appends.remove(&token) else { return Vec::new() };
+        if result.is_ok() {
+            self.replay(&record.key, record.value.as_ref()).expect("this machine encoded it");
+        }
+        let mut effects = Vec::from_iter(self.finish(&key, result.map_err(client_code)));
+        self.advance(now, key, &mut effects);
+        effects
+    }
+
+    fn on_timer(&mut self, _now: TimestampMs, (): ()) -> Effects<Self> {
+        Vec::new()
+    }
+
+    fn on_resigned(&mut self) -> Effects<Self> {
+        let waiting = std::mem::take(&mut self.requests).into_keys();
+        waiting.map(|to| Effect::Reply { to, response: Err(ErrorCode::NotCoordinator) }).collect()
+    }
+}

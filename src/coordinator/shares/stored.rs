@@ -1,0 +1,158 @@
+//! What a coordinator keeps of one share partition, and its records, in Kafka's format: a snapshot
+//! and the updates that follow it.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use protocol::error_code::ErrorCode;
+use protocol::ids::TimestampMs;
+use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
+
+use super::deliveries::Deliveries;
+use super::{Operation, ShareKey, ShareState};
+use crate::record_form::{self, KEY_STRING_BYTES_MAX};
+use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
+
+/// The record types. Their keys have the same layout.
+const SNAPSHOT: i16 = 0;
+const UPDATE: i16 = 1;
+
+#[derive(Clone, Debug)]
+pub(super) struct Stored {
+    snapshot_epoch: i32,
+    state_epoch: i32,
+    leader_epoch: i32,
+    /// Since the snapshot.
+    updates: usize,
+    deliveries: Deliveries,
+}
+
+impl Stored {
+    pub(super) fn state(&self) -> ShareState {
+        self.deliveries.state(self.state_epoch, self.leader_epoch)
+    }
+
+    fn snapshot(&self, now: TimestampMs) -> Bytes {
+        let state = self.state();
+        let value = ShareSnapshotValue {
+            snapshot_epoch: self.snapshot_epoch.wrapping_add(1),
+            state_epoch: state.state_epoch,
+            leader_epoch: state.leader_epoch,
+            start_offset: state.start_offset,
+            delivery_complete_count: state.complete_count,
+            create_timestamp: now.0,
+            write_timestamp: now.0,
+            state_batches: state.batches,
+        };
+        record_form::value(0, &value)
+    }
+
+    fn update(&self, change: &ShareState) -> Bytes {
+        let value = ShareUpdateValue {
+            snapshot_epoch: self.snapshot_epoch,
+            leader_epoch: change.leader_epoch,
+            start_offset: change.start_offset,
+            delivery_complete_count: change.complete_count,
+            state_batches: state_batches!(change.batches => share_update_value),
+        };
+        record_form::value(0, &value)
+    }
+}
+
+/// The record that carries out an operation, if it needs one.
+pub(super) fn decide(
+    key: &ShareKey,
+    stored: Option<&Stored>,
+    operation: &Operation,
+    updates_per_snapshot: usize,
+    now: TimestampMs,
+) -> Result<Option<CoordinatorRecord>, ErrorCode> {
+    if !(1..=KEY_STRING_BYTES_MAX).contains(&key.group.len()) {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let record = |record_type, value| {
+        let (group_id, ShareKey { topic_id, partition, .. }) =
+            (key.group.to_string(), key.clone());
+        let key = ShareSnapshotKey { group_id, topic_id, partition };
+        Ok(Some(CoordinatorRecord { key: record_form::key(record_type, 0, &key), value }))
+    };
+    let next = match (operation, stored.cloned()) {
+        (Operation::Summarize, _) | (Operation::Delete, None) => return Ok(None),
+        (Operation::Delete, Some(_)) => return record(SNAPSHOT, None),
+        (Operation::Read { .. } | Operation::Write(_), None) => {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        (Operation::Initialize { start_offset: ..0, .. }, Some(stored))
+        | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored,
+        (&Operation::Initialize { state_epoch, start_offset }, stored) => {
+            let (snapshot_epoch, before) =
+                stored.map_or((-1, -1), |it| (it.snapshot_epoch, it.state_epoch));
+            if (0..before).contains(&state_epoch) {
+                return Err(ErrorCode::FencedStateEpoch);
+            }
+            let state_epoch = if state_epoch < 0 { before.saturating_add(1) } else { state_epoch };
+            let deliveries = Deliveries::new(start_offset, &[]);
+            Stored { snapshot_epoch, state_epoch, leader_epoch: -1, updates: 0, deliveries }
+        }
+        (
+            Operation::Read { leader_epoch, .. }
+            | Operation::Write(ShareState { leader_epoch, .. }),
+            Some(stored),
+        ) if *leader_epoch < stored.leader_epoch => return Err(ErrorCode::FencedLeaderEpoch),
+        (Operation::Read { leader_epoch, epoch_starts }, Some(mut stored)) => {
+            let unseen = epoch_starts.iter().find(|it| (0..it.0).contains(&stored.leader_epoch));
+            if let Some((_, start)) = unseen {
+                stored.deliveries.truncate(*start);
+            }
+            Stored { leader_epoch: *leader_epoch, ..stored }
+        }
+        (Operation::Write(change), Some(mut stored)) => {
+            // After a reset, even to the same state epoch, a leader has to read first.
+            if change.state_epoch != stored.state_epoch
+                || change.leader_epoch != stored.leader_epoch
+            {
+                return Err(ErrorCode::FencedStateEpoch);
+            }
+            if stored.updates < updates_per_snapshot {
+                return record(UPDATE, Some(stored.update(change)));
+            }
+            stored.deliveries.merge(change.start_offset, &change.batches);
+            stored
+        }
+    };
+    record(SNAPSHOT, Some(next.snapshot(now)))
+}
+
+/// Applies a committed record.
+pub(super) fn replay(
+    states: &mut BTreeMap<ShareKey, Stored>,
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<(), UnreadableRecord> {
+    let (record_type, fields) = record_form::split(key);
+    let ShareSnapshotKey { group_id, topic_id, partition } =
+        record_form::read(record_type, 0, fields)?;
+    let key = ShareKey { group: group_id.into(), topic_id, partition };
+    match (record_type, value) {
+        (SNAPSHOT, None) => drop(states.remove(&key)),
+        (SNAPSHOT, Some(value)) => {
+            let value: ShareSnapshotValue = record_form::read_value(record_type, value)?;
+            let ShareSnapshotValue { snapshot_epoch, state_epoch, leader_epoch, .. } = value;
+            let deliveries = Deliveries::new(value.start_offset, &value.state_batches);
+            let stored =
+                Stored { snapshot_epoch, state_epoch, leader_epoch, updates: 0, deliveries };
+            states.insert(key, stored);
+        }
+        (UPDATE, Some(value)) => {
+            let value: ShareUpdateValue = record_form::read_value(record_type, value)?;
+            // If its snapshot was pruned, a later one follows.
+            if let Some(stored) = states.get_mut(&key) {
+                let batches = state_batches!(value.state_batches => share_snapshot_value);
+                stored.deliveries.merge(value.start_offset, &batches);
+                stored.updates += 1;
+            }
+        }
+        _ => return Err(UnreadableRecord::UnknownType { record_type }),
+    }
+    Ok(())
+}
