@@ -11,7 +11,7 @@ pub(crate) mod served_states;
 pub mod share_states;
 
 mod coordinator_shard;
-mod shard_machine;
+pub(crate) mod shard_machine;
 
 mod appends;
 mod current_image;

@@ -187,6 +187,8 @@ struct Groups {
     consumer: BTreeMap<String, ConsumerGroup>,
     /// Only for groups whose records are out of date.
     journals: BTreeMap<String, Journal>,
+    /// Whether a consumer group was deleted with its members, which may still heartbeat.
+    has_evicted: bool,
 }
 
 impl Groups {
@@ -397,6 +399,10 @@ impl Machine for GroupMachine {
                 self.on_delete_group(now, request, &group_id)
             }
             GroupCommand::DeleteOffsets(body) => self.on_delete_offsets(now, request, body),
+            GroupCommand::ExpireOffsets { group_id } => {
+                self.on_expire_offsets(now, request, group_id.as_deref())
+            }
+            GroupCommand::DeleteAll => self.on_delete_all(now, request),
             GroupCommand::TopicsDeleted { topics, until } => {
                 self.on_topics_deleted(now, request, &topics, until)
             }
