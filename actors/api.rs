@@ -2,7 +2,7 @@
 //! handles it. The handlers are in their own files. What an API's items are, and where its errors
 //! go, is marked in its schema (see `protocol::items`).
 
-mod admin;
+pub(crate) mod admin;
 mod audit;
 pub mod authorization;
 pub(crate) mod cluster;
@@ -12,6 +12,7 @@ pub(crate) mod merging;
 pub(crate) mod mirrors;
 pub(crate) mod records;
 pub(crate) mod security;
+mod shares;
 pub(crate) mod special;
 pub(crate) mod transactions;
 
@@ -320,11 +321,11 @@ apis! {
         ShareGroupDescribe, Clients, Groups(Describe):
             groups::share::describe(&context, request).await;
         // To create internal topics, also the rights of CreateTopics.
-        StreamsGroupHeartbeat, Clients, Groups(Read): streams::heartbeat(&context, request).await;
+        StreamsGroupHeartbeat, Clients, Groups(Read): streams::heartbeat(&context, *request).await;
         StreamsGroupDescribe, Clients, Groups(Describe):
             streams::describe(&context, request).await;
         StreamsGroupTopologyDescriptionUpdate, Clients, Groups(Read):
-            streams::update_description(&request);
+            streams::update_description();
         // Or DESCRIBE on the cluster.
         ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;
@@ -356,20 +357,22 @@ apis! {
         ListTransactions, Clients, InHandler(TransactionalId, Describe):
             listing::list(&context, request).await;
 
-        ShareFetch, Clients, Groups(Read), implies(special::no_session):
-            Request::from(request).refused_whole(35, "Not built.");
-        ShareAcknowledge, Clients, Groups(Read):
-            Request::from(request).refused_whole(35, "Not built.");
+        // Both also need READ on each topic.
+        ShareFetch, Clients, InHandler(Group, Read),
+        implies(shares::add_session_partitions), on_fault(shares::serve_whole):
+            shares::fetch(&context, request).await;
+        ShareAcknowledge, Clients, InHandler(Group, Read), on_fault(shares::serve_whole):
+            shares::acknowledge(&context, request).await;
         InitializeShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::initialize(&context.broker.shards, request).await;
         ReadShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::read(&context.broker.shards, request).await;
         WriteShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::write(&context.broker.shards, request).await;
         DeleteShareGroupState, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::delete(&context.broker.shards, request).await;
         ReadShareGroupStateSummary, Clients, Cluster(ClusterAction):
-            Request::from(request).refused_whole(35, "Not built.");
+            shares::states::summarize(&context.broker.shards, request).await;
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.
@@ -452,10 +455,11 @@ pub async fn respond(mut context: RequestContext, mut request: Request) -> Optio
     } else {
         (Some(request), Default::default())
     };
-    if let Some(rest) = &rest
-        && let Some((line, _)) = audited.take_if(|_| !is_audited(&context, rest))
-    {
-        line.discard();
+    if let Some(rest) = &rest {
+        audited.take_if(|_| !is_audited(&context, rest));
+        if let Some((line, _)) = &mut audited {
+            audit::on_authorized(line, rest);
+        }
     }
     let response = match rest {
         Some(rest) => refusals.merge(Some(handle(context, rest).await?)),

@@ -4,24 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use net::Budget;
+use net::{Budget, FairSemaphore};
 use parking_lot::Mutex;
 use protocol::messages::describe_mirrors_response::BrokerBootstrapPort;
 use raft::MirrorName;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::OnceCell;
 
 use super::displaced::DisplacedClients;
 use super::fetch_session_cache::FetchSessions;
 use super::login::SaslListener;
 use super::pending_logins::{self, PendingLogins};
 use super::producer_ids::ProducerIdSupply;
+use super::share_sessions::ShareSessions;
 use super::totals::RequestTotals;
 use crate::controller::ControllerHandle;
 use crate::coordinators::{ShardKind, Shards};
 use crate::host::Host;
 use crate::limits::admission::{
-    AppendBudget, BROKER_REQUEST_BYTES_MAX, LARGE_REQUEST_THREADS_MAX, LongWork,
-    NODE_APPEND_BYTES_MAX, NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, connections_max,
+    BROKER_REQUEST_BYTES_MAX, LARGE_REQUEST_THREADS_MAX, LongWork, NODE_APPEND_BYTES_MAX,
+    NODE_REQUEST_BYTES_MAX, NODE_RESPONSE_BYTES_MAX, connections_max,
 };
 use crate::limits::audit_log::FailureLimit;
 use crate::limits::quota_usage::QuotaUsage;
@@ -45,6 +46,8 @@ pub struct Broker {
     pub(crate) bootstrap_ports: Mutex<BTreeMap<MirrorName, BrokerBootstrapPort>>,
     /// Fetch sessions of clients and followers.
     pub fetch_sessions: FetchSessions,
+    /// Share sessions, and the share partitions that they read.
+    pub(crate) share_sessions: ShareSessions,
     /// What clients have used of their quotas here.
     pub quota_usage: QuotaUsage,
     /// Clients whose topics have become mirror topics.
@@ -52,7 +55,7 @@ pub struct Broker {
     /// Producer ids this node may assign.
     pub producer_ids: Arc<ProducerIdSupply>,
     /// Limits the bytes of produced records that this node appends at a time.
-    pub append_budget: AppendBudget,
+    pub append_budget: Budget,
     /// Unpacks and compresses large batches of producers.
     pub long_work: LongWork,
     /// Searches logs that are not cached, or have to be unpacked.
@@ -77,8 +80,12 @@ pub struct Broker {
     pub(crate) node_request_budget: Budget,
     /// Limits the connections of clients.
     pub(crate) connection_budget: Budget,
+    /// Further connections for nodes, on a listener that they share with clients.
+    pub(crate) node_connection_budget: Budget,
+    /// Where connections queue for their next time slice.
+    pub(crate) time_slices: FairSemaphore,
     /// A permit for each thread that works on a large request.
-    pub(crate) large_requests: Semaphore,
+    pub(crate) large_requests: FairSemaphore,
 }
 
 impl Broker {
@@ -100,10 +107,11 @@ impl Broker {
             mirrors,
             bootstrap_ports: Mutex::default(),
             fetch_sessions: FetchSessions::new(network.fetch_session_slots),
+            share_sessions: ShareSessions::new(host.config.groups.share.max_sessions),
             quota_usage: QuotaUsage::new(network.quota_windows),
             displaced_clients: DisplacedClients::default(),
             producer_ids: Arc::new(ProducerIdSupply::new(Arc::clone(&host))),
-            append_budget: AppendBudget::new(NODE_APPEND_BYTES_MAX),
+            append_budget: Budget::new(NODE_APPEND_BYTES_MAX),
             long_work: LongWork::default(),
             long_lookups: LongWork::default(),
             response_budget: Budget::new(NODE_RESPONSE_BYTES_MAX),
@@ -120,7 +128,9 @@ impl Broker {
             client_request_budget: Budget::new(request_bytes),
             node_request_budget: Budget::new(BROKER_REQUEST_BYTES_MAX),
             connection_budget: Budget::new(connections_max()),
-            large_requests: Semaphore::new(LARGE_REQUEST_THREADS_MAX),
+            node_connection_budget: Budget::new(connections_max() / 16),
+            time_slices: FairSemaphore::new(host.runtimes.data.metrics().num_workers()),
+            large_requests: FairSemaphore::new(LARGE_REQUEST_THREADS_MAX),
             host,
         }
     }

@@ -18,7 +18,7 @@ use protocol::messages::streams_group_heartbeat_request::Topology;
 use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
-    StreamsGroupTopologyDescriptionUpdateRequest, StreamsGroupTopologyDescriptionUpdateResponse,
+    StreamsGroupTopologyDescriptionUpdateResponse,
 };
 use raft::acl::{Operation, ResourceType};
 use raft::is_internal;
@@ -172,9 +172,7 @@ async fn describe_group(
 }
 
 /// Handles a StreamsGroupTopologyDescriptionUpdate request, which no member is asked to send.
-pub fn update_description(
-    _request: &StreamsGroupTopologyDescriptionUpdateRequest,
-) -> StreamsGroupTopologyDescriptionUpdateResponse {
+pub fn update_description() -> StreamsGroupTopologyDescriptionUpdateResponse {
     let message = "The broker has no streams group topology description plugin configured.";
     StreamsGroupTopologyDescriptionUpdateResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),

@@ -5,47 +5,27 @@ import contextlib
 import selectors
 import signal
 import socket
-import ssl
 from pathlib import Path
 
 import harness
 import pytest
 from harness import servers, wire
-from harness.certificates import Issuer
+from harness.attacks import BACKLOG, greet, slow_tls
 
 pytestmark = pytest.mark.mirroring
 
-BACKLOG = {"socket.listen.backlog.size": 1024}
 LOGINS = ('org.apache.kafka.common.security.plain.PlainLoginModule required username="node" '
-          'password="ours" user_node="ours";')
+          'password="ours" user_node="ours" user_nobody="ours";')
 
 needs_linux = pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="needs Linux")
 
 
 @pytest.fixture(scope="module")
 def encrypted(tmp_path_factory):
-    """The key is long, so that signing is most of a connection's cost."""
-    directory = tmp_path_factory.mktemp("keys")
-    key, certificate, both = (directory / name for name in ("key", "certificate", "both"))
-    Issuer(directory).run("openssl", "req", "-x509", "-newkey", "rsa:4096", "-nodes", "-subj",
-                          "/CN=node", "-keyout", key, "-out", certificate)
-    both.write_text(key.read_text() + certificate.read_text())
-    settings = {**BACKLOG, "listener.security.protocol.map": "PLAINTEXT:SSL,CONTROLLER:SSL",
-                "ssl.keystore.location": both, "ssl.truststore.location": certificate,
-                "ssl.endpoint.identification.algorithm": ""}
+    settings = slow_tls(tmp_path_factory.mktemp("keys"), "PLAINTEXT:SSL,CONTROLLER:SSL")
     with servers.Cluster([servers.COMBINED], settings, start=False) as cluster:
         cluster.nodes[1].settings["http.listener"] = f"https://{cluster.nodes[1].http}"
         yield cluster.start()
-
-
-def greet(address, source="127.0.0.1"):
-    """A socket on which a ClientHello has been sent."""
-    context, hello = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), ssl.MemoryBIO()
-    with contextlib.suppress(ssl.SSLWantReadError):
-        context.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node").do_handshake()
-    connection = socket.create_connection(address.split(":"), 30, (source, 0))
-    connection.sendall(hello.read())
-    return connection
 
 
 def cpu_ticks(cluster):
@@ -78,23 +58,26 @@ def test_handshakes_run_on_login_threads(encrypted, port):
 
 
 @needs_linux
-def test_sasl_connection_leaves_the_login_threads_only_with_a_login():
+def test_connection_leaves_the_login_threads_with_a_login_and_joins_raft_only_as_a_node():
     settings = {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
                 "sasl.enabled.mechanisms": "PLAIN", "sasl.mechanism.controller.protocol": "PLAIN",
-                "listener.name.controller.plain.sasl.jaas.config": LOGINS}
+                "listener.name.controller.plain.sasl.jaas.config": LOGINS,
+                "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                "super.users": "User:node;User:ANONYMOUS"}
 
-    def request_versions(logs_in):
+    def request_versions(user):
         with wire.Connection(cluster.nodes[1].controller_address) as connection:
-            if logs_in:
+            if user:
                 connection.call(17, 1, b"\0\5PLAIN", flexible=False)
-                connection.call(36, 2, wire.compact_string("\0node\0ours") + wire.TAGS)
+                connection.call(36, 2, wire.compact_string(f"\0{user}\0ours") + wire.TAGS)
             connection.send_raw(connection.frame(wire.API_VERSIONS, 0, b"", False) * 500)
             for _ in range(500):
                 connection.receive(int.from_bytes(connection.receive(4), "big"))
 
     with servers.Cluster([servers.COMBINED], settings) as cluster:
-        assert busiest_threads(cluster, lambda: request_versions(False)) == "login"
-        assert busiest_threads(cluster, lambda: request_versions(True)) != "login"
+        assert busiest_threads(cluster, lambda: request_versions(None)) == "login"
+        assert busiest_threads(cluster, lambda: request_versions("node")).endswith("control")
+        assert busiest_threads(cluster, lambda: request_versions("nobody")).endswith("data")
 
 
 @needs_linux

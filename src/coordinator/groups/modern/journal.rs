@@ -205,8 +205,9 @@ impl Groups {
         true
     }
 
-    /// Deletes a modern group, if there is one with this id. It must have no members.
+    /// Deletes a modern group, if there is one with this id, and evicts its members.
     pub(in crate::groups) fn delete_modern(&mut self, cx: &mut Context<'_>, id: &str) {
+        self.has_evicted |= self.modern_mut(id).is_some_and(|group| group.expel_all(cx));
         if self.remove_modern(id) {
             self.append_now(cx, id);
         }

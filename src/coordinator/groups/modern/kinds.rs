@@ -41,6 +41,8 @@ pub(in crate::groups) trait AnyGroup {
     fn has_duty(&self, id: &str) -> bool;
     /// Returns whether there was such a member.
     fn expel(&mut self, cx: &mut Context<'_>, id: &str) -> bool;
+    /// Returns whether there were any members.
+    fn expel_all(&mut self, cx: &mut Context<'_>) -> bool;
     fn on_loaded(&mut self, cx: &mut Context<'_>);
     fn take_changed(&mut self) -> BTreeSet<Key>;
     /// The keys of all records that the log may have.
@@ -71,6 +73,14 @@ impl<P: Protocol> AnyGroup for ModernGroup<P> {
             self.remove_member(cx, id);
         }
         is_member
+    }
+
+    fn expel_all(&mut self, cx: &mut Context<'_>) -> bool {
+        let ids = Vec::from_iter(self.members.keys().cloned());
+        for id in &ids {
+            self.remove_member(cx, id);
+        }
+        !ids.is_empty()
     }
 
     fn on_loaded(&mut self, cx: &mut Context<'_>) {
@@ -124,7 +134,7 @@ impl Groups {
     }
 
     /// Like [`Groups::not_found`], on which clients give up. A member that `has_moved` here from a
-    /// mirror's source is made to rejoin instead.
+    /// mirror's source, or may have been evicted, is made to rejoin instead.
     pub(in crate::groups) fn refuse_stranger(
         &self,
         cx: &Context<'_>,
@@ -132,7 +142,7 @@ impl Groups {
         Sender { group_id, id, epoch, .. }: Sender<'_>,
         has_moved: bool,
     ) -> Refusal {
-        if epoch > JOIN_EPOCH && has_moved {
+        if (epoch != JOIN_EPOCH && self.has_evicted) || (epoch > JOIN_EPOCH && has_moved) {
             let message = format!("Member {id} must join group {group_id} in this cluster.");
             return Refusal(ErrorCode::UnknownMemberId, message);
         }
