@@ -18,8 +18,13 @@ static TABLE: LazyLock<Table> = LazyLock::new(|| {
 });
 
 /// The features of Kafka whose level changes what the cluster does. Others are only shown.
-const EFFECTIVE_FEATURES: [&str; 3] =
-    ["eligible.leader.replicas.version", "group.version", "transaction.version"];
+const EFFECTIVE_FEATURES: [&str; 5] = [
+    "eligible.leader.replicas.version",
+    "group.version",
+    "share.version",
+    "streams.version",
+    "transaction.version",
+];
 
 /// A release of Apache Kafka, such as 3.9.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,7 +64,7 @@ impl KafkaRelease {
     }
 
     /// The records that lower the levels of a new cluster to this release's defaults.
-    pub(crate) fn feature_records(self) -> [MetadataRecord; 3] {
+    pub(crate) fn feature_records(self) -> [MetadataRecord; 5] {
         EFFECTIVE_FEATURES.map(|name| {
             let level = self.cell("default", name).unwrap_or(0);
             MetadataRecord::FeatureLevel(FeatureLevel { name: name.to_owned(), level })

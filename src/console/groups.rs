@@ -158,7 +158,7 @@ pub async fn describe(
     });
     Ok(Json(GroupDetails {
         name,
-        r#type: if group.epochs.is_some() { "consumer" } else { "classic" },
+        r#type: group.group_type,
         state: group.state.clone(),
         coordinator: group.coordinator,
         assignor: group.assignor.clone(),

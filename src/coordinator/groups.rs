@@ -555,4 +555,7 @@ impl Machine for GroupMachine {
 mod tests {
     mod properties;
     mod scripted;
+    mod shard;
+    mod share;
+    mod streams;
 }

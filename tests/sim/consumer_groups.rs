@@ -1,5 +1,6 @@
-//! The promise of consumer groups (KIP-848), whatever happens to nodes and links, and while
-//! members come, leave and crash: no partition has two owners, and in the end each has one.
+//! The promise of consumer groups (KIP-848) and streams groups (KIP-1071), whatever happens to
+//! nodes and links, and while members come, leave and crash: no partition or active task has two
+//! owners, and in the end each has one. The topology has one task for each partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,8 +12,11 @@ use protocol::api::Response;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicId;
 use protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use protocol::messages::streams_group_heartbeat_request::{
+    Subtopology, TaskIds, TopicInfo, Topology,
+};
 use protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, FindCoordinatorRequest,
+    ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, StreamsGroupHeartbeatRequest,
 };
 use tokio::time::{Instant, sleep};
 use tracing::Level;
@@ -26,17 +30,35 @@ const TOPIC: &str = "input";
 const PARTITIONS: usize = 12;
 const MEMBERS: usize = 4;
 
-const SETTINGS: [(&str, &str); 4] = [
+const SETTINGS: [(&str, &str); 8] = [
     ("offsets.topic.num.partitions", "1"),
     ("group.consumer.min.session.timeout.ms", "7000"),
     ("group.consumer.session.timeout.ms", "7000"),
     ("group.consumer.assignment.interval.ms", "200"),
+    ("group.streams.min.session.timeout.ms", "7000"),
+    ("group.streams.session.timeout.ms", "7000"),
+    ("group.streams.assignment.interval.ms", "200"),
+    ("group.streams.num.standby.replicas", "1"),
 ];
 
 /// How long a member keeps its partitions after it sent its last successful heartbeat. It is
 /// shorter than a session by more than a node can be cut off: as in Kafka, a coordinator that was
 /// replaced responds to heartbeats until it finds out.
 const LEASE: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Copy)]
+enum Protocol {
+    Consumer,
+    Streams,
+}
+
+/// The response to a heartbeat of either protocol.
+struct Outcome {
+    error_code: i16,
+    member_epoch: i32,
+    assigned: Option<BTreeSet<i32>>,
+    standbys: Option<BTreeSet<i32>>,
+}
 
 /// What the members own, and until when.
 #[derive(Default)]
@@ -73,6 +95,8 @@ impl Owners {
 /// One consumer process after another. Number 0 is static, and number 1 uses a regular expression.
 struct Member {
     client: Client,
+    protocol: Protocol,
+    standbys: BTreeSet<i32>,
     number: usize,
     topic_id: TopicId,
     owners: Arc<Mutex<Owners>>,
@@ -118,6 +142,7 @@ impl Member {
     }
 
     fn give_up(&mut self) {
+        self.standbys.clear();
         (self.epoch, self.assigned) = (0, BTreeSet::new());
         self.own(BTreeSet::new());
     }
@@ -132,8 +157,13 @@ impl Member {
             ErrorCode::None if self.happens(10) => self.client.note("lost a response"),
             ErrorCode::None => {
                 (self.epoch, self.lease_end) = (response.member_epoch, sent_at + LEASE);
-                let topics = response.assignment.unwrap().topic_partitions;
-                self.assigned = topics.into_iter().flat_map(|topic| topic.partitions).collect();
+                self.assigned = response.assigned.unwrap_or_else(|| self.assigned.clone());
+                self.standbys = response.standbys.unwrap_or_else(|| self.standbys.clone());
+                assert!(
+                    self.standbys.is_disjoint(&self.assigned),
+                    "{} runs a task twice",
+                    self.id
+                );
                 self.own(&self.owned | &self.assigned);
             }
             ErrorCode::NotCoordinator
@@ -145,7 +175,7 @@ impl Member {
         }
     }
 
-    async fn send(&self, member_epoch: i32) -> Option<ConsumerGroupHeartbeatResponse> {
+    async fn send(&self, member_epoch: i32) -> Option<Outcome> {
         let Some(coordinator) = self.client.leader(raft::CONSUMER_OFFSETS, 0).await else {
             // The lookup creates the topic.
             let coordinator_keys = vec![GROUP.to_owned()];
@@ -153,9 +183,43 @@ impl Member {
             self.client.call(self.client.any_node().await.host.node_id(), request).await;
             return None;
         };
+        let response = match self.protocol {
+            Protocol::Consumer => {
+                self.client.call(coordinator.node, self.as_consumer(member_epoch)).await
+            }
+            Protocol::Streams => {
+                self.client.call(coordinator.node, self.as_streams(member_epoch)).await
+            }
+        };
+        Some(match response? {
+            Response::ConsumerGroupHeartbeat(it) => {
+                let topics = it.assignment.map(|it| it.topic_partitions.into_iter());
+                let assigned = topics.map(|topics| topics.flat_map(|it| it.partitions).collect());
+                Outcome {
+                    error_code: it.error_code,
+                    member_epoch: it.member_epoch,
+                    assigned,
+                    standbys: None,
+                }
+            }
+            Response::StreamsGroupHeartbeat(it) => {
+                let [assigned, standbys] = [it.active_tasks, it.standby_tasks]
+                    .map(|tasks| Some(tasks?.into_iter().flat_map(|it| it.partitions).collect()));
+                Outcome {
+                    error_code: it.error_code,
+                    member_epoch: it.member_epoch,
+                    assigned,
+                    standbys,
+                }
+            }
+            _ => panic!("the response is not for this request"),
+        })
+    }
+
+    fn as_consumer(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
         let partitions = Vec::from_iter(self.owned.iter().copied());
         let owned = TopicPartitions { topic_id: self.topic_id.0, partitions };
-        let request = ConsumerGroupHeartbeatRequest {
+        ConsumerGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.id.clone(),
             member_epoch,
@@ -165,15 +229,41 @@ impl Member {
             subscribed_topic_regex: (self.number == 1).then(|| "in.*".to_owned()),
             topic_partitions: Some(Vec::from_iter((!self.owned.is_empty()).then_some(owned))),
             ..ConsumerGroupHeartbeatRequest::default()
+        }
+    }
+
+    /// Numbers 2 and 3 are threads of one process.
+    fn as_streams(&self, member_epoch: i32) -> StreamsGroupHeartbeatRequest {
+        let list = |tasks: &BTreeSet<i32>| {
+            let task = |at: &i32| TaskIds { subtopology_id: "0".into(), partitions: vec![*at] };
+            Some(tasks.iter().map(task).collect())
         };
-        match self.client.call(coordinator.node, request).await? {
-            Response::ConsumerGroupHeartbeat(response) => Some(response),
-            _ => panic!("the response is not for this request"),
+        let changelog =
+            TopicInfo { name: "changelog".into(), replication_factor: 1, ..TopicInfo::default() };
+        let subtopology = Subtopology {
+            subtopology_id: "0".into(),
+            source_topics: vec![TOPIC.to_owned()],
+            state_changelog_topics: vec![changelog],
+            ..Subtopology::default()
+        };
+        StreamsGroupHeartbeatRequest {
+            group_id: GROUP.to_owned(),
+            member_id: self.id.clone(),
+            member_epoch,
+            instance_id: (self.number == 0).then(|| "static".to_owned()),
+            rebalance_timeout_ms: 60_000,
+            topology: (member_epoch == 0)
+                .then(|| Topology { epoch: 0, subtopologies: vec![subtopology] }),
+            process_id: Some(self.number.min(2).to_string()),
+            active_tasks: list(&self.owned),
+            standby_tasks: list(&self.standbys),
+            warmup_tasks: Some(Vec::new()),
+            ..StreamsGroupHeartbeatRequest::default()
         }
     }
 }
 
-async fn story(simulation: &mut Simulation) {
+async fn story(simulation: &mut Simulation, protocol: Protocol) {
     let client = |name: &str| {
         let random = Entropy::seeded(simulation.random.next_u64());
         Client::new(name, &simulation.running, random, &simulation.trace)
@@ -187,6 +277,8 @@ async fn story(simulation: &mut Simulation) {
         let member = Member {
             client: client(&format!("member {number}")),
             number,
+            protocol,
+            standbys: BTreeSet::new(),
             topic_id,
             owners: Arc::clone(&owners),
             id: String::new(),
@@ -212,10 +304,10 @@ async fn story(simulation: &mut Simulation) {
     assert!(owners.acquisitions > PARTITIONS, "no partition ever moved");
 }
 
-fn run(seed: u64) {
+fn run(seed: u64, protocol: Protocol) {
     in_virtual_time(seed, Level::DEBUG, async |trace| {
         let mut simulation = Simulation::start(seed, 3, &SETTINGS, trace).await;
-        Box::pin(story(&mut simulation)).await;
+        Box::pin(story(&mut simulation, protocol)).await;
         trace.end();
         simulation.end().await;
     });
@@ -223,13 +315,24 @@ fn run(seed: u64) {
 
 #[test]
 fn no_partition_has_two_owners_under_faults() {
-    seeds(1).for_each(run);
+    seeds(1).for_each(|seed| run(seed, Protocol::Consumer));
 }
 
 #[test]
 #[ignore = "long: many seeds"]
 fn no_partition_has_two_owners_under_faults_with_many_seeds() {
-    seeds(100).for_each(|seed| run(1_000 + seed));
+    seeds(100).for_each(|seed| run(1_000 + seed, Protocol::Consumer));
+}
+
+#[test]
+fn no_task_has_two_active_owners_under_faults() {
+    seeds(1).for_each(|seed| run(seed, Protocol::Streams));
+}
+
+#[test]
+#[ignore = "long: many seeds"]
+fn no_task_has_two_active_owners_under_faults_with_many_seeds() {
+    seeds(100).for_each(|seed| run(1_000 + seed, Protocol::Streams));
 }
 
 #[test]

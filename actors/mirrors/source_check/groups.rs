@@ -1,7 +1,7 @@
 //! Finds the source's groups that use some topics. Groups that the mirror excludes are left out.
 //!
-//! The subscriptions of classic and consumer groups can be described. The members of any other
-//! group count unless all its committed offsets belong to other topics.
+//! The subscriptions of classic, consumer and streams groups can be described. The members of any
+//! other group count unless all its committed offsets belong to other topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,11 @@ use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::describe_mirrors_response::SourceGroupStatus;
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::streams_group_describe_response::DescribedGroup as StreamsGroup;
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolSubscription,
     DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse,
-    MetadataResponse,
+    MetadataResponse, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use protocol::{Message, Reader};
 use tokio::time::timeout_at;
@@ -96,12 +97,13 @@ impl SourceChecker<'_> {
         topics: &Topics,
     ) -> Result<BTreeMap<String, Option<bool>>, String> {
         let mut subscribed = BTreeMap::new();
-        let (mut group_ids, mut groups) = (Vec::new(), Vec::new());
-        for group in listed {
-            subscribed.insert(group.group_id.clone(), None);
-            let is_consumer = group.group_type.eq_ignore_ascii_case("consumer");
-            if is_consumer { &mut group_ids } else { &mut groups }.push(group.group_id);
-        }
+        subscribed.extend(listed.iter().map(|group| (group.group_id.clone(), None)));
+        let of_type = |name: &str| {
+            let groups = listed.iter().filter(|group| group.group_type.eq_ignore_ascii_case(name));
+            Vec::from_iter(groups.map(|group| group.group_id.clone()))
+        };
+        // Sources before Kafka 3.8 list no types.
+        let groups = [of_type("classic"), of_type("")].concat();
         if !groups.is_empty() {
             let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
             let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
@@ -109,12 +111,22 @@ impl SourceChecker<'_> {
                 subscribed.insert(group.group_id.clone(), is_subscribed(&group, topics));
             }
         }
+        let group_ids = of_type("consumer");
         if !group_ids.is_empty() {
             let request = ConsumerGroupDescribeRequest { group_ids, ..Default::default() };
             let described: ConsumerGroupDescribeResponse =
                 self.call(broker, request.into()).await?;
             for group in described.groups {
                 subscribed.insert(group.group_id.clone(), has_subscriber(&group, topics));
+            }
+        }
+        let group_ids = of_type("streams");
+        if !group_ids.is_empty() {
+            let request = StreamsGroupDescribeRequest { group_ids, ..Default::default() };
+            let described: StreamsGroupDescribeResponse =
+                self.call(broker, request.into()).await?;
+            for group in described.groups {
+                subscribed.insert(group.group_id.clone(), has_input(&group, topics));
             }
         }
         Ok(subscribed)
@@ -158,6 +170,20 @@ fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
     let may_match = PatternSet::new(&Vec::from_iter(regexes))
         .map_or(true, |patterns| topics.keys().any(|name| patterns.matches(name)));
     Some(may_match || names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
+}
+
+/// The same for a streams group, which also reads its repartition and changelog topics.
+fn has_input(group: &StreamsGroup, topics: &Topics) -> Option<bool> {
+    match ErrorCode::from_code(group.error_code) {
+        ErrorCode::None => {}
+        ErrorCode::TopicAuthorizationFailed => return None,
+        _ => return Some(true),
+    }
+    let mut names = group.topology.as_ref()?.subtopologies.as_ref()?.iter().flat_map(|it| {
+        let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
+        it.source_topics.iter().chain(internal.map(|topic| &topic.name))
+    });
+    Some(names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
 }
 
 /// The topics in a member's metadata. Every version begins like the first.

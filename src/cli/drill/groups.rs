@@ -13,10 +13,10 @@ use super::report::GroupResult;
 /// Committed offsets by group.
 pub type GroupOffsets = BTreeMap<String, Offsets>;
 
-/// What consumer groups have committed in the partitions of `ends`.
+/// What groups have committed in the partitions of `ends`.
 pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
     let mut groups = GroupOffsets::new();
-    for group in admin.groups().await?.into_iter().filter(|group| group.is_consumer_group()) {
+    for group in admin.groups().await?.into_iter().filter(|group| group.commits_offsets()) {
         for (partition, commit) in admin.group(&group.id).committed(false).await? {
             if ends.contains_key(&partition) {
                 groups.entry(group.id.clone()).or_default().insert(partition, commit.offset);

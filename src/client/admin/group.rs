@@ -39,6 +39,11 @@ impl GroupListing {
     pub fn is_consumer_group(&self) -> bool {
         matches!(self.protocol_type.as_str(), "" | "consumer")
     }
+
+    /// Whether its members commit offsets.
+    pub fn commits_offsets(&self) -> bool {
+        self.is_consumer_group() || self.protocol_type == "streams"
+    }
 }
 
 /// A group, which need not exist. Clones share the known coordinator.

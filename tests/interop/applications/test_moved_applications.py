@@ -231,12 +231,13 @@ def test_faust_recovers_its_table_after_a_drain(kafka, standby, faust):
     count(standby, [1, 2, 3])
 
 
-def test_streams_with_exactly_once_follows_a_failover(kafka, standby, running, tmp_path):
+@pytest.mark.parametrize("protocol", ["classic", "streams"])
+def test_streams_with_exactly_once_follows_a_failover(kafka, standby, running, protocol, tmp_path):
     port = harness.free_ports(standby.nodes)[0]
     create_mirror(kafka, standby, **{"mirror.bootstrap.port": port})
     command = harness.java_command(
         "WordCount", f"127.0.0.1:{port}", tmp_path, "processing.guarantee=exactly_once_v2",
-        "statestore.cache.max.bytes=0", level="WARN")
+        "statestore.cache.max.bytes=0", f"group.protocol={protocol}", level="WARN")
     write_words(kafka)
     with running(command) as streams:
         wait_counts(kafka, [1], process=streams)
@@ -251,3 +252,32 @@ def test_streams_with_exactly_once_follows_a_failover(kafka, standby, running, t
         wait_counts(standby, [1, 2], process=streams)
         # WordCount replaces a thread that fails, which Streams does not do by default.
         assert not re.findall("^failed: .*", streams.log.read_text(), re.MULTILINE)
+
+
+def test_streams_group_holds_up_only_its_own_drain_and_continues(kafka, standby, running, tmp_path):
+    def count(cluster):
+        write_words(cluster)
+        return running(harness.java_command(
+            "WordCount", cluster.bootstrap, tmp_path / cluster.name, "group.protocol=streams",
+            "processing.guarantee=exactly_once_v2", "statestore.cache.max.bytes=0"))
+
+    def stop(topics, *options):
+        return standby.mirrors().run("--stop", "--mirror", "move", "--topics", topics, "--drain",
+                                     "--quiet-period", "1s", *options, timeout=PATIENCE_S)
+    harness.create_topic(kafka, "unrelated", 1)
+    create_mirror(kafka, standby)
+    with count(kafka) as streams:
+        wait_counts(kafka, [1], process=streams)
+        copy(standby)
+        assert stop("unrelated").returncode == 0
+        # The group has no offsets in this topic: only its topology names it.
+        refused = stop(".*-changelog", "--timeout", "5s")
+        assert refused.returncode != 0 and "members" in refused.stdout + refused.stderr
+        streams.stop()
+    assert stop("lines|counts|word-count-.*").returncode == 0
+    kafka.kill()
+    with count(standby) as streams:
+        wait_counts(standby, [1, 2], process=streams)
+        tool = "org.apache.kafka.tools.streams.StreamsGroupCommand"
+        options = "--bootstrap-server", standby.bootstrap, "--describe", "--group", "word-count"
+        assert "ACTIVE: 0:[0,1]; 1:[0,1]" in harness.java(tool, *options, "--members")

@@ -59,9 +59,10 @@ def test_streams_count_words_and_restore_their_state(cluster, tmp_path):
         found = load.read_all(cluster.bootstrap, "counts", 2)
         return {key: int(value) for _, _, key, value in found}
 
-    for run in range(2):
-        # The second run has no local state: it restores it from its compacted topic.
-        command = harness.java_command("WordCount", cluster.bootstrap, tmp_path / f"state-{run}")
+    for run in ("streams", "classic"):
+        # The second run takes over the offsets. It has no local state, and restores it.
+        command = harness.java_command("WordCount", cluster.bootstrap, tmp_path / f"state-{run}",
+                                       f"group.protocol={run}")
         streams = harness.Process(command, tmp_path / f"streams-{run}.log")
         try:
             write(300)

@@ -24,10 +24,10 @@ LOOPS = Path(__file__).resolve().parent / "loops"
 PARTITIONS = 3
 SETTINGS = {"default.replication.factor": 3, "min.insync.replicas": 2,
             "offsets.topic.num.partitions": 5,
-            "group.consumer.session.timeout.ms": 6000,
-            "group.consumer.min.session.timeout.ms": 6000,
-            "group.consumer.heartbeat.interval.ms": 300,
-            "group.consumer.min.heartbeat.interval.ms": 300}
+            "group.streams.num.standby.replicas": 1,
+            **{f"group.{protocol}.{bound}{name}": value
+               for protocol in ("consumer", "streams") for bound in ("", "min.")
+               for name, value in (("session.timeout.ms", 6000), ("heartbeat.interval.ms", 300))}}
 # An application starts over after a timeout, or when it was fenced. These errors mean a bug.
 BUGS = re.compile(r"(?i)out.?of.?order.?sequence|unknown.?server|invalid.?producer.?id.?mapping"
                   r"|InvalidPidMapping|unsupported")
@@ -176,7 +176,8 @@ def test_loop_copies_exactly_once_while_everything_is_killed(processes, client, 
 
 
 @pytest.mark.long
-def test_streams_count_exactly_while_everything_is_killed(processes, tmp_path):
+@pytest.mark.parametrize("protocol", ["classic", "streams"])
+def test_streams_count_exactly_while_everything_is_killed(processes, protocol, tmp_path):
     for topic in ("lines", "counts"):
         harness.create_topic(processes, topic, PARTITIONS)
 
@@ -184,7 +185,7 @@ def test_streams_count_exactly_while_everything_is_killed(processes, tmp_path):
         return harness.java_command(
             "WordCount", processes.bootstrap, tmp_path / f"state-{number}",
             "processing.guarantee=exactly_once_v2", "statestore.cache.max.bytes=0",
-            "heartbeat.interval.ms=300", "request.timeout.ms=5000")
+            "heartbeat.interval.ms=300", "request.timeout.ms=5000", f"group.protocol={protocol}")
 
     def counts():
         found = {}

@@ -40,7 +40,17 @@ pub fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>)
 /// The cases of one version of an API.
 pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
     let areas = [
-        records, offsets, topics, metadata, groups, consumers, commits, configs, cluster, mirrors,
+        records,
+        offsets,
+        topics,
+        metadata,
+        groups,
+        consumers,
+        share_and_streams_members,
+        commits,
+        configs,
+        cluster,
+        mirrors,
         nodes,
     ];
     let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
@@ -256,6 +266,35 @@ fn consumers(of: &Inputs) -> Vec<Case> {
     vec![
         case(&[(Group, Read), (Topic, Describe)], heartbeat),
         case(&[(Group, Describe)], describe),
+    ]
+}
+
+fn share_and_streams_members(of: &Inputs) -> Vec<Case> {
+    use protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
+    let share = build(|it: &mut ShareGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
+        it.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
+    });
+    let streams = build(|it: &mut StreamsGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
+        let reader = build(|it: &mut Subtopology| it.source_topics = vec![TOPIC.to_owned()]);
+        it.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
+    });
+    let update = build(|it: &mut StreamsGroupTopologyDescriptionUpdateRequest| {
+        it.group_id = GROUP.to_owned()
+    });
+    vec![
+        case(&[(Group, Read), (Topic, Describe)], share),
+        case(&[(Group, Read), (Topic, Describe)], streams),
+        case(&[(Group, Read)], update),
+        case(
+            &[(Group, Describe)],
+            ShareGroupDescribeRequest { group_ids: of.groups.clone(), ..Default::default() },
+        ),
+        case(
+            &[(Group, Describe)],
+            StreamsGroupDescribeRequest { group_ids: of.groups.clone(), ..Default::default() },
+        ),
     ]
 }
 

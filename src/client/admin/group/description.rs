@@ -1,4 +1,4 @@
-//! Describes a group of either protocol, classic or KIP-848, and computes its lag.
+//! Describes a classic group, a consumer group or a streams group, and computes its lag.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,9 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicName, TopicPartition};
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
-    DescribeGroupsRequest, DescribeGroupsResponse, consumer_group_describe_response,
+    DescribeGroupsRequest, DescribeGroupsResponse, StreamsGroupDescribeRequest,
+    StreamsGroupDescribeResponse, consumer_group_describe_response,
+    streams_group_describe_response,
 };
 
 use super::Group;
@@ -22,6 +24,8 @@ const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// A group and its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupDescription {
+    /// `classic`, `consumer` or `streams`.
+    pub group_type: &'static str,
     /// The coordinator's broker id.
     pub coordinator: i32,
     /// `Stable`, `Empty` and so on.
@@ -96,19 +100,64 @@ impl Group {
     }
 
     async fn describe_once(&self) -> Result<Option<GroupDescription>> {
-        let described = match self.describe_consumer_group().await {
-            Err(Error::Net(net::Error::Unsupported { .. })) => self.describe_classic_group().await,
-            Err(Error::Refused {
-                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
-                ..
-            }) => self.describe_classic_group().await,
-            described => described,
-        };
-        match described {
-            Err(Error::Refused { code: ErrorCode::GroupIdNotFound, .. }) => Ok(None),
-            // Before Kafka 4.0, this state stands for an unknown group.
-            described => described.map(|group| Some(group).filter(|group| group.state != "Dead")),
+        if let Some(group) = found(self.describe_consumer_group().await)? {
+            return Ok(Some(group));
         }
+        if let Some(group) = found(self.describe_classic_group().await)? {
+            return Ok(Some(group));
+        }
+        found(self.describe_streams_group().await)
+    }
+
+    /// A member's assignment has the partitions that its active tasks read.
+    async fn describe_streams_group(&self) -> Result<GroupDescription> {
+        let request =
+            StreamsGroupDescribeRequest { group_ids: vec![self.id.clone()], ..Default::default() };
+        let response: StreamsGroupDescribeResponse = self.call(request).await?;
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, group.error_message.as_deref())?;
+        let coordinator = self.coordinator().await?;
+        let mut inputs = BTreeMap::new();
+        for mut it in group.topology.and_then(|it| it.subtopologies).unwrap_or_default() {
+            it.source_topics.extend(it.repartition_source_topics.into_iter().map(|it| it.name));
+            inputs.insert(it.subtopology_id, it.source_topics);
+        }
+        let names = Vec::from_iter(inputs.values().flatten().cloned());
+        let topics = self.admin.topics(&names).await?;
+        let partitions = |assignment: streams_group_describe_response::Assignment| {
+            let mut all = Vec::new();
+            for tasks in assignment.active_tasks {
+                let names = inputs.get(&tasks.subtopology_id).map_or(&[][..], Vec::as_slice);
+                // A topic may have fewer partitions than its subtopology has tasks.
+                for topic in topics.iter().filter(|it| names.iter().any(|name| **name == *it.name))
+                {
+                    all.extend(
+                        topic
+                            .topic_partitions()
+                            .filter(|it| tasks.partitions.contains(&it.partition.0)),
+                    );
+                }
+            }
+            all.sort();
+            all
+        };
+        let members = group.members.into_iter().map(|member| Member {
+            id: member.member_id,
+            instance_id: member.instance_id,
+            client_id: member.client_id,
+            host: member.client_host,
+            assignment: partitions(member.assignment),
+            progress: Some((member.member_epoch, partitions(member.target_assignment))),
+            is_upgraded: None,
+        });
+        Ok(GroupDescription {
+            coordinator,
+            state: group.group_state,
+            group_type: "streams",
+            assignor: group.assignor_name.unwrap_or_default(),
+            epochs: Some((group.group_epoch, group.assignment_epoch)),
+            members: members.collect(),
+        })
     }
 
     async fn describe_consumer_group(&self) -> Result<GroupDescription> {
@@ -137,6 +186,7 @@ impl Group {
         Ok(GroupDescription {
             coordinator,
             state: group.group_state,
+            group_type: "consumer",
             assignor: group.assignor_name,
             epochs: Some((group.group_epoch, group.assignment_epoch)),
             members: members.collect(),
@@ -165,10 +215,26 @@ impl Group {
         Ok(GroupDescription {
             coordinator,
             state: group.group_state,
+            group_type: "classic",
             assignor: group.protocol_data,
             epochs: None,
             members: members.collect(),
         })
+    }
+}
+
+/// `None` if the group is missing or of another type, or the cluster has no groups of this type.
+fn found(described: Result<GroupDescription>) -> Result<Option<GroupDescription>> {
+    match described {
+        Err(
+            Error::Net(net::Error::Unsupported { .. })
+            | Error::Refused {
+                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
+                ..
+            },
+        ) => Ok(None),
+        // Before Kafka 4.0, this state stands for an unknown group.
+        described => described.map(|group| Some(group).filter(|group| group.state != "Dead")),
     }
 }
 

@@ -278,7 +278,7 @@ fn activity(
     Some(why.to_owned())
 }
 
-/// Brokers cannot see what share and streams groups read, so they may hold up a drain needlessly.
+/// A group whose topics the mirror cannot see may hold up a drain needlessly.
 fn hint_at_unrelated_groups(status: &SourceStatus) -> Option<String> {
     let groups = status.groups.iter().filter(|group| group.has_members && group.offset_sum < 0);
     let names: Vec<&str> = groups.map(|group| group.group_id.as_str()).collect();

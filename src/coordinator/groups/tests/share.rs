@@ -1,0 +1,82 @@
+//! The state of share groups: its initialization and deletion, also when calls get lost.
+
+use protocol::messages::{InitializeShareGroupStateRequest as Call, ShareGroupHeartbeatRequest};
+
+use super::shard::{Shard, client, code, topic_id};
+use crate::groups::*;
+
+pub(super) fn heartbeat(member_epoch: i32) -> GroupCommand {
+    let request = ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "a".into(),
+        member_epoch,
+        rack_id: None,
+        subscribed_topic_names: Some(vec!["t".into()]),
+    };
+    GroupCommand::Share("g".into(), ShareCommand::Heartbeat(request, client()))
+}
+
+/// The member's partitions, and the call to make.
+fn join(shard: &mut Shard) -> (Vec<i32>, Option<Call>) {
+    let GroupResponse::ShareHeartbeat(response, call) = shard.send(heartbeat(0)) else {
+        panic!("refused")
+    };
+    let topics = response.assignment.unwrap().topic_partitions;
+    (topics.into_iter().flat_map(|it| it.partitions).collect(), call)
+}
+
+fn confirm(shard: &mut Shard, call: Option<Call>, partitions: &[i32]) {
+    let confirmed = partitions.iter().map(|index| (topic_id("t"), *index)).collect();
+    shard.send(GroupCommand::Share(
+        "g".into(),
+        ShareCommand::Initialized(call.unwrap(), confirmed),
+    ));
+}
+
+#[test]
+fn partitions_are_assigned_only_once_their_state_is_initialized() {
+    let mut shard = Shard::new(&[("t", 2)]);
+    let (_, lost) = join(&mut shard);
+    assert_eq!(join(&mut shard), (vec![], None));
+    shard.now += 30_000;
+    assert_eq!(join(&mut shard).1, lost);
+    confirm(&mut shard, lost, &[1]);
+    shard.reload();
+    let (assigned, call) = join(&mut shard);
+    assert_eq!(assigned, [1]);
+    confirm(&mut shard, call, &[0]);
+    assert_eq!(join(&mut shard), (vec![0, 1], None));
+
+    // As a mirror topic does, it returns under the same id.
+    let (topics, until) = (shard.machine.topics_with_offsets(), TimestampMs(shard.now));
+    shard.send(GroupCommand::TopicsDeleted { topics, until });
+    let (assigned, call) = join(&mut shard);
+    assert_eq!((assigned.len(), call.unwrap().topics[0].partitions.len()), (0, 2));
+}
+
+#[test]
+fn share_group_never_expires_and_is_deleted_only_after_its_state() {
+    let mut shard = Shard::new(&[("t", 2)]);
+    join(&mut shard);
+    assert_eq!(code(&shard.delete()), ErrorCode::NonEmptyGroup);
+    shard.send(heartbeat(-1));
+    shard.machine.on_timer(TimestampMs(i64::MAX), GroupTimer::Expiry);
+    for _ in 0..2 {
+        assert!(matches!(shard.delete(), GroupResponse::DeleteShareState(_)));
+        shard.reload();
+    }
+    shard.send(GroupCommand::Share("g".into(), ShareCommand::Deleted(vec![topic_id("t")])));
+    assert_eq!(shard.delete(), GroupResponse::DeleteGroup(ErrorCode::None));
+    assert_eq!(shard.log, []);
+}
+
+#[test]
+fn share_group_and_committed_offsets_exclude_each_other() {
+    let mut shard = Shard::new(&[("t", 1)]);
+    join(&mut shard);
+    assert_eq!(shard.commit("", -1, 0), ErrorCode::GroupIdNotFound);
+    shard.send(GroupCommand::DeleteAll);
+    assert_eq!(code(&shard.send(heartbeat(2))), ErrorCode::UnknownMemberId);
+    assert_eq!(shard.commit("", -1, 0), ErrorCode::None);
+    assert_eq!(code(&shard.send(heartbeat(0))), ErrorCode::GroupIdNotFound);
+}

@@ -1,0 +1,251 @@
+//! Streams groups: topologies, the movement of tasks, status reports and commits.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+use protocol::messages::streams_group_heartbeat_request::{
+    CopartitionGroup, Endpoint, Subtopology, TaskIds, TopicInfo, Topology,
+};
+use protocol::messages::{
+    StreamsGroupHeartbeatRequest as Request, StreamsGroupHeartbeatResponse as Response,
+};
+
+use super::shard::{Shard, client, code};
+use crate::groups::*;
+
+fn internal(name: &str) -> Vec<TopicInfo> {
+    vec![TopicInfo { name: name.into(), ..TopicInfo::default() }]
+}
+
+/// Reads `t`, and has the changelog `log`.
+fn counter() -> Subtopology {
+    Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["t".into()],
+        state_changelog_topics: internal("log"),
+        ..Subtopology::default()
+    }
+}
+
+fn send(shard: &mut Shard, request: Request) -> GroupResponse {
+    shard.send(GroupCommand::StreamsHeartbeat(Box::new(StreamsHeartbeat {
+        request,
+        api_version: 1,
+        client: client(),
+    })))
+}
+
+/// A member that runs what it is assigned at once. Its id begins with the letter of its process.
+struct Member {
+    request: Request,
+    active: Vec<i32>,
+    standby: Vec<i32>,
+}
+
+impl Member {
+    fn new(id: &str) -> Member {
+        let request = Request {
+            group_id: "g".into(),
+            member_id: id.into(),
+            process_id: Some(id[..1].into()),
+            rebalance_timeout_ms: 1_000,
+            topology: Some(Topology { epoch: 0, subtopologies: vec![counter()] }),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+            ..Request::default()
+        };
+        Member { request, active: Vec::new(), standby: Vec::new() }
+    }
+
+    fn beat(&mut self, shard: &mut Shard) -> Response {
+        let Member { request, active, standby } = self;
+        let response = send(shard, request.clone());
+        let GroupResponse::StreamsHeartbeat(response, _) = response else {
+            panic!("{response:?}")
+        };
+        (request.member_epoch, request.topology) = (response.member_epoch, None);
+        request.endpoint_information_epoch = response.endpoint_information_epoch;
+        for (assigned, own, reported) in [
+            (&response.active_tasks, active, &mut request.active_tasks),
+            (&response.standby_tasks, standby, &mut request.standby_tasks),
+        ] {
+            if let Some(tasks) = assigned {
+                *own = tasks.iter().flat_map(|it| it.partitions.clone()).collect();
+            }
+            *reported =
+                Some(vec![TaskIds { subtopology_id: "0".into(), partitions: own.clone() }]);
+        }
+        *response
+    }
+
+    fn leave(mut self, shard: &mut Shard, epoch: i32) {
+        self.request.member_epoch = epoch;
+        self.beat(shard);
+    }
+}
+
+fn status(response: &Response) -> Vec<i8> {
+    response.status.iter().flatten().map(|it| it.status_code).collect()
+}
+
+/// Lets all members reach their targets, and checks after each step that no task runs twice.
+fn settle(shard: &mut Shard, members: &mut [Member]) {
+    for at in (0..members.len()).cycle().take(members.len() * 4) {
+        members[at].beat(shard);
+        let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+        for it in &*members {
+            assert!(it.active.iter().all(|task| active.insert(task)));
+            assert!(
+                it.active
+                    .iter()
+                    .chain(&it.standby)
+                    .all(|task| in_process.insert((&it.request.process_id, task)))
+            );
+        }
+    }
+}
+
+#[test]
+fn internal_topics_get_their_sizes_from_sources_and_joins() {
+    let writer =
+        Subtopology { repartition_sink_topics: vec!["joined".into(), "free".into()], ..counter() };
+    let join = CopartitionGroup {
+        source_topics: vec![0, 1],
+        repartition_source_topics: vec![0],
+        ..Default::default()
+    };
+    let reader = Subtopology {
+        subtopology_id: "1".into(),
+        source_topics: vec!["u".into(), "v".into()],
+        repartition_source_topics: [internal("joined"), internal("free")].concat(),
+        state_changelog_topics: internal("store"),
+        copartition_groups: vec![join],
+        ..Subtopology::default()
+    };
+    let joining = |subtopologies| Request {
+        topology: Some(Topology { epoch: 0, subtopologies }),
+        ..Member::new("a").request
+    };
+    let mut shard = Shard::new(&[("t", 5)]);
+    assert_eq!(
+        code(&send(&mut shard, joining(vec![reader.clone()]))),
+        ErrorCode::StreamsInvalidTopology
+    );
+    assert_eq!(shard.log, []);
+    let mut after = |name, size| {
+        shard.set_topic(name, size);
+        let response = send(&mut shard, joining(vec![reader.clone(), writer.clone()]));
+        let GroupResponse::StreamsHeartbeat(response, missing) = response else {
+            panic!("{response:?}")
+        };
+        let missing = missing.iter().map(|it| format!(" {}:{}", it.name, it.num_partitions));
+        format!("{:?}{}", status(&response), String::from_iter(missing))
+    };
+    assert_eq!(after("u", 2), "[1]");
+    assert_eq!(after("v", 3), "[2]");
+    assert_eq!(after("u", 3), "[3] log:5 joined:3 free:5 store:5");
+    assert_eq!(after("log", 4), "[2]");
+    assert_eq!(code(&send(&mut shard, joining(vec![counter()]))), ErrorCode::InvalidRequest);
+}
+
+#[test]
+fn group_keeps_earlier_offsets_and_refuses_stale_commits_for_moved_tasks() {
+    let mut shard = Shard::new(&[("t", 2), ("log", 2)]);
+    shard.commit("", -1, 1);
+    let mut members = ["a", "b"].map(Member::new);
+    settle(&mut shard, &mut members);
+    shard.reload();
+    assert_eq!(shard.machine.committed("g").len(), 1);
+    assert_eq!(shard.commit("a", 2, members[0].active[0]), ErrorCode::None);
+    assert_eq!(shard.commit("a", 2, members[1].active[0]), ErrorCode::StaleMemberEpoch);
+    assert_eq!(shard.commit("", -1, 0), ErrorCode::UnknownMemberId);
+    assert_eq!(code(&shard.send(super::share::heartbeat(0))), ErrorCode::GroupIdNotFound);
+    shard.send(GroupCommand::DeleteAll);
+    assert_eq!(shard.log, []);
+    assert_eq!(code(&send(&mut shard, members[0].request.clone())), ErrorCode::UnknownMemberId);
+}
+
+#[test]
+fn standby_takes_over_the_task_of_a_member_that_leaves() {
+    let mut shard = Shard::new(&[("t", 4), ("log", 4)]);
+    shard.cluster.streams.standby_replicas = 1;
+    let mut members = Vec::from(["a", "b", "c", "d"].map(Member::new));
+    settle(&mut shard, &mut members);
+    let leaver = members.remove(0);
+    let task = leaver.active[0];
+    let heir = members.iter().position(|it| it.standby.contains(&task)).unwrap();
+    leaver.leave(&mut shard, -1);
+    settle(&mut shard, &mut members);
+    assert!(members[heir].active.contains(&task));
+}
+
+#[test]
+fn static_member_returns_to_its_tasks_without_a_new_epoch() {
+    let mut shard = Shard::new(&[("t", 2), ("log", 2)]);
+    let [mut old, mut new] = ["a1", "a2"].map(Member::new);
+    (old.request.instance_id, new.request.instance_id) = (Some("i".into()), Some("i".into()));
+    let epoch = old.beat(&mut shard).member_epoch;
+    assert_eq!(code(&send(&mut shard, new.request.clone())), ErrorCode::UnreleasedInstanceId);
+    old.leave(&mut shard, -2);
+    shard.reload();
+    assert_eq!((new.beat(&mut shard).member_epoch, new.active), (epoch, vec![0, 1]));
+}
+
+#[test]
+fn members_learn_of_delays_endpoints_and_a_shutdown() {
+    let mut shard = Shard::new(&[("t", 2), ("log", 2)]);
+    shard.cluster.streams.initial_rebalance_delay_ms = 3_000;
+    let [mut a, mut b] = ["a", "b"].map(Member::new);
+    a.request.user_endpoint = Some(Endpoint { host: "h".into(), port: 1 });
+    assert_eq!([&mut a, &mut b].map(|it| status(&it.beat(&mut shard))), [[5], [5]]);
+    shard.now += 3_000;
+    a.beat(&mut shard);
+    let endpoints = b.beat(&mut shard).partitions_by_user_endpoint.unwrap();
+    assert_eq!(endpoints[0].active_partitions[0].partitions, a.active);
+    shard.reload();
+    assert_eq!(b.beat(&mut shard).partitions_by_user_endpoint, None);
+    a.request.shutdown_application = true;
+    a.leave(&mut shard, -1);
+    let response = b.beat(&mut shard);
+    assert_eq!((status(&response), response.partitions_by_user_endpoint), (vec![4], Some(vec![])));
+    b.leave(&mut shard, -1);
+    assert_eq!(status(&Member::new("c").beat(&mut shard)), [5]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 50,
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn tasks_stay_balanced_sticky_and_replicated_as_members_come_and_go(
+        tasks in 1..10_u8,
+        standbys in 0..3_usize,
+        toggled in proptest::collection::vec("[a-d][12]", 1..12),
+    ) {
+        let mut shard = Shard::new(&[("t", tasks.into()), ("log", tasks.into())]);
+        shard.cluster.streams.standby_replicas = standbys;
+        let (tasks, mut members) = (usize::from(tasks), vec![Member::new("a0")]);
+        for id in toggled {
+            match members.iter().position(|it| it.request.member_id == id) {
+                Some(at) => members.remove(at).leave(&mut shard, -1),
+                None => members.push(Member::new(&id)),
+            }
+            let before = Vec::from_iter(members.iter().map(|it| it.active.clone()));
+            shard.reload();
+            settle(&mut shard, &mut members);
+            let quota = tasks / members.len();
+            for (member, before) in members.iter().zip(before) {
+                prop_assert!((quota..=quota + 1).contains(&member.active.len()));
+                let kept = before.iter().filter(|it| member.active.contains(it)).count();
+                prop_assert_eq!(kept, before.len().min(member.active.len()));
+            }
+            let processes = BTreeSet::from_iter(members.iter().map(|it| &it.request.process_id));
+            let copies: usize = members.iter().map(|it| it.active.len() + it.standby.len()).sum();
+            prop_assert_eq!(copies, tasks * processes.len().min(1 + standbys));
+        }
+    }
+}
