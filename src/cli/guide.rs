@@ -37,6 +37,8 @@ enum Guide {
     Mirror,
     /// Know that a standby is ready: its state, and what applications would miss.
     Check,
+    /// Use a topic as a queue, with share groups.
+    Queues,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
     /// Keep a standby for Apache Kafka: check, drill, fail over, and push back.
@@ -90,6 +92,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Security => include_str!("../guides/security.md"),
         Guide::Mirror => include_str!("../guides/mirror.md"),
         Guide::Check => include_str!("../guides/check.md"),
+        Guide::Queues => include_str!("../guides/queues.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Standby => include_str!("../guides/standby.md"),
         Guide::Failover => include_str!("../guides/failover.md"),

@@ -243,3 +243,6 @@ impl Machine for ShareMachine {
         waiting.map(|to| Effect::Reply { to, response: Err(ErrorCode::NotCoordinator) }).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

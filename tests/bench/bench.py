@@ -3,7 +3,7 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, attacks, transactions, groups, scale. scripts/bench.sh runs this, with
+mirrormaker, security, attacks, transactions, share, groups, scale. scripts/bench.sh runs this, with
 tests/interop on the module path.
 """
 
@@ -194,6 +194,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "attacks": bench_attacks.measure,
          "transactions": bench_coordinators.measure_transactions,
+         "share": bench_coordinators.measure_share,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
 
 

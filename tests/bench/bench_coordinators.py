@@ -1,4 +1,4 @@
-"""Measures transactions and the consumer groups of KIP-848 with Java clients: three server
+"""Measures transactions, share groups and the groups of KIP-848 with Java clients: three server
 processes beside three of Kafka, with three replicas of everything."""
 
 import contextlib
@@ -6,11 +6,13 @@ import os
 import statistics
 
 import harness
-from harness import servers
+from harness import queues, servers
+from measure import cpu_seconds, perf
 
 SECONDS = int(os.environ.get("BENCH_TRANSACTION_SECONDS", 15))
 MEMBERS = int(os.environ.get("BENCH_GROUP_MEMBERS", 100))
 JOINS = int(os.environ.get("BENCH_GROUP_JOINS", 9))
+JOBS = int(os.environ.get("BENCH_SHARE_RECORDS", 4_000_000))
 PARTITIONS = 10 * MEMBERS
 NEW_CLUSTERS = 5
 # With the default of 5 s, a join would measure little but the wait for the next heartbeats.
@@ -63,3 +65,24 @@ def measure_groups(report):
     ours, theirs = on_both(join_ms, {"group.consumer.assignment.interval.ms": 0})
     report.line(f"join a group of {MEMBERS}, {PARTITIONS} partitions", ours, "ms", theirs, theirs,
                 True)
+
+
+def acknowledged_per_cpu_second(cluster):
+    """In thousands. Another group works through the queue first, to warm up Kafka's JVMs."""
+    topic = harness.create_topic(cluster, "jobs", 3)
+    perf(cluster, topic, JOBS, 100, **{"batch.size": 16384})
+    for group in ("first", "second"):
+        queues.configure(cluster, group)
+        before = sum(map(cpu_seconds, cluster.processes.values()))
+        figures("QueueRate", cluster.bootstrap, group, topic, JOBS)
+    return JOBS / 1000 / (sum(map(cpu_seconds, cluster.processes.values())) - before)
+
+
+def measure_share(report):
+    ours, theirs = on_both(acknowledged_per_cpu_second,
+                           {"share.coordinator.state.topic.replication.factor": 3,
+                            "share.coordinator.state.topic.num.partitions": 5,
+                            "share.coordinator.state.topic.min.isr": 2,
+                            "group.share.heartbeat.interval.ms": 500,
+                            "group.share.min.heartbeat.interval.ms": 500})
+    report.line("acknowledged by 4 share consumers, RF 3", ours, "k per CPU s", theirs, 3 * theirs)

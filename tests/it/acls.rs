@@ -4,6 +4,7 @@
 mod cases;
 mod kafka;
 mod matrix;
+mod shares;
 mod sync;
 mod transactions;
 

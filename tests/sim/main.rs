@@ -21,4 +21,5 @@ mod mirroring;
 mod quorum;
 mod replication;
 mod settings;
+mod share_groups;
 mod transactions;

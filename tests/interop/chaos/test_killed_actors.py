@@ -15,7 +15,7 @@ pytestmark = pytest.mark.mirroring
 KINDS = ["log-manager", "controller", "controller-leader", "metadata-publisher", "replicas",
          "partition", "replica-fetcher", "coordinators", "group-coordinator",
          "transaction-coordinator", "mirror-coordinator", "mirrors", "mirror", "mirror-fetcher",
-         "edge", "listener", "bootstrap-port", "lifecycle"]
+         "edge", "listener", "bootstrap-port", "lifecycle", "shares"]
 # With one coordinator of each kind, every kill hits the one that is in use.
 SETTINGS = {"offsets.topic.num.partitions": 1, "mirror.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 1, "min.insync.replicas": 2,

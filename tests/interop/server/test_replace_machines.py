@@ -147,7 +147,7 @@ def test_rebalance_raises_the_internal_topics_of_a_cluster_that_grew_from_one_no
     def lacking(node):
         found = re.findall(r'lacking_replicas\{topic="(\w+)"\} (\d+)',
                            cluster.nodes[node].get("/metrics")[1])
-        return {topic: int(partitions) for topic, partitions in found}
+        return {topic: int(partitions) for topic, partitions in found if topic in internal}
 
     def factors():
         return {(topic, len(replicas)) for (topic, _), replicas in assignment(cluster).items()}

@@ -44,7 +44,7 @@ pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
         nodes,
     ];
     let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
-    all.filter(|case| case.request.api_key() == api).collect()
+    all.chain(super::shares::cases(of)).filter(|case| case.request.api_key() == api).collect()
 }
 
 /// A resource that the matrix's ACLs match, but that does not exist.

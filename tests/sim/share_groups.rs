@@ -1,0 +1,277 @@
+//! The promises of a share group: a record whose acceptance was confirmed is never delivered
+//! again, no other record is lost, and two members never hold the same record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actors::coordinators::share_states;
+use actors::runtime::entropy::Entropy;
+use chaos::Command;
+use coordinator::shares::{Operation, ShareKey};
+use protocol::ids::NodeId;
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use protocol::messages::{DeleteRecordsRequest, ShareFetchRequest, ShareFetchResponse};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tracing::Level;
+
+use crate::harness::check;
+use crate::harness::client::{Client, partition_id};
+use crate::harness::nemesis::{self, Options};
+use crate::harness::reader::records_of;
+use crate::harness::simulation::{Crash, PATIENCE, Simulation, in_virtual_time, seeds};
+use crate::harness::writer::Writer;
+
+const TOPIC: &str = "jobs";
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+
+const SETTINGS: [(&str, &str); 6] = [
+    ("group.share.delivery.count.limit", "10"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.share.record.lock.duration.ms", "1000"),
+    ("share.coordinator.snapshot.update.records.per.snapshot", "20"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    ("share.coordinator.state.topic.prune.interval.ms", "1500"),
+];
+
+/// What the members have seen, by the records' values.
+#[derive(Default)]
+struct Ledger {
+    /// When the last fetch that delivered it was sent.
+    fetched: BTreeMap<String, Instant>,
+    /// An acceptance was sent, whatever became of it.
+    processed: BTreeSet<String>,
+    confirmed: BTreeMap<String, Instant>,
+}
+
+struct Held {
+    offset: i64,
+    value: String,
+    verdict: i8,
+    since: Instant,
+}
+
+struct Member {
+    client: Client,
+    key: ShareKey,
+    ledger: Arc<Mutex<Ledger>>,
+}
+
+impl Member {
+    fn below(&self, bound: u64) -> u64 {
+        self.client.random.next_u64() % bound
+    }
+
+    /// Runs one session after another. Each is with any node, so deposed leaders are called too.
+    async fn run(self) {
+        loop {
+            let (node, id) = (self.client.any_node().await.host.node_id(), self.below(u64::MAX));
+            let (mut epoch, mut held) = (0, Vec::new());
+            // Now and then it crashes, or works for longer than its locks last.
+            while self.below(30) > 0
+                && let Some(next) = Box::pin(self.fetch(node, id, epoch, held)).await
+            {
+                (epoch, held) = (epoch + 1, next);
+                let work_ms = self.below(if self.below(15) == 0 { 2_500 } else { 150 });
+                sleep(Duration::from_millis(work_ms)).await;
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    fn request(&self, id: u64, share_session_epoch: i32, held: &[Held]) -> ShareFetchRequest {
+        let acknowledgement_batches = Vec::from_iter(held.iter().map(|it| AcknowledgementBatch {
+            first_offset: it.offset,
+            last_offset: it.offset,
+            acknowledge_types: vec![it.verdict],
+        }));
+        let partitions = vec![FetchPartition { acknowledgement_batches, ..Default::default() }];
+        ShareFetchRequest {
+            group_id: Some(self.key.group.to_string()),
+            member_id: Some(id.to_string()),
+            share_session_epoch,
+            max_wait_ms: 200,
+            max_records: 7,
+            share_acquire_mode: i8::from(id.is_multiple_of(2)),
+            topics: vec![FetchTopic { topic_id: self.key.topic_id, partitions }],
+            ..Default::default()
+        }
+    }
+
+    async fn fetch(
+        &self,
+        node: NodeId,
+        id: u64,
+        epoch: i32,
+        held: Vec<Held>,
+    ) -> Option<Vec<Held>> {
+        let accepted = || held.iter().filter(|it| it.verdict == ACCEPT).map(|it| it.value.clone());
+        let passed_on = {
+            let mut ledger = self.ledger.lock().unwrap();
+            ledger.processed.extend(accepted());
+            held.iter().find(|it| ledger.fetched[&it.value] > it.since).map(|it| it.offset)
+        };
+        let sent = Instant::now();
+        let response = self.client.call(node, self.request(id, epoch, &held)).await?;
+        let data =
+            ShareFetchResponse::try_from(response).unwrap().responses.pop()?.partitions.pop()?;
+        let (codes, ranges) =
+            ((data.acknowledge_error_code, data.error_code), data.acquired_records);
+        self.client.note(&format!("{node} says {codes:?} and delivers {ranges:?}"));
+        let (mut ledger, now) = (self.ledger.lock().unwrap(), Instant::now());
+        if data.acknowledge_error_code == 0 {
+            assert_eq!(passed_on, None, "two members held this offset");
+            for value in accepted() {
+                assert!(ledger.confirmed.insert(value.clone(), now).is_none(), "{value}: twice");
+            }
+        }
+        let next = records_of(data.records?).into_iter().filter_map(|(offset, value)| {
+            let range =
+                ranges.iter().find(|it| (it.first_offset..=it.last_offset).contains(&offset))?;
+            let is_open = ledger.confirmed.get(&value).is_none_or(|at| *at >= sent);
+            assert!(is_open, "offset {offset} is delivered after its acceptance was confirmed");
+            let last = ledger.fetched.entry(value.clone()).or_insert(sent);
+            *last = sent.max(*last);
+            let verdict =
+                if range.delivery_count < 3 && self.below(8) == 0 { RELEASE } else { ACCEPT };
+            Some(Held { offset, value, verdict, since: now })
+        });
+        (data.error_code == 0).then(|| next.collect())
+    }
+}
+
+fn client(simulation: &Simulation, name: &str) -> Client {
+    let random = Entropy::seeded(simulation.random.next_u64());
+    Client::new(name, &simulation.running, random, &simulation.trace)
+}
+
+/// A topic with a share group that reads it from its start.
+struct Queue {
+    admin: Client,
+    key: ShareKey,
+    ledger: Arc<Mutex<Ledger>>,
+    members: JoinSet<()>,
+}
+
+impl Queue {
+    async fn create(simulation: &Simulation, replicas: i16, min_isr: &str) -> Queue {
+        let admin = client(simulation, "admin");
+        admin.create(TOPIC, 1, replicas, &[("min.insync.replicas", min_isr)]).await;
+        admin.wait_for_topic(TOPIC, 1).await;
+        let node = admin.any_node().await;
+        let topic_id = partition_id(&node, TOPIC, 0).topic_id.0;
+        let key = ShareKey { group: "workers".into(), topic_id, partition: 0 };
+        let initialize = Operation::Initialize { state_epoch: 1, start_offset: 0 };
+        share_states::call(&node.shards, &key, initialize).await.unwrap();
+        Queue { admin, key, ledger: Arc::default(), members: JoinSet::new() }
+    }
+
+    fn start_members(&mut self, simulation: &Simulation) {
+        for number in 0..4 {
+            let client = client(simulation, &format!("member {number}"));
+            let (key, ledger) = (self.key.clone(), Arc::clone(&self.ledger));
+            self.members.spawn(Member { client, key, ledger }.run());
+        }
+    }
+
+    async fn write_for(&self, seconds: u64) {
+        let writer = Writer::start(self.admin.clone(), TOPIC, 0);
+        sleep(Duration::from_secs(seconds)).await;
+        writer.finish().await;
+    }
+
+    /// Waits until the stored start offset is the log's end, and checks that no record was
+    /// skipped. Ends the members, and returns the leader and that offset.
+    async fn drain(&mut self) -> (NodeId, i64) {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            assert!(self.members.try_join_next().is_none(), "a member failed");
+            assert!(Instant::now() < deadline, "the group does not finish");
+            let Some(leader) = self.admin.leader(TOPIC, 0).await else { continue };
+            let node = self.admin.node(leader.node).unwrap();
+            let mut log = check::read(&node, TOPIC, 0);
+            let end = log.keys().last().unwrap() + 1;
+            let state = share_states::call(&node.shards, &self.key, Operation::Summarize).await;
+            if state.is_ok_and(|state| state.start_offset == end) {
+                self.members.shutdown().await;
+                log.retain(|_, value| !self.ledger.lock().unwrap().processed.contains(value));
+                assert!(log.is_empty(), "records were lost: {log:?}");
+                return (leader.node, end);
+            }
+        }
+    }
+}
+
+fn run(seed: u64, story: impl AsyncFnOnce(&mut Simulation)) {
+    in_virtual_time(seed, Level::DEBUG, async |trace| {
+        let mut simulation = Simulation::start(seed, 3, &SETTINGS, trace).await;
+        Box::pin(story(&mut simulation)).await;
+        trace.end();
+        simulation.end().await;
+    });
+}
+
+async fn with_faults(simulation: &mut Simulation) {
+    let mut queue = Queue::create(simulation, 3, "2").await;
+    queue.start_members(simulation);
+    let writer = Writer::start(client(simulation, "writer"), TOPIC, 0);
+    for kind in ["share-partition/*", "share-coordinator/*", "shares", "partition/*"] {
+        sleep(Duration::from_secs(1)).await;
+        let kill = Command::Kill { actors: format!("node/*/{kind}") };
+        // No member may have found the leader yet.
+        drop(simulation.chaos().execute(kill).await);
+    }
+    nemesis::run(simulation, Options { faults: 6, power_cuts: false }).await;
+    writer.finish().await;
+    check::settle(simulation, TOPIC, 0).await.unwrap();
+    queue.drain().await;
+    assert!(queue.ledger.lock().unwrap().confirmed.len() > 100, "too little was confirmed");
+    let node = queue.admin.any_node().await;
+    let states = node.partitions.get(&partition_id(&node, raft::SHARE_GROUP_STATE, 0)).unwrap();
+    assert!(states.shared().view().unwrap().log_start().0 > 0, "the state was never pruned");
+}
+
+#[test]
+fn share_group_keeps_its_promises_under_faults() {
+    seeds(1).for_each(|seed| run(seed, with_faults));
+}
+
+#[test]
+#[ignore = "long: many seeds"]
+fn share_group_keeps_its_promises_under_faults_with_many_seeds() {
+    seeds(60).for_each(|seed| run(1_000 + seed, with_faults));
+}
+
+#[test]
+fn share_group_gets_reused_offsets_and_skips_deleted_ones() {
+    run(1, async |simulation| {
+        let mut queue = Queue::create(simulation, 1, "1").await;
+        queue.start_members(simulation);
+        queue.write_for(1).await;
+        let (leader, end) = queue.drain().await;
+
+        // The only replica loses its tail, and grows past its old end before the group returns.
+        simulation.crash(&[leader], Crash::PowerCut).await;
+        simulation.restart(leader).await;
+        queue.write_for(5).await;
+        let log = check::read(&queue.admin.node(leader).unwrap(), TOPIC, 0);
+        assert!(!queue.ledger.lock().unwrap().processed.contains(&log[&(end - 1)]), "no loss");
+        queue.start_members(simulation);
+        let (_, end) = queue.drain().await;
+
+        queue.write_for(1).await;
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: end + 20 }];
+        let topics = vec![DeleteRecordsTopic { name: TOPIC.to_owned(), partitions }];
+        queue
+            .admin
+            .call(leader, DeleteRecordsRequest { topics, timeout_ms: 1_000 })
+            .await
+            .unwrap();
+        queue.start_members(simulation);
+        queue.drain().await;
+    });
+}
