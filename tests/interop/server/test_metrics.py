@@ -69,6 +69,7 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         assert now.values("mirror_lag_records", topic=topic) == [0, 0]
         commit(cluster, "readers", topic, [0])
         harness.eventually(lambda: scrape().lags("readers", topic), what="a consumer lag")
+        seen.add("share_deliveries_total")  # It takes a Java client: see test_queues.py.
         assert seen == documented(), seen ^ documented()
         alerted = set(re.findall(PREFIX + r"(\w+)", RULES.read_text()))
         assert alerted and alerted <= seen, alerted - seen
