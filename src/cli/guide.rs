@@ -39,6 +39,8 @@ enum Guide {
     Check,
     /// Use a topic as a queue, with share groups.
     Queues,
+    /// Run Kafka Streams with group.protocol=streams.
+    Streams,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
     /// Keep a standby for Apache Kafka: check, drill, fail over, and push back.
@@ -93,6 +95,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Mirror => include_str!("../guides/mirror.md"),
         Guide::Check => include_str!("../guides/check.md"),
         Guide::Queues => include_str!("../guides/queues.md"),
+        Guide::Streams => include_str!("../guides/streams.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
         Guide::Standby => include_str!("../guides/standby.md"),
         Guide::Failover => include_str!("../guides/failover.md"),

@@ -25,6 +25,7 @@ mirror.version 1 enables cluster mirroring. It can go back to 0 once there are
 no mirrors. heliograph.version says which formats the cluster may write; a node
 that cannot read them refuses to join. group.version 1 enables the consumer
 protocol of KIP-848, and transaction.version 2 the transactions of KIP-890.
+share.version 1 enables share groups, and streams.version 1 streams groups.
 eligible.leader.replicas.version 1 lets replicas that left a too small ISR lead
 (KIP-966). Kafka's other features are listed for clients and do not change.
 

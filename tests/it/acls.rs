@@ -175,6 +175,39 @@ async fn consumer_groups_show_only_topics_that_the_caller_may_describe() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn streams_group_creates_and_shows_topics_only_with_the_callers_rights() {
+    use protocol::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+    let fixture = secured("acl-streams", 1, LinkMode::Local, &[]).await;
+    let lookup =
+        FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()], ..Default::default() };
+    let _: FindCoordinatorResponse = fixture.call(1, lookup).await;
+    grant(&fixture, "alice", &[(Group, Read), (Topic, Describe)]).await;
+    grant(&fixture, "bob", &[(Group, Describe)]).await;
+    let [alice, bob] = ["alice", "bob"].map(|user| caller(fixture.any(), user, false));
+    let topic = TopicInfo { name: TOPIC.into(), partitions: 1, ..Default::default() };
+    let reader = Subtopology { repartition_source_topics: vec![topic], ..Default::default() };
+    let join = build(|it: &mut StreamsGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.rebalance_timeout_ms) = (GROUP.into(), "a".into(), 60_000);
+        [it.active_tasks, it.standby_tasks, it.warmup_tasks] = [const { Some(Vec::new()) }; 3];
+        it.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
+    });
+    let shows =
+        async |text| format!("{:?}", call(&alice, 1, join.clone().into()).await).contains(text);
+    eventually("a refused creation", async || shows("Unauthorized to CREATE").await).await;
+    assert!(fixture.any().host.image().topics.by_name(TOPIC).is_none());
+    grant(&fixture, "alice", &[(Topic, Create)]).await;
+    eventually("a task", async || shows("partitions: [0]").await).await;
+
+    let describe =
+        StreamsGroupDescribeRequest { group_ids: vec![GROUP.into()], ..Default::default() };
+    for (user, code) in [(&alice, 0), (&bob, 29)] {
+        let response = call(user, 1, describe.clone().into()).await.unwrap();
+        let group = StreamsGroupDescribeResponse::try_from(response).unwrap().groups.remove(0);
+        assert_eq!((group.error_code, group.topology.is_some()), (code, code == 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_connections_and_fetch_sessions_lose_revoked_rights() {
     let fixture = secured("acl-revoked", 1, LinkMode::Local, &[]).await;
     fixture.create(TOPIC, 1, 1).await;

@@ -8,7 +8,7 @@ import harness
 import pytest
 from harness import wire
 
-SHARE_GROUP_HEARTBEAT = 76
+PUSH_TELEMETRY = 72
 
 
 def quorum_status(*bootstrap):
@@ -127,7 +127,7 @@ def test_kafka_log_dirs_lists_every_replica(sut, unique):
 def test_request_for_a_missing_api_logs_one_warning_with_the_client_id(single):
     for _ in range(3):
         with wire.Connection(single.bootstrap) as connection, pytest.raises(ConnectionError):
-            connection.call(SHARE_GROUP_HEARTBEAT, 1, b"\0" + wire.TAGS)
+            connection.call(PUSH_TELEMETRY, 0, b"\0" + wire.TAGS)
     warnings = harness.eventually(
-        lambda: re.findall(r"WARN.*API key 76 .*", single.process.log.read_text()))
+        lambda: re.findall(r"WARN.*API key 72 .*", single.process.log.read_text()))
     assert len(warnings) == 1 and '"interop-wire"' in warnings[0], warnings

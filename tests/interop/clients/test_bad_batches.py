@@ -202,10 +202,6 @@ def is_served(cluster, key, version):
             return False
 
 
-# What Kafka 4.4 serves and we do not: share groups, then streams groups.
-NAMED = {76, 77, 78, 79, 88, 89}
-
-
 def test_unsupported_api_keys_and_versions_are_handled_as_in_kafka(clusters):
     """They are treated as Kafka treats keys and versions that it does not serve."""
     kafka, ours = clusters
@@ -213,9 +209,8 @@ def test_unsupported_api_keys_and_versions_are_handled_as_in_kafka(clusters):
     for cluster in clusters:
         with wire.Connection(cluster.bootstrap.split(",")[0]) as connection:
             served[cluster.name] = wire.api_versions(connection)
-    not_here = (set(served["kafka"]) | NAMED | set(range(-1, 130)) | {999, 1000, 1001, 1002}
+    not_here = (set(served["kafka"]) | set(range(-1, 130)) | {999, 1000, 1001, 1002}
                 ) - set(served["heliograph"])
-    assert NAMED <= not_here & set(served["kafka"])
     not_there = [key for key in range(-1, 130) if key not in served["kafka"]]
     assert {is_served(kafka, key, 0) for key in not_there} == {False}
     wrong = {key for key in not_here for version in (0, 1) if is_served(ours, key, version)}

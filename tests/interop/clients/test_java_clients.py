@@ -17,12 +17,3 @@ def test_java_admin_client_works(sut, unique):
 def test_java_producer_and_consumer_work(sut, unique):
     lines = harness.java("ClientRound", sut.bootstrap, unique("round"), sut.replication)
     assert lines.count("ok ") == 10, lines
-
-
-@pytest.mark.mirroring
-def test_share_and_streams_groups_fail_without_a_timeout(sut, unique, tmp_path):
-    topic = harness.create_topic(sut, unique("disabled"), 1)
-    lines = harness.java("DisabledFeatures", sut.bootstrap, topic, tmp_path).splitlines()
-    outcomes = [line for line in lines if line.startswith("outcome of ")]
-    assert len(outcomes) == 4, lines
-    assert all("UnsupportedVersionException" in outcome for outcome in outcomes), outcomes

@@ -48,7 +48,8 @@ def test_clients_tools_console_and_mirrors_work(old):
 def test_newer_features_are_disabled_and_not_only_hidden(old):
     shown = servers.run("kafka-features", "--bootstrap-server", old.bootstrap, "describe").stdout
     assert re.findall(r"Feature: (\S+) .* FinalizedVersionLevel: 0", shown) == [
-        "eligible.leader.replicas.version", "group.version", "transaction.version"]
+        "eligible.leader.replicas.version", "group.version", "share.version", "streams.version",
+        "transaction.version"]
 
 
 def test_an_unknown_release_is_refused():
@@ -72,4 +73,5 @@ def test_the_offer_is_that_of_the_real_release(patch):
     real.apis.pop(FIRST_MIRROR_KEY, None)
     offer.finalized.pop("kraft.version", None)
     for ours, theirs, available in zip(offer, real, built):
-        assert ours == {key: value for key, value in theirs.items() if key in available}
+        assert ours == {key: min(value, available[key])
+                        for key, value in theirs.items() if key in available}

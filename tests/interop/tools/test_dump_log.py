@@ -4,6 +4,7 @@ ours, and the records of mirror states."""
 import json
 import shutil
 
+from harness import queues
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer
@@ -137,6 +138,24 @@ def test_kafkas_files_are_printed_as_by_its_own_tool(source, unique):
     must(files(directory, "index", "timeindex"))
     assert_like_kafkas(logs_of(source), "--offsets-decoder")
     assert_like_kafkas(logs_of(source, "__transaction_state"), "--transaction-log-decoder")
+
+
+@pytest.mark.long
+def test_share_and_streams_groups_are_printed_as_by_kafkas_tool(ours, tmp_path):
+    for topic in ("lines", "counts"):
+        create_topic(ours, topic, 2)
+    command = harness.java_command("WordCount", ours.bootstrap, tmp_path, "group.protocol=streams",
+                                   "application.server=localhost:1", "client.tag.zone=a")
+    streams = harness.Process(command, tmp_path / "streams.log")
+    try:
+        with queues.Worker(ours, "queue", "lines", tmp_path / "queue.log"):
+            harness.eventually(lambda: "RUNNING" in streams.log.read_text(), 90)
+            harness.eventually(
+                lambda: '"initializedTopics":[{' in must(logs_of(ours), "--offsets-decoder"), 90)
+    finally:
+        streams.stop()
+    text = "".join(assert_like_kafkas(logs_of(ours), "--offsets-decoder"))
+    assert all(f'"type":"{number}"' in text for number in [*range(10, 16), 17, *range(19, 24)])
 
 
 def test_mirror_states_and_producer_resets_are_printed(ours, source, unique):

@@ -51,9 +51,9 @@ def test_output_matches_kafka_features(single):
     assert re.search(r"heliograph.version\s.*FinalizedVersionLevel: 1\s", described)
     assert both(single, "downgrade", "--feature", "mirror.version=0", "--dry-run") == (
         "mirror.version can be downgraded to 0.\n")
-    refused = both(single, "upgrade", "--feature", "share.version=1", "--feature",
+    refused = both(single, "upgrade", "--feature", "share.version=2", "--feature",
                    "mirror.version=1")
-    assert refused.count("Could not upgrade ") == 2 and refused.count("is not built yet.") == 2
+    assert refused.count("Could not upgrade ") == 2 and refused.count("levels 0 to 1.") == 2
     disabled = run(single, "disable", "--feature", "mirror.version", "--dry-run")
     assert disabled.stdout == "mirror.version can be disabled.\n"
     assert level(single) == "1"

@@ -85,7 +85,7 @@ impl ConsumerGroup {
     }
 
     pub(in crate::groups) fn subscribed_topics(&self) -> BTreeSet<&String> {
-        let named = self.members.values().flat_map(|it| &it.profile.subscribed_topic_names);
+        let named = self.members().values().flat_map(|it| &it.profile.subscribed_topic_names);
         let mut topics = BTreeSet::new();
         topics.extend(named.chain(self.protocol.regexes.values().flat_map(|it| &it.topics)));
         topics
@@ -99,7 +99,7 @@ impl ConsumerGroup {
         id: &str,
         owned: Option<&Partitions>,
     ) {
-        let member = &self.members[id];
+        let member = &self.members()[id];
         if member.progress.has_reached(self.assignment_epoch)
             && self.epoch == self.assignment_epoch
         {

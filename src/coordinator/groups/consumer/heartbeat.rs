@@ -15,12 +15,11 @@ use super::group::ConsumerGroup;
 use super::member::{Member, Profile, blank_profile};
 use super::{ConsumerLimits, records};
 use crate::groups::commands::ConsumerHeartbeat;
-use crate::groups::modern::check_size;
 use crate::groups::modern::journal::PendingReply;
 use crate::groups::modern::member::{
-    AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH, Partitions, Progress, SAME_TIMEOUT, by_topic, of_topic,
-    sorted,
+    JOIN_EPOCH, LEAVE_EPOCH, Partitions, Progress, SAME_TIMEOUT, by_topic, of_topic, sorted,
 };
+use crate::groups::modern::records::check_size;
 use crate::groups::modern::sessions::Sender;
 use crate::groups::modern::topics::follows_a_mirror;
 use crate::groups::modern::{GroupKind, Refusal};
