@@ -172,6 +172,6 @@ fn sentence(subject: [&str; 2], rest: &str, names: Vec<String>) -> Option<String
     join_errors(names).err().map(|names| format!("{subject} {rest}: {names}"))
 }
 
-fn join(sentences: [Option<String>; 3]) -> Option<String> {
+fn join(sentences: impl IntoIterator<Item = Option<String>>) -> Option<String> {
     sentences.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"))
 }

@@ -442,6 +442,7 @@ fn text(bytes: &Bytes) -> String {
     bytes.escape_ascii().to_string()
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each response")]
 fn show(response: GroupResponse) -> String {
     match response {
         GroupResponse::JoinGroup(join) => {
