@@ -4,11 +4,10 @@ ours, and the records of mirror states."""
 import json
 import shutil
 
-from harness import queues
 import harness
 import pytest
 from confluent_kafka import Consumer, Producer
-from harness import segments
+from harness import queues, segments
 from harness.dump_log import mirror_states, must, run
 from harness.topics import create_topic, produce
 
