@@ -145,7 +145,9 @@ pub fn describe_group(own: &BTreeMap<String, String>, broker: &DynamicConfig) ->
         let defaults = defaults.flat_map(|key| broker_synonyms(key, broker.layers()));
         Described::new(key, false, own.into_iter().chain(defaults).collect())
     };
-    keys().map(describe).collect()
+    let is_shown =
+        |name: &str| own.contains_key(name) || !streams_groups::INTERNAL.contains(&name);
+    keys().filter(|key| is_shown(key.name)).map(describe).collect()
 }
 
 #[cfg(test)]

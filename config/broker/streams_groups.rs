@@ -12,6 +12,13 @@ use crate::schema::{Key, split_list};
 const TAGS: &str = "streams.rack.aware.assignment.tags";
 const ASSIGNOR: &str = "streams.assignor.name";
 
+/// The settings of warm-up tasks. As in Kafka, they are described only if a group has set them.
+pub(crate) const INTERNAL: [&str; 3] = [
+    "streams.acceptable.recovery.lag",
+    "streams.num.warmup.replicas",
+    "streams.task.offset.interval.ms",
+];
+
 /// How many of [`GROUP_KEYS`] are numbers. They come first.
 const NUMBERS: usize = 8;
 
@@ -192,7 +199,8 @@ impl StreamsGroupConfig {
                 number(own, key).map_or((key.synonyms[0], default), |it| (key.name, it));
             if !(min..=max).contains(&value) {
                 let range = match max {
-                    i64::MAX => format!("at least {min}"),
+                    i64::MAX => format!("greater than or equal to {min}"),
+                    _ if name.ends_with(".replicas") => format!("less than or equal to {max}"),
                     _ => format!("in the range {min} to {max} inclusive"),
                 };
                 return Err(Fault::conflict(format!("{name} must be {range}")));
@@ -210,7 +218,7 @@ impl StreamsGroupConfig {
         let settings = self.settings_of(own);
         if settings.heartbeat_interval >= settings.session_timeout {
             let text =
-                "'streams.heartbeat.interval.ms' must be below 'streams.session.timeout.ms'";
+                "streams.session.timeout.ms must be greater than streams.heartbeat.interval.ms";
             return Err(Fault::conflict(text));
         }
         Ok(())

@@ -21,7 +21,9 @@ WORDS = "to be or not that is the question whether tis nobler in mind suffer".sp
 @pytest.fixture(scope="module")
 def cluster():
     """Looks for old data all the time, as it would during days."""
-    settings = {"log.retention.check.interval.ms": 200, "log.cleaner.backoff.ms": 200}
+    settings = {"log.retention.check.interval.ms": 200, "log.cleaner.backoff.ms": 200,
+                "group.streams.session.timeout.ms": 6000,
+                "group.streams.min.session.timeout.ms": 6000}
     with harness.Heliograph(nodes=3, overrides=settings) as running:
         yield running
 

@@ -39,7 +39,7 @@ def test_settings_of_groups_are_shown_changed_and_bounded(destination):
     assert changed == "Completed updating config for group billing.\n"
     for setting, expected in [("consumer.session.timeout.ms=1000", "range 45000 to 60000"),
                               ("consumer.session.timeout.ms=soon", "a whole number"),
-                              ("streams.num.standby.replicas=3", "range 0 to 2"),
+                              ("streams.num.standby.replicas=3", "or equal to 2"),
                               ("errors.deadletterqueue.topic.name=dead", "not built")]:
         error = refused(destination, *change, setting)
         assert "INVALID_CONFIG (40): " in error and expected in error

@@ -205,8 +205,12 @@ impl StreamsGroup {
             self.endpoints_since(request.endpoint_information_epoch);
         let member = &self.members()[id];
         let assigned = || member.progress.assigned.keys();
-        // A member that reports other tasks may have missed a response.
-        let is_news = is_news || owned.is_some_and(|owned| !assigned().eq(&owned));
+        // A member that reports other tasks may have missed a response. Unless it has to revoke
+        // some, it can wait for the assignment that is about to follow.
+        let can_wait = delay.is_some() && member.progress.revoking.is_empty();
+        let is_mistaken = owned.is_some_and(|owned| !assigned().eq(&owned));
+        let is_news =
+            is_news || member.progress.epoch != before.epoch || (is_mistaken && !can_wait);
         let list = |role: Role| {
             role.list(assigned())
                 .map(|(subtopology_id, partitions)| TaskIds { subtopology_id, partitions })

@@ -82,6 +82,8 @@ public final class ExternalCluster implements ClusterInstance {
     private void configure(int id) {
         int replicas = Math.max(1, Math.min(3, config.numBrokers()));
         nodes.configure(id, Map.of("offsets.topic.replication.factor", replicas));
+        // Kafka's test clusters store no share state unless a test asks for it.
+        nodes.configure(id, Map.of("share.coordinator.state.topic.replication.factor", replicas));
         nodes.configure(id, security().serverSettings());
         nodes.configure(id, config.serverProperties());
         nodes.configure(id, config.perServerOverrideProperties().getOrDefault(id, Map.of()));
@@ -97,7 +99,8 @@ public final class ExternalCluster implements ClusterInstance {
         brokerIds().forEach(nodes()::start);
         nodes().awaitReady();
         config.features().forEach((feature, level) -> {
-            if (feature == Feature.GROUP_VERSION || feature == Feature.TRANSACTION_VERSION) {
+            if (feature == Feature.GROUP_VERSION || feature == Feature.TRANSACTION_VERSION
+                    || feature == Feature.SHARE_VERSION || feature == Feature.STREAMS_VERSION) {
                 lower(feature.featureName(), level);
             }
         });
