@@ -124,6 +124,8 @@ pub struct Host {
     pub leader_rate: ThrottledRate,
     /// Limits what its throttled followers fetch.
     pub follower_rate: ThrottledRate,
+    /// `max.connections`, over the listeners that clients use.
+    pub(crate) client_connections: net::AcceptLimits,
     /// When writable topics became mirror topics.
     pub(crate) demotions: Demotions,
     /// Its actors.
@@ -204,6 +206,7 @@ impl Host {
             drains: drains::Drains::default(),
             leader_rate: ThrottledRate::new(settings.broker().leader_throttled_rate),
             follower_rate: ThrottledRate::new(settings.broker().follower_throttled_rate),
+            client_connections: net::AcceptLimits::new(settings.broker().max_connections),
             demotions: Demotions::default(),
             tree,
             log_limits: LogLimits::default(),
@@ -256,6 +259,7 @@ impl Host {
             let settings = self.settings.load().after(&image, self.node_id(), &delta.configs);
             self.leader_rate.set(settings.broker().leader_throttled_rate);
             self.follower_rate.set(settings.broker().follower_throttled_rate);
+            self.client_connections.set(settings.broker().max_connections);
             self.settings.store(Arc::new(settings));
             let own =
                 raft::ConfigResource::new(raft::ResourceKind::Broker, &self.node_id().to_string());

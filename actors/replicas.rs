@@ -278,7 +278,7 @@ impl ReplicasState {
                         self.notify_topic(&image, topic.id);
                     }
                 }
-                ResourceKind::Group => {}
+                ResourceKind::Group | ResourceKind::ClientMetrics => {}
             }
         }
     }

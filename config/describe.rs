@@ -10,6 +10,8 @@ use crate::schema::{Key, Kind};
 pub enum Source {
     /// Set on the topic.
     DynamicTopic = 1,
+    /// Set on a subscription to client metrics.
+    DynamicClientMetrics = 7,
     /// Set on the group.
     DynamicGroup = 8,
     /// Set at run time on one broker, or on a mirror.

@@ -12,6 +12,7 @@
 pub mod schema;
 
 mod broker;
+mod client_metrics;
 mod describe;
 mod error;
 mod group;
@@ -34,6 +35,7 @@ pub use broker::listener_prefix::listener_of_store_key;
 pub use broker::listeners::{ListenerConfig, ListenerKind};
 pub use broker::mirror::MirrorBrokerConfig;
 pub use broker::network::NetworkConfig;
+pub use broker::not_built::BROKER_NOT_BUILT;
 pub use broker::quorum::{QuorumDiscovery, Roles, Voter};
 pub use broker::quotas::{AddressLimits, QuotaWindows};
 pub use broker::sasl::{
@@ -43,6 +45,9 @@ pub use broker::security::{ClientAuth, LinkConfig, ListenerTls, SecurityConfig};
 pub use broker::timing::{Profile, Timing};
 pub use broker::transactions::TransactionConfig;
 pub use broker::{BrokerConfig, ChangeScope, validate_broker_change};
+pub use client_metrics::{
+    CLIENT_METRICS_KEYS, check_client_metrics_setting, describe_client_metrics,
+};
 pub use describe::{Described, Source, Synonym};
 pub use error::{Error, Fault};
 pub use group::{GroupSettings, check_group_setting, describe_group};
@@ -50,7 +55,7 @@ pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
 pub use mirror::keys::{BOOTSTRAP_PORT, CHECK_EXCLUDE, QUOTAS_INCLUDE, mirror_key_name};
 pub use mirror::start_position::StartPosition;
 pub use mirror::{
-    MirrorConfig, bootstrap_port, check_mirror_change, client_security, defers_pid_reset,
+    MirrorConfig, bootstrap_port, check_mirror_setting, client_security, defers_pid_reset,
     deletion_delay_ms, describe_mirror, follows_truncation, groups_sync_interval,
     has_local_retention, keeps_tombstones, loggable, mirror_keys, needs_reconnect,
     source_protocol, source_servers, standby_keys, throttled_by_mirror,
@@ -74,6 +79,5 @@ pub use syntax::properties::{Properties, format_properties, parse_properties};
 pub use syntax::throttled_replicas::ThrottledReplicas;
 pub use topic::{
     CleanupPolicy, CompressionType, MIRROR_NAME, MessageTimestampType, TopicConfig,
-    check_copied_topic_setting, check_topic_setting, check_topic_settings, describe_topic,
-    is_never_mirrored, topic_keys,
+    check_topic_setting, check_topic_settings, describe_topic, is_never_mirrored, topic_keys,
 };

@@ -181,15 +181,8 @@ pub fn mirror_keys() -> &'static [Key] {
     MIRROR
 }
 
-/// Checks a mirror setting given by a client. One without effect is accepted only at a value
-/// that changes nothing, even if mirroring commands store patterns in it.
-pub fn check_mirror_change(name: &str, raw: &str) -> Result<(), Fault> {
-    check_mirror_setting(name, raw)?;
-    find(name).map_or(Ok(()), |key| key.refuse_if_not_acted_on(raw))
-}
-
 /// Checks one setting of a mirror. A setting that is not built is refused at any value.
-fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
+pub fn check_mirror_setting(name: &str, raw: &str) -> Result<(), Fault> {
     let key = match find(name) {
         Some(key) => key,
         None if is_ignored_client_key(name) => return Ok(()),

@@ -4,7 +4,7 @@ use crate::broker::not_built::BROKER_NOT_BUILT;
 use crate::broker::table;
 use crate::broker::timing::Profile;
 use crate::schema::{Function, Key, Kind, Scope, Valid};
-use crate::{group, mirror, topic};
+use crate::{client_metrics, group, mirror, topic};
 
 const INTRODUCTION: &str = "\
 # All settings
@@ -16,6 +16,7 @@ use. Names and types are those of Apache Kafka and KIP-1279, except for our own,
 - [Topics](#topics)
 - [Groups](#groups)
 - [Mirrors](#mirrors)
+- [Client metrics](#client-metrics)
 
 Client quotas are explained in `heliograph guide security`.
 ";
@@ -51,6 +52,13 @@ const MIRRORS: &str = "\
 Set them in the file that `heliograph kafka-mirrors --mirror-config` names.
 ";
 
+const CLIENT_METRICS: &str = "\
+## Client metrics
+
+Set them with `heliograph kafka-configs --entity-type client-metrics`. As in a Kafka without a
+telemetry plugin, subscriptions (KIP-714) are stored, but clients are not asked for their metrics.
+";
+
 const NOT_BUILT: &str = "These are not built, and accept only their defaults:\n";
 
 /// Every broker, topic, group and mirror setting with its type, default and meaning.
@@ -62,6 +70,7 @@ pub fn settings_reference() -> String {
         section(TOPICS, topic::keys::TOPIC, notes, NOT_BUILT),
         section(GROUPS, group::KEYS, notes, NOT_BUILT),
         section(MIRRORS, mirror::keys::MIRROR, notes, NOT_BUILT),
+        section(CLIENT_METRICS, client_metrics::CLIENT_METRICS_KEYS, notes, NOT_BUILT),
     ];
     sections.join("\n")
 }
@@ -100,7 +109,7 @@ fn notes(key: &Key) -> Vec<String> {
     let inherited = (!key.synonyms.is_empty())
         .then(|| format!("The brokers' default: {}.", quoted(key.synonyms)));
     let stored = (key.function == Function::Stored)
-        .then(|| "It has no effect yet: mirrors copy it, clients cannot change it.".to_owned());
+        .then(|| "It is accepted, but has no effect here.".to_owned());
     [valid_values(key.valid), inherited, stored].into_iter().flatten().collect()
 }
 

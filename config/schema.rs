@@ -50,8 +50,7 @@ pub enum Scope {
 pub enum Function {
     /// Acted on.
     Built,
-    /// Copied from a source's topic, stored and shown, but without effect yet: clients may only
-    /// set values that change nothing.
+    /// Accepted and shown, but without effect, which is harmless.
     Stored,
     /// A Kafka setting that is refused here at any value but its default.
     NotBuilt,
@@ -145,7 +144,7 @@ impl Key {
         self
     }
 
-    /// Copied and shown, not acted on.
+    /// Accepted and shown, not acted on.
     pub const fn stored(mut self) -> Key {
         self.function = Function::Stored;
         self
@@ -187,14 +186,6 @@ impl Key {
         match self.function {
             Function::Built | Function::Stored => Ok(()),
             Function::NotBuilt => self.refuse_change(raw),
-        }
-    }
-
-    /// Refuses a setting without effect, unless the value changes nothing.
-    pub fn refuse_if_not_acted_on(&self, raw: &str) -> Result<(), Fault> {
-        match self.function {
-            Function::Built => Ok(()),
-            Function::Stored | Function::NotBuilt => self.refuse_change(raw),
         }
     }
 
@@ -365,16 +356,5 @@ mod tests {
         let key = Key::new("s", Kind::String, None, "").not_built();
         assert!(key.refuse_if_not_built("").is_ok());
         assert!(key.refuse_if_not_built("x").is_err());
-    }
-
-    #[test]
-    fn stored_only_settings_are_accepted_only_when_mirrored() {
-        let key = Key::new("n", Kind::Long, Some("8"), "").stored();
-        assert!(key.refuse_if_not_built("9").is_ok());
-        assert!(key.refuse_if_not_acted_on("9").is_err());
-        assert!(key.refuse_if_not_acted_on("8").is_ok());
-        assert!(key.refuse_if_not_acted_on(" 8 ").is_ok());
-        let built = Key::new("n", Kind::Long, Some("8"), "");
-        assert!(built.refuse_if_not_acted_on("9").is_ok());
     }
 }

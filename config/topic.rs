@@ -206,11 +206,10 @@ pub fn topic_keys() -> &'static [Key] {
     TOPIC
 }
 
-/// Checks a topic setting given by a client. One without effect here is accepted only at a value
-/// that changes nothing. The caller must refuse [`MIRROR_NAME`] first: its error code differs.
+/// Checks a topic setting. One that is not built is accepted only at a value that changes nothing.
+/// The caller must refuse [`MIRROR_NAME`] first: its error code differs.
 pub fn check_topic_setting(name: &str, raw: &str) -> Result<(), Fault> {
-    check_copied_topic_setting(name, raw)?;
-    find(name)?.refuse_if_not_acted_on(raw)
+    parse(name, raw).map(|_| ())
 }
 
 /// Checks that a topic's own settings do not contradict each other.
@@ -227,12 +226,6 @@ pub fn check_topic_settings(settings: &BTreeMap<String, String>) -> Result<(), F
         ))),
         None => Ok(()),
     }
-}
-
-/// Checks a setting copied from a mirrored topic's source. One that has no effect yet is kept too,
-/// so that it applies as soon as it is built.
-pub fn check_copied_topic_setting(name: &str, raw: &str) -> Result<(), Fault> {
-    parse(name, raw).map(|_| ())
 }
 
 /// Whether a topic setting names a mirror or brokers, and so means nothing in another cluster.

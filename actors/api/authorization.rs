@@ -328,7 +328,9 @@ fn check_item(
             Some(ResourceKind::Topic) => (ResourceType::Topic, Some(name)),
             Some(ResourceKind::Mirror) => (ResourceType::ClusterMirror, Some(name)),
             Some(ResourceKind::Group) => (ResourceType::Group, Some(name)),
-            Some(ResourceKind::Broker) | None => (ResourceType::Cluster, Some(CLUSTER_NAME)),
+            Some(ResourceKind::Broker | ResourceKind::ClientMetrics) | None => {
+                (ResourceType::Cluster, Some(CLUSTER_NAME))
+            }
         },
         (Rule::CoordinatorKeys(_), _) if item.transaction.is_some() => {
             (ResourceType::TransactionalId, item.transaction)

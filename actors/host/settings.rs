@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use config::schema::Function;
 use config::{BrokerConfig, DynamicConfig, MessageTimestampType, TopicConfig};
 use imbl::OrdMap;
+use parking_lot::Mutex;
 use protocol::ids::{NodeId, TopicName};
 use raft::{ConfigResource, MetadataImage, ResourceKind};
 use storage::{CompactionConfig, LogConfig, RetentionConfig, TimestampKind};
@@ -24,6 +26,8 @@ pub struct Settings {
     topic_defaults: Arc<TopicConfig>,
     /// The topics that have settings of their own.
     topics: OrdMap<TopicName, Arc<TopicConfig>>,
+    /// The settings without effect that the log has named.
+    reported: Arc<Mutex<BTreeSet<&'static str>>>,
 }
 
 impl Settings {
@@ -31,7 +35,13 @@ impl Settings {
     pub(crate) fn fixed(fixed: Arc<BrokerConfig>) -> Settings {
         let broker = DynamicConfig::at_start(&fixed);
         let topic_defaults = Arc::new(broker.topic_defaults.clone());
-        Settings { fixed, broker: Arc::new(broker), topic_defaults, topics: OrdMap::new() }
+        Settings {
+            fixed,
+            broker: Arc::new(broker),
+            topic_defaults,
+            topics: OrdMap::new(),
+            reported: Arc::default(),
+        }
     }
 
     /// Recomputes all settings from `image`.
@@ -50,6 +60,7 @@ impl Settings {
             topic_defaults: Arc::new(broker.topic_defaults.clone()),
             broker: Arc::new(broker),
             topics,
+            reported: Arc::clone(&self.reported),
         }
     }
 
@@ -61,6 +72,7 @@ impl Settings {
         node: NodeId,
         changed: &BTreeSet<ConfigResource>,
     ) -> Settings {
+        changed.iter().for_each(|resource| self.report_ignored(image, node, resource));
         if changed.iter().any(|resource| resource.kind == ResourceKind::Broker) {
             return self.of_image(image, node);
         }
@@ -78,6 +90,23 @@ impl Settings {
             }
         }
         next
+    }
+
+    /// Logs each setting without effect when it is first seen.
+    fn report_ignored(&self, image: &MetadataImage, node: NodeId, resource: &ConfigResource) {
+        let keys = match resource.kind {
+            ResourceKind::Topic => config::topic_keys(),
+            ResourceKind::Broker => config::BROKER_NOT_BUILT,
+            ResourceKind::ClientMetrics => config::CLIENT_METRICS_KEYS,
+            ResourceKind::Group | ResourceKind::Mirror => return,
+        };
+        let own = image.configs.settings(resource.kind, &resource.name);
+        for key in keys.iter().filter(|key| key.function == Function::Stored) {
+            if own.contains_key(key.name) && self.reported.lock().insert(key.name) {
+                let (setting, of) = (key.name, resource.to_string());
+                tracing::info!(%node, setting, of, "this setting is stored, but has no effect");
+            }
+        }
     }
 
     /// The node's settings that may change.

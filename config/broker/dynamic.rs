@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::layers::{Layers, broker_synonyms, check_scope};
+use super::not_built::BROKER_NOT_BUILT;
 use super::quotas::AddressLimits;
 use super::table;
 use super::{BrokerConfig, ChangeScope, replication, validate_broker_change};
 use crate::describe::{Described, Source, synonym};
 use crate::error::{Error, Fault};
-use crate::schema::Scope;
+use crate::schema::{Key, Scope};
 use crate::syntax::properties::Properties;
 use crate::topic::{self, TopicConfig, TopicValues};
 
@@ -29,6 +30,8 @@ pub struct DynamicConfig {
     pub leader_throttled_rate: u64,
     /// `follower.replication.throttled.rate`, in bytes per second.
     pub follower_throttled_rate: u64,
+    /// `max.connections`.
+    pub max_connections: usize,
     /// `max.connections.per.ip` and its overrides.
     pub address_limits: AddressLimits,
     pub(crate) topic_values: TopicValues,
@@ -98,6 +101,7 @@ impl DynamicConfig {
             mirror_throttled_rate: rate("mirror.replication.throttled.rate"),
             leader_throttled_rate: rate("leader.replication.throttled.rate"),
             follower_throttled_rate: rate("follower.replication.throttled.rate"),
+            max_connections: values.size("max.connections"),
             address_limits: AddressLimits::read(&values),
             topic_values,
             keeps_records: false,
@@ -121,9 +125,11 @@ impl DynamicConfig {
 }
 
 /// Every built broker setting with its value and source. As in Kafka, the rates of the replication
-/// throttles are listed only while they are set.
+/// throttles are listed only while they are set, and so are settings without effect.
 pub fn describe_broker(config: &DynamicConfig) -> Vec<Described> {
+    let is_set = |key: &&Key| config.layers().given(key.name).is_some();
     table::described()
+        .chain(BROKER_NOT_BUILT.iter().filter(is_set))
         .map(|key| {
             let read_only = key.scope == Scope::ReadOnly;
             Described::new(key, read_only, broker_synonyms(key, config.layers()))

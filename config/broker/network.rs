@@ -26,9 +26,12 @@ pub(super) const KEYS: &[Key] = &[
         "max.connections",
         Int,
         Some("2147483647"),
-        "Maximum number of connections to this broker, over all listeners.",
+        "Maximum number of connections to this broker; further ones wait. Listeners that only \
+         brokers or controllers use count separately, and keep the value that the node started \
+         with.",
     )
-    .at_least(0),
+    .at_least(0)
+    .cluster_wide(),
     Key::new(
         "max.incremental.fetch.session.cache.slots",
         Int,
@@ -80,8 +83,6 @@ pub struct NetworkConfig {
     pub request_max_bytes: usize,
     /// `socket.listen.backlog.size`.
     pub listen_backlog: u32,
-    /// `max.connections`.
-    pub max_connections: usize,
     /// `quota.window.*`.
     pub quota_windows: QuotaWindows,
     /// `controller.quota.window.*`.
@@ -105,7 +106,6 @@ pub(super) fn read(values: &Resolved) -> NetworkConfig {
     NetworkConfig {
         request_max_bytes: values.size("socket.request.max.bytes"),
         listen_backlog: values.size32("socket.listen.backlog.size"),
-        max_connections: values.size("max.connections"),
         quota_windows: quotas::windows("quota.window", values),
         controller_quota_windows: quotas::windows("controller.quota.window", values),
         connections_max_idle: (idle >= 0).then(|| Duration::from_millis(idle.unsigned_abs())),

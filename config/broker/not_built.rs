@@ -1,10 +1,10 @@
 //! Broker settings that Apache Kafka 4.4 knows and this version does not act on.
 //!
 //! Listing them distinguishes them from misspelt keys. `broker::ignored` decides what happens to
-//! them at startup; admin requests refuse them.
+//! them at startup; admin requests refuse them, except for those that only tune.
 
 use crate::schema::Kind::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
-use crate::schema::{Key, Kind};
+use crate::schema::{Key, Kind, Valid};
 
 const NOTE: &str = "An Apache Kafka setting that is not built here.";
 
@@ -18,19 +18,24 @@ const fn key(name: &'static str, kind: Kind, default: Option<&'static str>) -> K
     Key::new(name, kind, default, NOTE).not_built()
 }
 
+/// A setting that Kafka can change at run time, and that is harmless to ignore.
+const fn tuning(name: &'static str, kind: Kind, default: Option<&'static str>) -> Key {
+    Key::new(name, kind, default, "Tunes Apache Kafka.").stored().cluster_wide()
+}
+
 /// Sorted by name.
 #[rustfmt::skip]
-pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
+pub const BROKER_NOT_BUILT: &[Key] = &[
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Some("100")),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Some("20")),
     key("alter.config.policy.class.name", Class, None),
     key("alter.log.dirs.replication.quota.window.num", Int, Some("11")),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Some("1")),
-    key("background.threads", Int, Some("10")),
+    tuning("background.threads", Int, Some("10")).at_least(1),
     key("client.quota.callback.class", Class, None),
-    key("compression.gzip.level", Int, Some("-1")),
-    key("compression.lz4.level", Int, Some("9")),
-    key("compression.zstd.level", Int, Some("3")),
+    tuning("compression.gzip.level", Int, Some("-1")).valid(Valid::EitherOr(-1, 1, 9)),
+    tuning("compression.lz4.level", Int, Some("9")).valid(Valid::Between(1, 17)),
+    tuning("compression.zstd.level", Int, Some("3")).valid(Valid::Between(-131_072, 22)),
     key("controller.performance.always.log.threshold.ms", Long, Some("2000")),
     key("controller.performance.sample.period.ms", Long, Some("60000")),
     key("controller.quorum.append.linger.ms", Int, Some("25")),
@@ -53,10 +58,10 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("errors.deadletterqueue.topic.name.prefix", String, Some("dlq.")),
     key("fetch.purgatory.purge.interval.requests", Int, Some("1000")),
     key("follower.fetch.last.tiered.offset.enable", Boolean, Some("false")),
-    key("group.consumer.assignor.offload.enable", Boolean, Some("true")),
+    tuning("group.consumer.assignor.offload.enable", Boolean, Some("true")),
     key("group.coordinator.append.linger.ms", Int, Some("-1")),
     key("group.coordinator.background.threads", Int, Some("2")),
-    key("group.coordinator.cached.buffer.max.bytes", Int, Some("1048588")),
+    tuning("group.coordinator.cached.buffer.max.bytes", Int, Some("1048588")).at_least(524_288),
     key("group.coordinator.threads", Int, Some("4")),
     key("group.share.assignment.interval.ms", Int, Some("1000")),
     key("group.share.assignor.offload.enable", Boolean, Some("true")),
@@ -115,9 +120,9 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("log.flush.offset.checkpoint.interval.ms", Int, Some("60000")),
     key("log.flush.start.offset.checkpoint.interval.ms", Int, Some("60000")),
     key("log.initial.task.delay.ms", Long, Some("30000")),
-    key("log.local.retention.bytes", Long, Some("-2")),
-    key("log.local.retention.ms", Long, Some("-2")),
-    key("log.preallocate", Boolean, Some("false")),
+    tuning("log.local.retention.bytes", Long, Some("-2")).at_least(-2),
+    tuning("log.local.retention.ms", Long, Some("-2")).at_least(-2),
+    tuning("log.preallocate", Boolean, Some("false")),
     key("log.remote.copy.lag.bytes", Long, Some("-1")),
     key("log.remote.copy.lag.ms", Long, Some("0")),
     key("max.connection.creation.rate", Int, Some("2147483647")),
@@ -133,11 +138,11 @@ pub(crate) const BROKER_NOT_BUILT: &[Key] = &[
     key("metrics.num.samples", Int, Some("2")),
     key("metrics.recording.level", String, Some("INFO")),
     key("metrics.sample.window.ms", Long, Some("30000")),
-    key("num.io.threads", Int, Some("8")),
-    key("num.network.threads", Int, Some("3")),
-    key("num.recovery.threads.per.data.dir", Int, Some("2")),
+    tuning("num.io.threads", Int, Some("8")).at_least(1),
+    tuning("num.network.threads", Int, Some("3")).at_least(1),
+    tuning("num.recovery.threads.per.data.dir", Int, Some("2")).at_least(1),
     key("num.replica.alter.log.dirs.threads", Int, None),
-    key("num.replica.fetchers", Int, Some("1")),
+    tuning("num.replica.fetchers", Int, Some("1")).at_least(1),
     key("offsets.load.buffer.size", Int, Some("5242880")),
     key("offsets.topic.compression.codec", Int, Some("0")),
     key(

@@ -135,7 +135,7 @@ fn dynamic_values_override_static_ones() {
 fn static_settings_cannot_change_at_run_time() {
     let fault = validate_broker_change(ChangeScope::Broker, "node.id", "2").unwrap_err();
     assert!(matches!(fault, Fault::ReadOnly { .. }));
-    let fault = validate_broker_change(ChangeScope::Broker, "log.preallocate", "true");
+    let fault = validate_broker_change(ChangeScope::Broker, "max.connection.creation.rate", "1");
     assert!(matches!(fault, Err(Fault::NotBuilt { .. })), "{fault:?}");
     assert!(validate_broker_change(ChangeScope::Cluster, "message.max.bytes", "1").is_ok());
     assert!(validate_broker_change(ChangeScope::Cluster, "message.max.bytes", "x").is_err());
@@ -169,21 +169,22 @@ fn topic_settings_are_checked_one_by_one() {
         ("compression.gzip.level", "0"),
     ] {
         assert!(check_topic_setting(name, value).is_err(), "{name}={value}");
-        assert!(check_copied_topic_setting(name, value).is_err(), "{name}={value}");
     }
 }
 
 #[test]
-fn inert_settings_are_copied_from_a_source_but_refused_from_clients() {
-    for (name, value) in [
-        ("compression.gzip.level", "2"),
-        ("compression.lz4.level", "2"),
-        ("compression.zstd.level", "2"),
-    ] {
-        assert!(check_copied_topic_setting(name, value).is_ok(), "{name}={value}");
-        let fault = check_topic_setting(name, value).unwrap_err();
-        assert!(matches!(fault, Fault::NotBuilt { .. }), "{fault}");
+fn harmless_settings_are_accepted_and_described_while_they_are_set() {
+    for (name, value) in
+        [("compression.gzip.level", "2"), ("preallocate", "true"), ("local.retention.ms", "2")]
+    {
+        assert!(check_topic_setting(name, value).is_ok(), "{name}={value}");
     }
+    let described = |own| {
+        let config = DynamicConfig::with_changes(&broker(&[]), settings(&[]), own).unwrap();
+        describe_broker(&config).into_iter().find(|it| it.name == "num.io.threads")?.value
+    };
+    assert_eq!(described(settings(&[("num.io.threads", "9")])).as_deref(), Some("9"));
+    assert_eq!(described(settings(&[])), None);
 }
 
 #[test]

@@ -24,11 +24,11 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(CLEANUP_POLICIES)
     .from_broker(&["log.cleanup.policy"]),
-    Key::new("compression.gzip.level", Int, Some("-1"), "Level of gzip compression. Stored.")
+    Key::new("compression.gzip.level", Int, Some("-1"), "Level of gzip compression.")
         .valid(Valid::EitherOr(-1, 1, 9))
         .stored()
         .from_broker(&["compression.gzip.level"]),
-    Key::new("compression.lz4.level", Int, Some("9"), "Level of lz4 compression. Stored.")
+    Key::new("compression.lz4.level", Int, Some("9"), "Level of lz4 compression.")
         .valid(Valid::Between(1, 17))
         .stored()
         .from_broker(&["compression.lz4.level"]),
@@ -40,7 +40,7 @@ pub(crate) const TOPIC: &[Key] = &[
     )
     .valid(COMPRESSION_TYPES)
     .from_broker(&["compression.type"]),
-    Key::new("compression.zstd.level", Int, Some("3"), "Level of zstd compression. Stored.")
+    Key::new("compression.zstd.level", Int, Some("3"), "Level of zstd compression.")
         .valid(Valid::Between(-131_072, 22))
         .stored()
         .from_broker(&["compression.zstd.level"]),
@@ -110,13 +110,13 @@ pub(crate) const TOPIC: &[Key] = &[
          are not in sync: partition:broker pairs, or * for all. Mirrors do not copy this setting.",
     )
     .valid(Valid::Replicas),
-    Key::new("local.retention.bytes", Long, Some("-2"), "Tiered storage is not built.")
+    Key::new("local.retention.bytes", Long, Some("-2"), "Applies to tiered storage only.")
         .at_least(-2)
-        .not_built()
+        .stored()
         .from_broker(&["log.local.retention.bytes"]),
-    Key::new("local.retention.ms", Long, Some("-2"), "Tiered storage is not built.")
+    Key::new("local.retention.ms", Long, Some("-2"), "Applies to tiered storage only.")
         .at_least(-2)
-        .not_built()
+        .stored()
         .from_broker(&["log.local.retention.ms"]),
     Key::new(
         "max.compaction.lag.ms",
@@ -206,8 +206,8 @@ pub(crate) const TOPIC: &[Key] = &[
         "Whether a mirror waits for all replicas before it truncates. Not built.",
     )
     .not_built(),
-    Key::new("preallocate", Boolean, Some("false"), "Preallocating segments is not built.")
-        .not_built()
+    Key::new("preallocate", Boolean, Some("false"), "Whether new segments are preallocated.")
+        .stored()
         .from_broker(&["log.preallocate"]),
     Key::new("remote.copy.lag.bytes", Long, Some("-1"), "Tiered storage is not built.")
         .not_built()

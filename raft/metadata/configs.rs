@@ -97,7 +97,7 @@ impl MetadataImage {
         // A repeated key is invalid, and each of its values could be costly to check.
         check_distinct_keys(resource)?;
         for entry in &resource.configs {
-            alter_key(kind, Authority::Client, name, entry, &mut settings)?;
+            alter_key(kind, name, entry, &mut settings)?;
         }
         Ok(settings)
     }
@@ -195,7 +195,7 @@ impl MetadataImage {
         let before = self.configs.settings(kind, name);
         let mut after = before.clone();
         for entry in &resource.configs {
-            alter_key(kind, authority, name, entry, &mut after)?;
+            alter_key(kind, name, entry, &mut after)?;
         }
         let invalid = |reason: String| Error::InvalidConfig { reason };
         match kind {
@@ -212,7 +212,7 @@ impl MetadataImage {
                 }
             }
             ResourceKind::Broker if self.has_elr() => check_min_isr(name, before, &after)?,
-            ResourceKind::Broker | ResourceKind::Group => {}
+            ResourceKind::Broker | ResourceKind::Group | ResourceKind::ClientMetrics => {}
         }
         Ok(config_changes(kind, name, before, &after))
     }
@@ -271,6 +271,9 @@ impl MetadataImage {
                 let reason = format!("Only brokers have a common default: name the {noun}.");
                 Err(Error::InvalidRequest { reason })
             }
+            ResourceKind::ClientMetrics if name.is_empty() => {
+                Err(Error::InvalidRequest { reason: "Name the subscription.".to_owned() })
+            }
             ResourceKind::Topic if self.topics.by_name(name).is_none() => {
                 Err(Error::UnknownTopic { topic: name.to_owned() })
             }
@@ -291,6 +294,7 @@ impl MetadataImage {
             ResourceKind::Topic
             | ResourceKind::Broker
             | ResourceKind::Group
+            | ResourceKind::ClientMetrics
             | ResourceKind::Mirror => Ok(kind),
         }
     }
@@ -361,7 +365,6 @@ pub(crate) fn config_changes(
 
 fn alter_key(
     kind: ResourceKind,
-    authority: Authority,
     resource: &str,
     entry: &AlterableConfig,
     settings: &mut ExplicitSettings,
@@ -399,15 +402,9 @@ fn alter_key(
         Operation::Set | Operation::Delete => given.clone(),
     };
     check_length(name, settings.get(name), &value)?;
-    // A client may repeat a value that a mirror copied, even one that it could not set itself.
+    // A client may repeat a value that a newer version stored.
     if settings.get(name) != Some(&value) {
-        match (kind, authority) {
-            (ResourceKind::Topic, Authority::Mirror) => {
-                config::check_copied_topic_setting(name, &value)
-                    .map_err(|fault| Error::InvalidConfig { reason: fault.to_string() })?;
-            }
-            _ => check_value(kind, resource, name, &value)?,
-        }
+        check_value(kind, resource, name, &value)?;
     }
     settings.insert(name.to_owned(), value);
     Ok(())
@@ -431,8 +428,9 @@ pub(crate) fn check_length(name: &str, known: Option<&String>, value: &str) -> R
 fn check_value(kind: ResourceKind, resource: &str, name: &str, value: &str) -> Result<(), Error> {
     let checked = match kind {
         ResourceKind::Topic => config::check_topic_setting(name, value),
+        ResourceKind::ClientMetrics => config::check_client_metrics_setting(name, value),
         ResourceKind::Group => config::check_group_setting(name, value),
-        ResourceKind::Mirror => config::check_mirror_change(name, value),
+        ResourceKind::Mirror => config::check_mirror_setting(name, value),
         ResourceKind::Broker => {
             let scope =
                 if resource.is_empty() { ChangeScope::Cluster } else { ChangeScope::Broker };
@@ -442,14 +440,18 @@ fn check_value(kind: ResourceKind, resource: &str, name: &str, value: &str) -> R
     checked.map_err(|fault| match kind {
         // In Kafka, brokers check their own settings, and return another error code.
         ResourceKind::Broker => Error::InvalidRequest { reason: fault.to_string() },
-        ResourceKind::Topic | ResourceKind::Group | ResourceKind::Mirror => {
-            Error::InvalidConfig { reason: fault.to_string() }
+        // So does Kafka for a subscription, unless a known setting is malformed.
+        ResourceKind::ClientMetrics
+            if name != "match" && (name != "interval.ms" || value.parse::<i32>().is_ok()) =>
+        {
+            Error::InvalidRequest { reason: fault.to_string() }
         }
+        ResourceKind::Topic
+        | ResourceKind::Group
+        | ResourceKind::ClientMetrics
+        | ResourceKind::Mirror => Error::InvalidConfig { reason: fault.to_string() },
     })?;
-    match kind {
-        ResourceKind::Mirror => patterns::check_setting(name, value),
-        ResourceKind::Topic | ResourceKind::Broker | ResourceKind::Group => Ok(()),
-    }
+    if kind == ResourceKind::Mirror { patterns::check_setting(name, value) } else { Ok(()) }
 }
 
 fn edited_list(
@@ -482,6 +484,7 @@ fn table(kind: ResourceKind) -> &'static [Key] {
     match kind {
         ResourceKind::Topic => config::topic_keys(),
         ResourceKind::Mirror => config::mirror_keys(),
+        ResourceKind::ClientMetrics => config::CLIENT_METRICS_KEYS,
         ResourceKind::Broker | ResourceKind::Group => &[],
     }
 }

@@ -201,7 +201,7 @@ fn mirror_settings(request: &CreateMirrorRequest) -> Result<ExplicitSettings, Er
     settings.retain(|name, _| !config::is_ignored_client_key(name));
     config::MirrorConfig::from_settings(&settings).map_err(|error| invalid(error.to_string()))?;
     for (name, value) in &settings {
-        config::check_mirror_change(name, value).map_err(|fault| invalid(fault.to_string()))?;
+        config::check_mirror_setting(name, value).map_err(|fault| invalid(fault.to_string()))?;
         patterns::check_setting(name, value)?;
     }
     Ok(settings)

@@ -316,6 +316,8 @@ pub enum ResourceKind {
     Topic,
     /// 4: a broker by id, or every broker under the empty name.
     Broker,
+    /// 16: a subscription to client metrics, by name.
+    ClientMetrics,
     /// 32: a group, by id, whether or not it exists.
     Group,
     /// 64: a mirror, by name.
@@ -328,6 +330,7 @@ impl ResourceKind {
         match self {
             Self::Topic => 2,
             Self::Broker => 4,
+            Self::ClientMetrics => 16,
             Self::Group => 32,
             Self::Mirror => 64,
         }
@@ -338,6 +341,7 @@ impl ResourceKind {
         match code {
             2 => Some(Self::Topic),
             4 => Some(Self::Broker),
+            16 => Some(Self::ClientMetrics),
             32 => Some(Self::Group),
             64 => Some(Self::Mirror),
             _ => None,

@@ -8,7 +8,7 @@ mod growth;
 
 use std::collections::BTreeMap;
 
-use mirror::names::name_fault;
+use mirror::names::{METADATA_TOPIC, name_fault};
 use protocol::ids::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};
 use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse,
@@ -284,6 +284,10 @@ impl MetadataImage {
     pub(crate) fn check_new_name(&self, name: &str) -> Result<(), Error> {
         if let Some(fault) = name_fault(name) {
             return Err(Error::InvalidTopic { reason: format!("Topic name {fault}") });
+        }
+        if name == METADATA_TOPIC {
+            let reason = format!("The name '{name}' is reserved for the controllers' log.");
+            return Err(Error::InvalidRequest { reason });
         }
         if self.topics.by_name(name).is_some() {
             return Err(Error::TopicExists { topic: name.to_owned() });

@@ -1,5 +1,8 @@
 //! The rule for names of topics and mirrors. Never checks which exist.
 
+/// What Kafka calls the controllers' log. No topic can have this name.
+pub const METADATA_TOPIC: &str = "__cluster_metadata";
+
 /// The longest name, in characters.
 const NAME_LENGTH_MAX: usize = 249;
 

@@ -4,14 +4,13 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
 
 use config::HostPort;
 use futures_util::future::select_all;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -27,14 +26,47 @@ const PORT_ATTEMPTS_MAX: usize = 16;
 /// limit.
 #[derive(Debug, Clone)]
 pub struct AcceptLimits {
-    connections: Arc<Semaphore>,
+    connections: watch::Sender<Connections>,
+}
+
+#[derive(Debug)]
+struct Connections {
+    open: usize,
+    max: usize,
 }
 
 impl AcceptLimits {
-    /// At most `connections` at a time; further ones wait in the system's backlog.
-    pub fn new(connections: usize) -> AcceptLimits {
-        let connections = connections.min(Semaphore::MAX_PERMITS);
-        AcceptLimits { connections: Arc::new(Semaphore::new(connections)) }
+    /// At most `max` connections are served at a time; further ones wait.
+    pub fn new(max: usize) -> AcceptLimits {
+        AcceptLimits { connections: watch::Sender::new(Connections { open: 0, max }) }
+    }
+
+    /// Changes the limit. Connections above it stay open.
+    pub fn set(&self, max: usize) {
+        self.connections.send_modify(|it| it.max = max);
+    }
+
+    async fn acquire(&self) -> ConnectionPermit {
+        let mut changes = self.connections.subscribe();
+        let take = |it: &mut Connections| {
+            let has_room = it.open < it.max;
+            it.open += usize::from(has_room);
+            has_room
+        };
+        while !self.connections.send_if_modified(take) {
+            changes.changed().await.expect("this holds a sender");
+        }
+        ConnectionPermit(self.clone())
+    }
+}
+
+/// Counts a connection towards its listener's limit until it is dropped.
+#[derive(Debug)]
+pub struct ConnectionPermit(AcceptLimits);
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        self.0.connections.send_modify(|it| it.open -= 1);
     }
 }
 
@@ -46,7 +78,7 @@ pub struct Accepted {
     /// The client's address.
     pub peer: SocketAddr,
     /// Counts towards the limit; hold it for as long as the connection lives.
-    pub permit: OwnedSemaphorePermit,
+    pub permit: ConnectionPermit,
 }
 
 impl Accepted {
@@ -179,8 +211,6 @@ impl BoundListener {
     ) -> Infallible {
         let mut listeners: Vec<&TcpListener> = self.listeners.iter().collect();
         loop {
-            let permit = limits.connections.clone().acquire_owned().await;
-            let permit = permit.expect("the semaphore is never closed");
             // They take turns, so that a busy one does not starve the other.
             listeners.rotate_left(1);
             let accepts = listeners.iter().map(|listener| Box::pin(listener.accept()));
@@ -193,6 +223,8 @@ impl BoundListener {
                         tracing::debug!(%peer, %error, "connection closed before it was accepted");
                         continue;
                     }
+                    // Not before the accept, because the limit may change while that waits.
+                    let permit = limits.acquire().await;
                     on_accept(Accepted { stream, peer, permit });
                 }
                 Err(error) => {

@@ -70,8 +70,8 @@ pub struct Arguments {
     /// With --describe: also those that were not set at run time
     #[arg(long)]
     all: bool,
-    /// topics, brokers, broker-loggers, groups, mirrors, users, clients or ips; users and clients
-    /// can be combined
+    /// topics, brokers, broker-loggers, client-metrics, groups, mirrors, users, clients or ips;
+    /// users and clients can be combined
     #[arg(long, value_name = "TYPE")]
     entity_type: Vec<String>,
     #[command(flatten)]
@@ -233,6 +233,7 @@ fn source(id: i8) -> &'static str {
         3 => "DYNAMIC_DEFAULT_BROKER_CONFIG",
         4 => "STATIC_BROKER_CONFIG",
         5 => "DEFAULT_CONFIG",
+        7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
         8 => "DYNAMIC_GROUP_CONFIG",
         _ => "UNKNOWN",
     }

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use config::ListenerKind;
+use mirror::names::METADATA_TOPIC;
 use protocol::Message;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{DirectoryId, NodeId};
@@ -22,9 +23,6 @@ use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
 use crate::request::context::RequestContext;
 use crate::runtime::clock::millis;
-
-/// The name of the metadata log, whose only partition is 0.
-const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// First version with directory ids and the voters' addresses (KIP-853).
 const NODES_FROM: i16 = 2;

@@ -29,7 +29,9 @@ pub(super) async fn check(
         Some(ResourceKind::Group) => {
             (ErrorCode::InvalidConfig, group_fault(context, change, replaces))
         }
-        Some(ResourceKind::Topic | ResourceKind::Mirror) | None => return Ok(()),
+        Some(ResourceKind::Topic | ResourceKind::ClientMetrics | ResourceKind::Mirror) | None => {
+            return Ok(());
+        }
     };
     fault.map_or(Ok(()), |why| Err((code, why)))
 }

@@ -75,7 +75,9 @@ pub fn is_listed(resource_type: i8, setting: &Described) -> bool {
         Some(ResourceKind::Topic) => {
             !setting.name.starts_with("mirror.") || setting.source != Source::Default
         }
-        Some(ResourceKind::Broker | ResourceKind::Group) | None => true,
+        Some(ResourceKind::Broker | ResourceKind::Group | ResourceKind::ClientMetrics) | None => {
+            true
+        }
     }
 }
 
@@ -108,13 +110,16 @@ fn describe(
             }
             Ok(config::describe_broker(context.broker.host.settings().broker()))
         }
-        Some(ResourceKind::Group) if name.is_empty() => {
-            let why = "The group id must not be empty.".to_owned();
+        Some(ResourceKind::Group | ResourceKind::ClientMetrics) if name.is_empty() => {
+            let why = "The name must not be empty.".to_owned();
             Err(Error::with_message(ErrorCode::InvalidRequest, why))
         }
         Some(ResourceKind::Group) => {
             let own = image.configs.settings(ResourceKind::Group, name);
             Ok(config::describe_group(own, context.broker.host.settings().broker()))
+        }
+        Some(kind @ ResourceKind::ClientMetrics) => {
+            Ok(config::describe_client_metrics(image.configs.settings(kind, name)))
         }
         Some(ResourceKind::Mirror) => match image.configs.mirror(name) {
             Some(settings) => Ok(config::describe_mirror(settings)),

@@ -9,9 +9,6 @@ use raft::{MetadataImage, ResourceKind};
 use super::loggers::BROKER_LOGGER;
 use crate::request::context::RequestContext;
 
-/// Kafka's type of client metrics, whose configuration is not served.
-const CLIENT_METRICS: i8 = 16;
-
 /// First version that lists more than client metrics.
 const ALL_TYPES_FROM: i16 = 1;
 
@@ -21,16 +18,14 @@ pub fn list_config_resources(
     request: &ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     if context.version < ALL_TYPES_FROM {
-        return ListConfigResourcesResponse::default();
+        return listed(&context.broker.host.image(), &[ResourceKind::ClientMetrics.code()]);
     }
     listed(&context.broker.host.image(), &request.resource_types)
 }
 
 /// The resources of these types, or of all if the list is empty.
 fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
-    let is_known = |code: &i8| {
-        ResourceKind::from_code(*code).is_some() || [BROKER_LOGGER, CLIENT_METRICS].contains(code)
-    };
+    let is_known = |code: &i8| ResourceKind::from_code(*code).is_some() || *code == BROKER_LOGGER;
     if !types.iter().all(is_known) {
         return ListConfigResourcesResponse {
             error_code: ErrorCode::UnsupportedVersion.code(),
@@ -38,9 +33,13 @@ fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
         };
     }
     let mut config_resources = Vec::new();
-    for kind in
-        [ResourceKind::Group, ResourceKind::Broker, ResourceKind::Topic, ResourceKind::Mirror]
-    {
+    for kind in [
+        ResourceKind::Group,
+        ResourceKind::ClientMetrics,
+        ResourceKind::Broker,
+        ResourceKind::Topic,
+        ResourceKind::Mirror,
+    ] {
         if !types.is_empty() && !types.contains(&kind.code()) {
             continue;
         }
@@ -52,9 +51,9 @@ fn listed(image: &MetadataImage, types: &[i8]) -> ListConfigResourcesResponse {
                 image.topics.iter_by_name().map(|topic| topic.name.to_string()).collect()
             }
             // As in Kafka, those with settings, whether or not they have members.
-            ResourceKind::Group => {
-                let groups = image.configs.iter().filter(|(resource, _)| resource.kind == kind);
-                groups.map(|(resource, _)| resource.name.to_string()).collect()
+            ResourceKind::Group | ResourceKind::ClientMetrics => {
+                let found = image.configs.iter().filter(|(resource, _)| resource.kind == kind);
+                found.map(|(resource, _)| resource.name.to_string()).collect()
             }
             ResourceKind::Mirror => image.mirror_names().map(|name| name.to_string()).collect(),
         };

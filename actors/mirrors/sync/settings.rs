@@ -114,7 +114,7 @@ fn changes(
     changed
         .filter_map(|key| match theirs.get(key) {
             Some(value) => {
-                config::check_copied_topic_setting(key, value).ok()?;
+                config::check_topic_setting(key, value).ok()?;
                 let value = Some(value.clone());
                 Some(AlterableConfig { name: key.clone(), config_operation: SET, value })
             }
@@ -153,8 +153,8 @@ pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> Explicit
 /// here.
 pub fn not_copied(theirs: &SourceSettings, excluded: &PatternSet) -> ExplicitSettings {
     let left_out = theirs.effective.iter().filter(|(key, value)| {
-        let is_invalid = DECISIVE.contains(&key.as_str())
-            && config::check_copied_topic_setting(key, value).is_err();
+        let is_invalid =
+            DECISIVE.contains(&key.as_str()) && config::check_topic_setting(key, value).is_err();
         !config::is_never_mirrored(key) && (excluded.matches(key) || is_invalid)
     });
     left_out.map(|(key, value)| (key.clone(), value.clone())).collect()

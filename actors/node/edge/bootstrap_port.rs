@@ -165,7 +165,7 @@ impl BootstrapPortArgs {
         tokio::select! {
             biased;
             () = following => Ok(()),
-            never = listener.accept(self.sockets.limits(kind), on_accept) => match never {},
+            never = listener.accept(self.sockets.limits(host, kind), on_accept) => match never {},
         }
     }
 

@@ -100,7 +100,7 @@ async fn accept(
         node = %broker.host.node_id(), listener = %socket.name(), at = %listener.local_addr(),
         "accepting connections"
     );
-    let limits = sockets.limits(socket.kind());
+    let limits = sockets.limits(&broker.host, socket.kind());
     let closed = sockets.closed().clone();
     let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
     let serve = move |accepted: Accepted| {

@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::address_gate::AddressGate;
+use crate::host::Host;
 use crate::host::peers::NodeAddresses;
 use crate::host::ports::{Ports, reachable};
 use crate::request::listener_purpose::ListenerPurpose;
@@ -94,7 +95,6 @@ pub struct Sockets {
     released: tokio::sync::Mutex<mpsc::Receiver<Infallible>>,
     opened: CancellationToken,
     closed: CancellationToken,
-    client_limits: AcceptLimits,
     broker_limits: AcceptLimits,
     controller_limits: AcceptLimits,
     /// The limits per address, over all listeners.
@@ -130,6 +130,7 @@ impl Sockets {
                 _held: held.clone(),
             }));
         }
+        let max_connections = config::DynamicConfig::at_start(config).max_connections;
         Ok(Sockets {
             sockets: Mutex::new(sockets),
             released: tokio::sync::Mutex::new(released),
@@ -137,9 +138,8 @@ impl Sockets {
             closed: CancellationToken::new(),
             address_gate: Arc::default(),
             login_threads: Mutex::default(),
-            client_limits: AcceptLimits::new(config.network.max_connections),
-            broker_limits: AcceptLimits::new(config.network.max_connections),
-            controller_limits: AcceptLimits::new(config.network.max_connections),
+            broker_limits: AcceptLimits::new(max_connections),
+            controller_limits: AcceptLimits::new(max_connections),
         })
     }
 
@@ -180,9 +180,12 @@ impl Sockets {
 
     /// The connection limit for a kind of listener. Each kind has its own, so that clients never
     /// take the connections of the controller, or of brokers that have their own listener.
-    pub fn limits(&self, kind: ListenerPurpose) -> AcceptLimits {
+    pub fn limits(&self, host: &Host, kind: ListenerPurpose) -> AcceptLimits {
         match kind {
-            ListenerPurpose::Client => self.client_limits.clone(),
+            ListenerPurpose::Client => host.client_connections.clone(),
+            ListenerPurpose::InterBroker if host.config.clients_share_inter_broker() => {
+                host.client_connections.clone()
+            }
             ListenerPurpose::InterBroker => self.broker_limits.clone(),
             ListenerPurpose::Controller => self.controller_limits.clone(),
         }

@@ -1,7 +1,7 @@
 //! Tests of the security settings of a mirror: what they become, and what is refused.
 
 use super::*;
-use crate::mirror::{MirrorConfig, check_mirror_change};
+use crate::mirror::{MirrorConfig, check_mirror_setting};
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required \
                      username=\"alice\" password=\"hunter2\";";
@@ -169,8 +169,8 @@ fn java_specific_settings_are_accepted_only_if_they_change_nothing() {
         ("ssl.endpoint.identification.algorithm", "https", "ldaps"),
         ("sasl.oauthbearer.token.endpoint.url", "http://a", "file:/token"),
     ] {
-        assert_eq!(check_mirror_change(name, same), Ok(()), "{name}");
-        let fault = check_mirror_change(name, other).unwrap_err().to_string();
+        assert_eq!(check_mirror_setting(name, same), Ok(()), "{name}");
+        let fault = check_mirror_setting(name, other).unwrap_err().to_string();
         assert!(fault.contains(name), "{fault}");
     }
 }

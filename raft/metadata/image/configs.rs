@@ -37,6 +37,7 @@ impl fmt::Display for ConfigResource {
         let kind = match self.kind {
             ResourceKind::Topic => "topic",
             ResourceKind::Broker => "broker",
+            ResourceKind::ClientMetrics => "client metrics",
             ResourceKind::Group => "group",
             ResourceKind::Mirror => "mirror",
         };

@@ -351,7 +351,7 @@ impl StartContext<'_> {
             if config::is_never_mirrored(key) || self.excluded_settings.matches(key) {
                 continue;
             }
-            match config::check_copied_topic_setting(key, value) {
+            match config::check_topic_setting(key, value) {
                 Ok(()) => {
                     copied.insert(key.clone(), value.clone());
                 }

@@ -40,6 +40,7 @@ numbered!(MetadataRecord {
 numbered!(ResourceKind {
     2 => Topic,
     4 => Broker,
+    16 => ClientMetrics,
     32 => Group,
     64 => Mirror,
 });

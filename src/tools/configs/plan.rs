@@ -44,6 +44,7 @@ impl Entity {
             EntityType::Brokers if self.name.is_empty() => 3,
             EntityType::Brokers | EntityType::Mirrors => 2,
             EntityType::BrokerLoggers => 6,
+            EntityType::ClientMetrics => 7,
             EntityType::Groups => 8,
         }
     }
@@ -55,11 +56,13 @@ pub enum EntityType {
     Topics,
     Brokers,
     BrokerLoggers,
+    ClientMetrics,
     Groups,
     Mirrors,
 }
 
-const TYPES: &str = "topics, brokers, broker-loggers, groups, mirrors, users, clients or ips";
+const TYPES: &str =
+    "topics, brokers, broker-loggers, client-metrics, groups, mirrors, users, clients or ips";
 
 impl EntityType {
     /// The name that `--entity-type` has for it.
@@ -68,6 +71,7 @@ impl EntityType {
             EntityType::Topics => "topics",
             EntityType::Brokers => "brokers",
             EntityType::BrokerLoggers => "broker-loggers",
+            EntityType::ClientMetrics => "client-metrics",
             EntityType::Groups => "groups",
             EntityType::Mirrors => "mirrors",
         }
@@ -84,6 +88,7 @@ impl EntityType {
             EntityType::Topics => configs::TOPIC,
             EntityType::Brokers => configs::BROKER,
             EntityType::BrokerLoggers => configs::BROKER_LOGGER,
+            EntityType::ClientMetrics => configs::CLIENT_METRICS,
             EntityType::Groups => configs::GROUP,
             EntityType::Mirrors => configs::MIRROR,
         }
@@ -97,9 +102,6 @@ impl EntityType {
     fn parse(name: &str) -> Result<EntityType> {
         match EntityType::from_str(name, false) {
             Ok(kind) => Ok(kind),
-            Err(_) if name == "client-metrics" => {
-                bail!("Settings of {name} are not built yet: use {TYPES}")
-            }
             Err(_) => bail!("Invalid entity type {name}: it must be {TYPES}"),
         }
     }
@@ -362,7 +364,6 @@ mod tests {
             ("--describe --topic t --broker 1", "Name one entity"),
             ("--describe --topic t --entity-name u", "Name one entity"),
             ("--describe --entity-type topic", "Invalid entity type topic"),
-            ("--describe --entity-type client-metrics", "are not built yet"),
             ("--describe --user a --ip ::1", "only a user and a client"),
             ("--describe --user=", "not empty"),
             ("--alter --user-defaults --delete-config SCRAM-SHA-256", "belong to one user"),

@@ -167,8 +167,8 @@ def test_admin_client_calls_succeed(sut, unique):
     harness.eventually(lambda: topic not in admin.list_topics(timeout=5).topics, 10, "deletion")
 
 
-NOT_BUILT = {"compression.gzip.level": "2", "remote.storage.enable": "true"}
-ACTUAL_BEHAVIOUR = {"compression.gzip.level": "-1", "remote.storage.enable": "false"}
+NOT_BUILT = {"remote.storage.enable": "true"}
+ACTUAL_BEHAVIOUR = {"remote.storage.enable": "false"}
 
 
 @pytest.mark.quick

@@ -3,6 +3,7 @@
 
 import harness
 import pytest
+from harness import wire
 from harness.configs_tool import kafkas, must, refused
 from harness.topics import create_topic, produce
 
@@ -31,6 +32,37 @@ def test_topics_and_brokers_are_printed_as_by_kafkas_tool(destination, unique):
     assert "log.retention.ms" not in must(destination, *default, "--describe")
     for name in ("--topic", "no-such"), ("--broker", "77"):
         assert "doesn't exist" in must(destination, *name, "--describe")
+
+
+def test_harmless_settings_are_stored_and_logged_once(destination, unique):
+    topics = [create_topic(destination, unique("tuned"), 1) for _ in range(2)]
+    for entity, setting in [
+        *((f"--topic {topic}", "preallocate=true") for topic in topics),
+        ("--broker 1", "num.io.threads=9"),
+        ("--entity-type client-metrics --entity-name all", "interval.ms=5000"),
+    ]:
+        must(destination, *entity.split(), "--alter", "--add-config", setting)
+        harness.eventually(lambda entity=entity, setting=setting:
+                           setting in must(destination, *entity.split(), "--describe"))
+    assert destination.process.tail(10_000).count('node=1 setting="preallocate"') == 1
+
+
+def test_max_connections_changes_while_the_broker_runs():
+    with harness.Heliograph(nodes=1) as cluster, wire.Connection(cluster.bootstrap) as first:
+        def limit(count):
+            text = wire.compact_string
+            setting = text("max.connections") + b"\0" + text(str(count)) + wire.TAGS
+            brokers = b"\4" + text("") + wire.compact_array([setting]) + wire.TAGS
+            response, _ = first.call(44, 1, wire.compact_array([brokers]) + b"\0" + wire.TAGS)
+            assert (response.int32(), response.varint(), response.int16()) == (0, 2, 0)
+
+        limit(1)
+        with wire.Connection(cluster.bootstrap, timeout=0.5) as second:
+            with pytest.raises(TimeoutError):
+                wire.api_versions(second)
+            limit(100)
+            second.socket.settimeout(20)
+            assert second.receive(4)
 
 
 def test_settings_of_groups_are_shown_changed_and_bounded(destination):

@@ -1,0 +1,53 @@
+//! The settings of a subscription to client metrics (KIP-714). As in a Kafka without a telemetry
+//! plugin, they are stored, and no client is asked for its metrics.
+
+use crate::describe::{Described, Source, synonym};
+use crate::error::Fault;
+use crate::schema::Kind::{Int, List};
+use crate::schema::{Key, Valid, split_list};
+use crate::syntax::properties::Properties;
+
+/// Every setting of a subscription, sorted by name.
+pub const CLIENT_METRICS_KEYS: &[Key] = &[
+    Key::new("interval.ms", Int, Some("300000"), "Time between two reports of a client.")
+        .valid(Valid::Between(100, 3_600_000))
+        .stored(),
+    Key::new("match", List, Some(""), "The clients that report, as selector=pattern.").stored(),
+    Key::new("metrics", List, Some(""), "Prefixes of the metrics that they report.").stored(),
+];
+
+const SELECTORS: [&str; 6] = [
+    "client_id",
+    "client_instance_id",
+    "client_software_name",
+    "client_software_version",
+    "client_source_address",
+    "client_source_port",
+];
+
+/// Checks the name and value of a subscription's setting.
+pub fn check_client_metrics_setting(name: &str, raw: &str) -> Result<(), Fault> {
+    let keys = CLIENT_METRICS_KEYS.iter();
+    let key = keys.clone().find(|key| key.name == name);
+    key.ok_or_else(|| Fault::unknown(name, keys.map(|key| key.name)))?.parse(raw)?;
+    let selects = |entry: &String| {
+        entry.split_once('=').is_some_and(|(selector, _)| SELECTORS.contains(&selector.trim()))
+    };
+    if name != "match" || split_list(raw).iter().all(selects) {
+        return Ok(());
+    }
+    let selectors = SELECTORS.join(", ");
+    Err(Fault::conflict(format!("Write 'match' as selector=pattern, with one of {selectors}")))
+}
+
+/// Every setting of a subscription with its value and source.
+pub fn describe_client_metrics(own: &Properties) -> Vec<Described> {
+    let describe = |key: &Key| {
+        let value = match own.get(key.name) {
+            Some(raw) => synonym(key.name, raw, Source::DynamicClientMetrics),
+            None => synonym(key.name, key.default.unwrap_or_default(), Source::Default),
+        };
+        Described::new(key, false, vec![value])
+    };
+    CLIENT_METRICS_KEYS.iter().map(describe).collect()
+}
