@@ -36,6 +36,11 @@ pub fn api_versions(
     {
         return refused(ErrorCode::InvalidRequest);
     }
+    if context.version >= EXPECTED_NODE_FROM
+        && request.cluster_id.is_some() != (request.node_id != -1)
+    {
+        return refused(ErrorCode::InvalidRequest);
+    }
     let image = context.broker.host.image();
     if context.version >= EXPECTED_NODE_FROM
         && let Some(cluster) = &request.cluster_id

@@ -54,7 +54,8 @@ fn describe(
     } else {
         request.topics.iter().map(|topic| topic.name.as_str()).collect()
     };
-    if request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
+    let is_stray = !all && from.is_some_and(|from| !names.contains(from));
+    if is_stray || request.cursor.as_ref().is_some_and(|cursor| cursor.partition_index < 0) {
         return invalid_request(&names);
     }
     let view = ListenerView::new(image, listener);

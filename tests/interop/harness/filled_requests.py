@@ -25,8 +25,8 @@ def covers(versions, version):
     return versions != "none" and int(bounds[0]) <= version <= int(bounds[-1])
 
 
-def schemas():
-    """The schema of each request, by API key."""
+def schemas(kind="request"):
+    """The schema of each request or response, by API key."""
     messages, parents = [], []
     for file in (ROOT / "src" / "protocol" / "schemas").glob("*.schema"):
         structs = defaultdict(list)
@@ -39,7 +39,7 @@ def schemas():
                 if field.name != "struct":
                     (parents[depth - 1].fields if depth else messages).append(field)
                 parents[depth:] = [field]
-    return {int(after(it.words, "key")): it for it in messages if it.words[2] == "request"}
+    return {int(after(it.words, "key")): it for it in messages if it.words[2] == kind}
 
 
 def lists(parent, version):
