@@ -177,6 +177,8 @@ mod tests {
                 "kraft.version",
                 "metadata.version",
                 "mirror.version",
+                "share.version",
+                "streams.version",
                 "transaction.version"
             ]
         );

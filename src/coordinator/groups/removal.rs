@@ -160,6 +160,10 @@ impl GroupMachine {
             reply.send(&mut cx, ErrorCode::GroupIdNotFound);
         } else if groups.has_members(group_id) {
             reply.send(&mut cx, ErrorCode::NonEmptyGroup);
+        } else if let Some(group) = groups.share.get_mut(group_id)
+            && let Some(request) = group.begin_deletion(&cx, |_| true)
+        {
+            groups.respond(&mut cx, group_id, to, Ok(GroupResponse::DeleteShareState(request)));
         } else {
             let mut removal = Removal::default();
             removal.groups.insert(group_id.to_owned(), groups.generation(group_id));
@@ -167,7 +171,7 @@ impl GroupMachine {
             removal.offsets.extend(offsets.map(|(place, _)| name_of(group_id, place)));
             // These are committed before the tombstones.
             removal.offsets.extend(pending.into_iter().filter(|(id, ..)| id == group_id));
-            groups.delete_consumer_group(&mut cx, group_id);
+            groups.delete_modern(&mut cx, group_id);
             cx.remove(removal, reply);
         }
         cx.out
@@ -249,7 +253,7 @@ impl GroupMachine {
             if let Some(group) = groups.classic.get_mut(&group_id) {
                 group.evict_all(&mut cx);
             }
-            groups.delete_consumer_group(&mut cx, &group_id);
+            groups.delete_modern(&mut cx, &group_id);
             let generation = groups.generation(&group_id);
             removal.groups.insert(group_id, generation);
         }
@@ -259,7 +263,7 @@ impl GroupMachine {
 }
 
 impl Groups {
-    /// Decides what has expired, in one group or in all. Consumer groups are deleted at once.
+    /// Decides what has expired, in one group or in all. Modern groups are deleted at once.
     fn expire(&mut self, cx: &mut Context<'_>, retention_ms: i64, only: Option<&str>) -> Removal {
         let pending = cx.pending_names();
         let mut removal = Removal::default();
@@ -272,14 +276,14 @@ impl Groups {
             let generation = self.generation(group_id);
             let is_stored = generation > 0
                 || cx.offsets.has_group(group_id)
-                || self.consumer.contains_key(group_id);
+                || self.modern(group_id).is_some();
             if !self.has_members(group_id) && keeps_none && is_stored {
                 removal.groups.insert(group_id.clone(), generation);
             }
             removal.offsets.extend(expired);
         }
         for group_id in removal.groups.keys() {
-            self.delete_consumer_group(cx, group_id);
+            self.delete_modern(cx, group_id);
         }
         removal
     }
