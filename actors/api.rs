@@ -339,11 +339,11 @@ apis! {
         OffsetDelete, Clients, GroupAndTopics(Delete, Read):
             deletion::delete_offsets(&context, request).await;
         DescribeShareGroupOffsets, Clients, Groups(Describe):
-            Request::from(request).refused_whole(35, "Not built.");
+            groups::share_offsets::describe(&context, request).await;
         AlterShareGroupOffsets, Clients, GroupAndTopics(Read, Read):
-            Request::from(request).refused_whole(35, "Not built.");
+            groups::share_offsets::alter(&context, request).await;
         DeleteShareGroupOffsets, Clients, GroupAndTopics(Delete, Read):
-            Request::from(request).refused_whole(35, "Not built.");
+            groups::share_offsets::delete(&context, request).await;
 
         // A client also needs WRITE on each topic.
         AddPartitionsToTxn, Clients, TransactionOrCluster(Write, ClusterAction):

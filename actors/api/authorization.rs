@@ -26,8 +26,14 @@ use crate::request::session::Session;
 
 /// The client APIs that brokers call on each other for their mirrors and metrics. For those
 /// calls, CLUSTER_ACTION is enough.
-const USED_BY_BROKERS: [ApiKey; 4] =
-    [ApiKey::OffsetCommit, ApiKey::OffsetFetch, ApiKey::DescribeMirrors, ApiKey::ListOffsets];
+const USED_BY_BROKERS: [ApiKey; 6] = [
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::AlterShareGroupOffsets,
+    ApiKey::DescribeShareGroupOffsets,
+    ApiKey::DescribeMirrors,
+    ApiKey::ListOffsets,
+];
 
 /// The rights that an API needs, as in Kafka 4.4 and KIP-1279.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

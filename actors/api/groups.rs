@@ -9,6 +9,7 @@ pub(crate) mod consumer;
 pub(crate) mod deletion;
 pub(crate) mod offsets;
 pub(crate) mod share;
+pub(crate) mod share_offsets;
 pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 

@@ -22,12 +22,12 @@ use crate::api::merging;
 use crate::coordinators::share_states;
 use crate::request::context::RequestContext;
 
-fn check_enabled(context: &RequestContext) -> Result<(), ErrorCode> {
+pub(super) fn check_enabled(context: &RequestContext) -> Result<(), ErrorCode> {
     let is_enabled = context.broker.host.image().share_version() > 0;
     if is_enabled { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) }
 }
 
-async fn call(
+pub(super) async fn call(
     context: &RequestContext,
     group_id: &str,
     command: ShareCommand,
@@ -75,10 +75,11 @@ async fn try_heartbeat(
 }
 
 /// Has the share coordinators initialize state, and reports to the group's coordinator.
-async fn initialize_state(
+/// Fails unless all have.
+pub(super) async fn initialize_state(
     context: &RequestContext,
     request: InitializeShareGroupStateRequest,
-) -> Result<GroupResponse, ErrorCode> {
+) -> Result<(), ErrorCode> {
     let group: Arc<str> = request.group_id.as_str().into();
     let (mut partitions, mut calls) = (Vec::new(), Vec::new());
     for topic in &request.topics {
@@ -93,9 +94,12 @@ async fn initialize_state(
         }
     }
     let results = share_states::call_all(&context.broker.shards, calls).await;
-    let confirmed = partitions.into_iter().zip(results).filter(|(_, result)| result.is_ok());
+    let confirmed = partitions.into_iter().zip(&results).filter(|(_, result)| result.is_ok());
     let report = ShareCommand::Initialized(request, confirmed.map(|it| it.0).collect());
-    call(context, &group, report).await
+    match call(context, &group, report).await? {
+        GroupResponse::ShareStateRecorded => results.into_iter().try_for_each(|it| it.map(drop)),
+        other => Err(GroupError::from(other).0),
+    }
 }
 
 /// Has the share coordinators delete state, and reports to the group's coordinator if all have.

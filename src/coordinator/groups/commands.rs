@@ -7,17 +7,18 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::describe_groups_response::DescribedGroup;
+use protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteShareGroupStateRequest,
-    HeartbeatRequest, HeartbeatResponse, InitializeShareGroupStateRequest, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
-    ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
-    OffsetDeleteResponse, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
-    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, SyncGroupRequest,
-    SyncGroupResponse, consumer_group_describe_response, share_group_describe_response,
-    streams_group_describe_response,
+    AlterShareGroupOffsetsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+    DeleteShareGroupStateRequest, HeartbeatRequest, HeartbeatResponse,
+    InitializeShareGroupStateRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, ShareGroupHeartbeatRequest,
+    ShareGroupHeartbeatResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+    SyncGroupRequest, SyncGroupResponse, consumer_group_describe_response,
+    share_group_describe_response, streams_group_describe_response,
 };
 use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
@@ -161,6 +162,10 @@ pub enum GroupResponse {
     /// To DeleteGroup, for a share group that has state. The caller sends the request to the share
     /// coordinators, reports with [`ShareCommand::Deleted`], and repeats the command.
     DeleteShareState(DeleteShareGroupStateRequest),
+    /// To [`ShareCommand::ListPartitions`].
+    SharePartitions(Vec<DescribeShareGroupOffsetsRequestTopic>),
+    /// To [`ShareCommand::AlterOffsets`]. The caller continues as after a heartbeat.
+    ResetShareState(InitializeShareGroupStateRequest),
     /// To a report about share state, which the log has now.
     ShareStateRecorded,
     /// To StreamsHeartbeat, with the internal topics that the caller has to create.
@@ -196,6 +201,13 @@ pub enum ShareCommand {
     Heartbeat(ShareGroupHeartbeatRequest, ClientIdentity),
     /// ShareGroupDescribe.
     Describe,
+    /// Lists the partitions that may have a start offset.
+    ListPartitions,
+    /// AlterShareGroupOffsets, which creates the group if needed.
+    AlterOffsets(AlterShareGroupOffsetsRequest),
+    /// DeleteShareGroupOffsets for these topics. The response is a
+    /// [`GroupResponse::DeleteShareState`] with those that have state.
+    DeleteOffsets(BTreeSet<Uuid>),
     /// This request has ended, and the share coordinators have confirmed these partitions.
     Initialized(InitializeShareGroupStateRequest, BTreeSet<(Uuid, i32)>),
     /// The share coordinators have deleted the state in these topics.

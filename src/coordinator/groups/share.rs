@@ -4,6 +4,7 @@
 //! is assigned only after a share coordinator has initialized its state.
 
 mod assignor;
+mod offsets;
 mod records;
 mod state;
 
@@ -79,6 +80,9 @@ impl GroupMachine {
         command: ShareCommand,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
+        if matches!(command, ShareCommand::AlterOffsets(_)) {
+            groups.create_share_group(&cx, group_id);
+        }
         let result = match (command, groups.share.get_mut(group_id)) {
             (ShareCommand::Heartbeat(request, client), _) => {
                 groups.share_heartbeat(&mut cx, &request, client)
@@ -87,6 +91,16 @@ impl GroupMachine {
             (ShareCommand::Describe, Some(group)) => {
                 cx.reply(to, GroupResponse::DescribeShareGroup(group.describe(&cx)));
                 return cx.out;
+            }
+            (ShareCommand::ListPartitions, Some(group)) => {
+                cx.reply(to, group.partitions());
+                return cx.out;
+            }
+            (ShareCommand::AlterOffsets(request), Some(group)) => {
+                group.alter_offsets(&cx, request)
+            }
+            (ShareCommand::DeleteOffsets(topics), Some(group)) => {
+                group.delete_offsets(&cx, &topics)
             }
             (ShareCommand::Initialized(request, confirmed), Some(group)) => {
                 group.on_initialized(&request, &confirmed);

@@ -10,7 +10,9 @@ JAVA = {"topics": "TopicCommand", "console-producer": "ConsoleProducer",
         "consumer-groups": "consumer.group.ConsumerGroupCommand",
         "broker-api-versions": "BrokerApiVersionsCommand", "get-offsets": "GetOffsetShell",
         "delete-records": "DeleteRecordsCommand", "metadata-quorum": "MetadataQuorumCommand",
-        "cluster": "ClusterTool"}
+        "cluster": "ClusterTool", "groups": "GroupsCommand",
+        "share-groups": "consumer.group.ShareGroupCommand",
+        "console-share-consumer": "consumer.ConsoleShareConsumer"}
 
 
 class Tools:

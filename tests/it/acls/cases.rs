@@ -48,6 +48,7 @@ pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
         consumers,
         share_and_streams_members,
         commits,
+        start_offsets,
         configs,
         cluster,
         mirrors,
@@ -339,6 +340,32 @@ fn commits(of: &Inputs) -> Vec<Case> {
     ];
     cases.extend((of.version >= 2).then(|| listing("committed_offset", &describe, fetch(true))));
     cases
+}
+
+fn start_offsets(of: &Inputs) -> Vec<Case> {
+    let describe = build(|it: &mut DescribeShareGroupOffsetsRequest| {
+        each(&mut it.groups, &of.groups, |it, group| {
+            it.group_id = format!("{group}-starts");
+            each(it.topics.insert(Vec::new()), &of.topics, |it, (name, _)| {
+                (it.topic_name, it.partitions) = (name.clone(), vec![0]);
+            });
+        });
+    });
+    let alter = build(|it: &mut AlterShareGroupOffsetsRequest| {
+        it.group_id = format!("{GROUP}-starts");
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            (it.topic_name, it.partitions) = (name.clone(), vec![Default::default()]);
+        });
+    });
+    let delete = build(|it: &mut DeleteShareGroupOffsetsRequest| {
+        it.group_id = format!("{GROUP}-starts");
+        each(&mut it.topics, &of.topics, |it, (name, _)| it.topic_name = name.clone());
+    });
+    vec![
+        case(&[(Group, Describe), (Topic, Describe)], describe),
+        case(&[(Group, Read), (Topic, Read)], alter),
+        case(&[(Group, Delete), (Topic, Read)], delete),
+    ]
 }
 
 fn configs(of: &Inputs) -> Vec<Case> {

@@ -78,7 +78,7 @@ impl ShareGroup {
     }
 
     /// `starts` has partitions with their start offsets. The group epoch is their state epoch.
-    fn begin_initialization(
+    pub(super) fn begin_initialization(
         &mut self,
         cx: &Context<'_>,
         topic_id: Uuid,

@@ -518,6 +518,8 @@ fn show(response: GroupResponse) -> String {
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DescribeShareGroup(_)
         | GroupResponse::DeleteShareState(_)
+        | GroupResponse::SharePartitions(_)
+        | GroupResponse::ResetShareState(_)
         | GroupResponse::ShareStateRecorded
         | GroupResponse::StreamsHeartbeat(..)
         | GroupResponse::DescribeStreamsGroup(_)) => format!("{other:?}"),
