@@ -129,6 +129,7 @@ impl ShardMachine for ShareMachine {
 
     fn start(host: &Arc<Host>) -> ShareMachine {
         ShareMachine::new(host.config.groups.share.updates_per_snapshot)
+            .with_mirrors(Box::new(CurrentImage(Arc::clone(host))))
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<ShareCommand> {

@@ -16,6 +16,7 @@ mod offsets;
 mod partitions;
 mod quotas;
 pub(crate) mod settings;
+pub(super) mod share_groups;
 mod topics;
 
 pub use offset_copy::copy_offsets;

@@ -1,4 +1,4 @@
-//! `/api/groups` and `/api/group`: the members and the lag of groups of either protocol.
+//! `/api/groups` and `/api/group`: the members and the lag of groups of any type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub struct GroupList {
 #[derive(Serialize, ToSchema)]
 struct ListedGroup {
     name: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     r#type: String,
     state: String,
     members: Option<usize>,
@@ -48,7 +48,7 @@ struct ListedGroup {
 #[derive(Serialize, ToSchema)]
 pub struct GroupDetails {
     name: String,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer`, `share` or `streams`.
     r#type: &'static str,
     state: String,
     coordinator: i32,
@@ -75,10 +75,11 @@ struct GroupMember {
 struct GroupPartition {
     topic: String,
     partition: i32,
+    /// In a share group, the start offset.
     committed: Option<i64>,
     end_offset: Option<i64>,
     lag: Option<i64>,
-    /// The id of its owner.
+    /// The id of its owner. In a share group it has none.
     member: Option<String>,
 }
 
@@ -147,7 +148,7 @@ pub async fn describe(
         committed: commits.get(at).map(|commit| commit.offset),
         end_offset: ends.get(at).copied(),
         lag: lag(at, &commits, &ends),
-        member: owner.cloned(),
+        member: owner.filter(|_| group.group_type != "share").cloned(),
     });
     let members = group.members.iter().map(|member| GroupMember {
         id: member.id.clone(),
@@ -199,6 +200,7 @@ async fn read_group(
 ) -> client::Result<Option<(GroupDescription, Commits)>> {
     let group = admin.group(id);
     let Some(description) = group.describe().await? else { return Ok(None) };
+    let group = group.of_type(description.group_type);
     Ok(Some((description, group.committed(false).await?)))
 }
 

@@ -16,6 +16,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
 use uuid::Uuid;
 
+use crate::groups::MirroredPartitions;
 use crate::machine::{Effect, Effects, Machine, RequestId, Token, UnreadableRecord, client_code};
 use crate::{CoordinatorRecord, partition_for};
 pub use partition::{Demand, LogBatch, RENEW, ShareLimits, SharePartition, ShareTotals};
@@ -120,6 +121,7 @@ pub type ShareResult = Result<ShareState, ErrorCode>;
 #[derive(Debug, Default)]
 pub struct ShareMachine {
     updates_per_snapshot: usize,
+    mirrored: Option<Box<dyn MirroredPartitions>>,
     states: BTreeMap<ShareKey, Stored>,
     /// The operations on a key run one at a time. The first in each queue is being appended.
     queues: BTreeMap<ShareKey, VecDeque<(RequestId, Operation)>>,
@@ -135,6 +137,12 @@ impl ShareMachine {
         ShareMachine { updates_per_snapshot, ..ShareMachine::default() }
     }
 
+    /// Lets the truncations of mirror partitions lower the state.
+    #[must_use]
+    pub fn with_mirrors(self, mirrored: Box<dyn MirroredPartitions>) -> ShareMachine {
+        ShareMachine { mirrored: Some(mirrored), ..self }
+    }
+
     /// The share partitions that have state, or are about to.
     pub fn keys(&self) -> impl Iterator<Item = &ShareKey> {
         self.states.keys().chain(self.queues.keys().filter(|key| !self.states.contains_key(key)))
@@ -143,8 +151,20 @@ impl ShareMachine {
     /// Runs a key's operations until one has to wait for its record.
     fn advance(&mut self, now: TimestampMs, key: ShareKey, effects: &mut Effects<Self>) {
         while let Some((_, operation)) = self.queues.get(&key).and_then(VecDeque::front) {
+            let mirrored = self.mirrored.as_deref();
+            let truncation = mirrored.map_or(0, |it| it.last_truncation(key.id()));
+            if let Some((stored, mirrored)) = self.states.get_mut(&key).zip(mirrored) {
+                stored.lower(&key, mirrored);
+            }
             let stored = self.states.get(&key);
-            match stored::decide(&key, stored, operation, self.updates_per_snapshot, now) {
+            match stored::decide(
+                &key,
+                stored,
+                operation,
+                self.updates_per_snapshot,
+                truncation,
+                now,
+            ) {
                 Ok(Some(record)) => {
                     self.last_token += 1;
                     let token = Token(self.last_token);

@@ -1,7 +1,7 @@
 //! Finds the source's groups that use some topics. Groups that the mirror excludes are left out.
 //!
-//! The subscriptions of classic, consumer and streams groups can be described. The members of any
-//! other group count unless all its committed offsets belong to other topics.
+//! If the source does not describe what the members of a group read, they count unless all its
+//! committed offsets belong to other topics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +19,15 @@ use protocol::messages::streams_group_describe_response::DescribedGroup as Strea
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolSubscription,
     DescribeGroupsRequest, DescribeGroupsResponse, ListGroupsRequest, ListGroupsResponse,
-    MetadataResponse, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+    MetadataResponse, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+    StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
 };
 use protocol::{Message, Reader};
 use tokio::time::timeout_at;
 
 use super::{SourceChecker, Topics};
 use crate::mirrors::sync::groups::fetch;
+use crate::mirrors::sync::share_groups;
 
 /// The leaders of this topic's partitions coordinate the groups.
 pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -76,11 +78,17 @@ impl SourceChecker<'_> {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
                 && included.matches(&group.group_id)
         });
-        let names: Vec<String> = listed.iter().map(|group| group.group_id.clone()).collect();
+        let (mut names, mut shares) = (Vec::new(), Vec::new());
+        for group in &listed {
+            let is_share = share_groups::has_offsets(&self.client, broker, group);
+            if is_share { &mut shares } else { &mut names }.push(group.group_id.clone());
+        }
         // Sources before Kafka 2.6 list no states, so all their groups are described.
         listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
         let subscribed = self.subscribed(broker, listed, topics).await?;
-        let committed = fetch(&self.client, broker, &names).await?;
+        let mut committed = fetch(&self.client, broker, &names).await?;
+        let is_selected = |name: &str| topics.contains_key(name);
+        committed.extend(share_groups::fetch(&self.client, broker, &shares, &is_selected).await?);
         let ids: BTreeSet<TopicId> = topics.values().copied().collect();
         let statuses = committed.into_iter().filter_map(|group| {
             let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));
@@ -118,6 +126,24 @@ impl SourceChecker<'_> {
                 self.call(broker, request.into()).await?;
             for group in described.groups {
                 subscribed.insert(group.group_id.clone(), has_subscriber(&group, topics));
+            }
+        }
+        let shares =
+            listed.iter().filter(|it| share_groups::has_offsets(&self.client, broker, it));
+        let shares = Vec::from_iter(shares.map(|it| it.group_id.clone()));
+        let is_selected = |name: &String| topics.contains_key(name.as_str());
+        if !shares.is_empty() {
+            let request = ShareGroupDescribeRequest { group_ids: shares, ..Default::default() };
+            let described: ShareGroupDescribeResponse = self.call(broker, request.into()).await?;
+            for group in described.groups.into_iter().filter(|it| it.error_code == 0) {
+                let reads = group.members.iter().any(|member| {
+                    let assigned = member.assignment.topic_partitions.iter();
+                    assigned
+                        .map(|it| &it.topic_name)
+                        .chain(&member.subscribed_topic_names)
+                        .any(is_selected)
+                });
+                subscribed.insert(group.group_id, Some(reads));
             }
         }
         let group_ids = of_type("streams");

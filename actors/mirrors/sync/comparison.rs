@@ -158,10 +158,17 @@ impl Comparer<'_> {
             return Err("the source did not report the offsets of all groups".to_owned());
         }
         let counts = |name: &&String| !self.ignored.matches(name);
+        let lacks_settings = |name: &&String| {
+            theirs.shares.contains(*name)
+                && self.image.configs.settings(raft::ResourceKind::Group, name).is_empty()
+        };
         let faults = [
             of.finding(Warning, "the offsets of groups that read these topics are not copied")
                 .advise("See mirror.groups.include and mirror.groups.exclude.")
                 .about(theirs.offsets.keys().filter(counts).filter(|it| !copied.matches(it))),
+            of.finding(Warning, "share groups have no settings here, and theirs are not copied")
+                .advise("Set share.auto.offset.reset and what else they have at the source.")
+                .about(theirs.offsets.keys().filter(counts).filter(lacks_settings)),
             of.finding(Blocker, "the mirror's user needs DESCRIBE on groups at the source")
                 .about(theirs.denied.iter().filter(counts).filter(|it| copied.matches(it))),
         ];

@@ -4,7 +4,7 @@
 //! Each broker lists the groups it coordinates, so their offsets are fetched from it too. Requests
 //! overlap, because the longer a copy takes, the less often it is made.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
 use futures_util::future::{join_all, try_join_all};
@@ -23,7 +23,7 @@ use protocol::messages::{
 };
 
 use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_DEADLINE, expect};
+use super::{SOURCE_DEADLINE, expect, share_groups};
 
 /// Groups per OffsetFetch request.
 const GROUPS_MAX: usize = 100;
@@ -44,8 +44,10 @@ pub(super) const HIDDEN: &str =
 #[derive(Default)]
 pub(super) struct SourceGroups {
     pub(super) offsets: GroupOffsets,
-    /// Groups of other types, such as share groups, each with its type.
+    /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<String>,
+    /// The share groups. What they have in `offsets` are their start offsets.
+    pub(super) shares: BTreeSet<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
     /// The groups whose error is a missing right.
@@ -72,17 +74,26 @@ pub(super) async fn read(
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_note(listed);
         sees_groups |= !listed.is_empty();
-        let mut names = Vec::new();
+        let (mut names, mut shares) = (Vec::new(), Vec::new());
         for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
-            if COMMITTING.contains(&group.protocol_type.as_str()) {
+            if share_groups::has_offsets(client, broker, &group) {
+                groups.shares.insert(group.group_id.clone());
+                shares.push(group.group_id);
+            } else if COMMITTING.contains(&group.protocol_type.as_str()) {
                 names.push(group.group_id);
             } else {
                 groups.skipped.push(format!("{} ({})", group.group_id, group.protocol_type));
             }
         }
-        fetches.push(async move { fetch(client, broker, &names).await });
+        fetches.push(async move {
+            let is_mirrored = |name: &str| topics.contains_key(name);
+            [
+                fetch(client, broker, &names).await,
+                share_groups::fetch(client, broker, &shares, &is_mirrored).await,
+            ]
+        });
     }
-    for fetched in join_all(fetches).await {
+    for fetched in join_all(fetches).await.into_iter().flatten() {
         for group in groups.or_note(fetched) {
             match ErrorCode::from_code(group.error_code) {
                 ErrorCode::None => {

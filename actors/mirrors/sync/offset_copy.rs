@@ -48,7 +48,7 @@ async fn copy(
 ) -> Result<(UncopiedOffsets, Option<String>), String> {
     let (mut partitions, first_copies) = begin(context, image);
     let source = read(context, image).await?;
-    let committed = offsets::commit(context, &source.offsets).await;
+    let committed = offsets::commit(context, &source.offsets, &source.shares).await;
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
         partitions.retain(|id| !committed.incomplete.contains(id));

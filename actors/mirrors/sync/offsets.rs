@@ -13,14 +13,15 @@ use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use protocol::messages::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
+    AlterShareGroupOffsetsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
 };
 use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::groups::all_of;
 use super::locate::locate_offsets;
-use super::{CALL_DEADLINE, SyncContext, expect};
+use super::{CALL_DEADLINE, SyncContext, expect, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
 
@@ -68,13 +69,17 @@ impl Committed {
     }
 }
 
-/// Commits what has changed.
-pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Committed {
+/// Commits what has changed. The groups in `shares` are share groups.
+pub(super) async fn commit(
+    context: &SyncContext,
+    groups: &GroupOffsets,
+    shares: &BTreeSet<String>,
+) -> Committed {
     let mut committed = Committed::default();
     if groups.is_empty() {
         return committed;
     }
-    let known = load_offsets(context, groups, &mut committed.errors).await;
+    let known = load_offsets(context, groups, shares, &mut committed.errors).await;
     let due = due_offsets(context, groups, &known);
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
@@ -94,7 +99,8 @@ pub(super) async fn commit(context: &SyncContext, groups: &GroupOffsets) -> Comm
     commits.sort_by_cached_key(|(group, _)| locate::group_partition(&image, group));
     let mut failed = BTreeSet::new();
     for part in commits.chunks(COMMITS_MAX) {
-        let sent = part.iter().map(|(group, request)| send(context, group, request.clone()));
+        let sent =
+            part.iter().map(|(group, request)| send(context, group, shares, request.clone()));
         for ((group, request), sent) in part.iter().zip(join_all(sent).await) {
             match sent {
                 Ok(true) => {}
@@ -157,6 +163,7 @@ fn due_offsets(
 async fn load_offsets(
     context: &SyncContext,
     groups: &GroupOffsets,
+    shares: &BTreeSet<String>,
     errors: &mut Vec<String>,
 ) -> LocalOffsets {
     let host = &context.host;
@@ -167,7 +174,12 @@ async fn load_offsets(
     let until = Instant::now() + LOADING_PATIENCE;
     loop {
         let mut refused = Refused::default();
-        let known = known_offsets(context, groups.keys(), &mut refused).await;
+        let known = known_offsets(
+            context,
+            groups.keys().map(|it| (it, shares.contains(it))).collect(),
+            &mut refused,
+        )
+        .await;
         if !refused.is_loading || Instant::now() >= until {
             errors.append(&mut refused.errors);
             return known;
@@ -189,41 +201,51 @@ struct Refused {
     is_loading: bool,
 }
 
-/// Like [`known_offsets`], without the reasons why groups are left out.
+/// Like [`known_offsets`], without the reasons why groups are left out. Their types are
+/// not known, so both are tried.
 pub(super) async fn stored(context: &SyncContext, groups: &BTreeSet<String>) -> LocalOffsets {
-    known_offsets(context, groups.iter(), &mut Refused::default()).await
+    let groups = groups.iter().flat_map(|it| [(it, false), (it, true)]).collect();
+    known_offsets(context, groups, &mut Refused::default()).await
 }
 
 /// What the groups have committed here. A group whose coordinator does not respond is left out.
+/// Each name comes with whether it is that of a share group.
 async fn known_offsets(
     context: &SyncContext,
-    groups: impl Iterator<Item = &String>,
+    groups: Vec<(&String, bool)>,
     refused: &mut Refused,
 ) -> LocalOffsets {
     let errors = &mut refused.errors;
-    let mut coordinators: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-    for group in groups {
+    let mut coordinators: BTreeMap<(NodeId, bool), Vec<String>> = BTreeMap::new();
+    for (group, is_share) in groups {
         match coordinator(&context.host.image(), group) {
-            Some(node) => coordinators.entry(node).or_default().push(group.clone()),
+            Some(node) => coordinators.entry((node, is_share)).or_default().push(group.clone()),
             None => errors.push(format!("group {group} has no coordinator here")),
         }
     }
-    let mut known = BTreeMap::new();
-    for (node, names) in coordinators {
-        let request = OffsetFetchRequest { groups: all_of(&names), ..Default::default() };
+    let mut known = LocalOffsets::new();
+    for ((node, is_share), names) in coordinators {
+        let request = match is_share {
+            true => share_groups::all_of(&names).into(),
+            false => OffsetFetchRequest { groups: all_of(&names), ..Default::default() }.into(),
+        };
         let leads = |image: &MetadataImage| {
             names.iter().any(|group| coordinator(image, group) == Some(node))
         };
         let response =
-            leader_client::call(&context.host, node, request.into(), CALL_DEADLINE, leads).await;
-        let response: OffsetFetchResponse = match expect(response) {
-            Ok(response) => response,
+            leader_client::call(&context.host, node, request, CALL_DEADLINE, leads).await;
+        let groups = match is_share {
+            true => expect(response).map(|it| share_groups::as_commits(it, &|_| true)),
+            false => expect(response).map(|it: OffsetFetchResponse| it.groups),
+        };
+        let groups = match groups {
+            Ok(groups) => groups,
             Err(error) => {
                 errors.push(error);
                 continue;
             }
         };
-        for group in response.groups {
+        for group in groups {
             if group.error_code != 0 {
                 let code = ErrorCode::from_code(group.error_code);
                 refused.is_loading |= code.is_retriable();
@@ -237,7 +259,7 @@ async fn known_offsets(
                     (TopicIdPartition { topic_id, partition }, found.committed_offset)
                 })
             });
-            known.insert(group.group_id.clone(), offsets.collect());
+            known.entry(group.group_id.clone()).or_default().extend(offsets);
         }
     }
     known
@@ -279,20 +301,29 @@ fn commit_request(
 async fn send(
     context: &SyncContext,
     group: &str,
+    shares: &BTreeSet<String>,
     request: OffsetCommitRequest,
 ) -> Result<bool, String> {
     let Some(node) = coordinator(&context.host.image(), group) else {
         return Err(format!("group {group} has no coordinator here"));
     };
     let leads = |image: &MetadataImage| coordinator(image, group) == Some(node);
-    let response =
-        leader_client::call(&context.host, node, request.into(), CALL_DEADLINE, leads).await;
-    let response: OffsetCommitResponse = expect(response)?;
-    let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let failed = partitions.map(|partition| ErrorCode::from_code(partition.error_code));
-    match failed.into_iter().find(|code| *code != ErrorCode::None) {
+    let request = match shares.contains(group) {
+        true => share_groups::as_change(&context.host.image(), request).into(),
+        false => request.into(),
+    };
+    let response = leader_client::call(&context.host, node, request, CALL_DEADLINE, leads).await;
+    let codes: Vec<i16> = if shares.contains(group) {
+        let response: AlterShareGroupOffsetsResponse = expect(response)?;
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions.map(|it| it.error_code).chain([response.error_code]).collect()
+    } else {
+        let response: OffsetCommitResponse = expect(response)?;
+        response.topics.iter().flat_map(|it| &it.partitions).map(|it| it.error_code).collect()
+    };
+    match codes.into_iter().find(|code| *code != 0).map(ErrorCode::from_code) {
         None => Ok(true),
-        Some(ErrorCode::UnknownMemberId) => Ok(false),
+        Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Ok(false),
         Some(code) => Err(format!("group {group}: {}", code.message())),
     }
 }

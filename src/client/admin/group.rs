@@ -2,6 +2,7 @@
 
 pub mod commits;
 pub mod description;
+mod start_offsets;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -51,6 +52,7 @@ impl GroupListing {
 pub struct Group {
     admin: Admin,
     id: String,
+    is_share: bool,
     coordinator: Arc<AtomicI32>,
 }
 
@@ -67,7 +69,7 @@ impl Admin {
     /// A handle for one group. Sends nothing yet.
     pub fn group(&self, id: &str) -> Group {
         let coordinator = Arc::new(AtomicI32::new(UNKNOWN));
-        Group { admin: self.clone(), id: id.to_owned(), coordinator }
+        Group { admin: self.clone(), id: id.to_owned(), is_share: false, coordinator }
     }
 
     /// The groups that one broker coordinates, without retries.
@@ -108,6 +110,12 @@ impl Admin {
 }
 
 impl Group {
+    /// For the type `share`, its start offsets then stand for committed offsets.
+    #[must_use]
+    pub fn of_type(self, group_type: &str) -> Group {
+        Group { is_share: group_type == "share", ..self }
+    }
+
     /// Its `group.id`.
     pub fn id(&self) -> &str {
         &self.id

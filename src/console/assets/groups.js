@@ -1,4 +1,4 @@
-// The Groups view: all consumer groups, and the members and lag of one.
+// The Groups view: all groups, and the members and lag of one.
 
 import { watch } from "./api.js";
 import { h } from "./dom.js";
@@ -13,7 +13,7 @@ export function groupsView(group) {
   return group === undefined ? groupList() : groupDetails(group);
 }
 
-/** All other states are steps of a rebalance. */
+/** All other states are steps of a rebalance, or wait for topics. */
 function groupState({ state }) {
   return status(words(state), state in TONES ? TONES[state] : "warn");
 }
@@ -25,7 +25,7 @@ function groupList() {
     const nothing = empty("No consumer groups", "A group appears once a consumer joins it.",
       `heliograph kafka-console-consumer --bootstrap-server ${bootstrap(cluster)} ` +
       "--topic orders --group billing");
-    const detail = query.data && plural(query.data.total, "consumer group");
+    const detail = query.data && plural(query.data.total, "group");
     return [
       heading("Groups", { detail, actions: paging.search("Filter groups") }),
       loaded(query, ({ total, groups }) =>
@@ -53,7 +53,7 @@ function groupDetails(group) {
         summary(data),
         card("Members", {}, members.list(data.members.length, memberTable(data, members.page),
           empty("No members", "No consumer of this group is running."))),
-        card("Offsets", {}, offsets.list(data.total, offsetTable(data.partitions),
+        card("Offsets", {}, offsets.list(data.total, offsetTable(data),
           empty("No offsets", "The group has no partitions, and has committed nothing."))),
       ]),
     ];
@@ -78,12 +78,15 @@ function memberTable({ members }, { offset, limit }) {
     ["Partitions", (member) => count(member.partitions), "number"]);
 }
 
-function offsetTable(partitions) {
+/** The partitions of a share group have no owner, and records may be done out of order. */
+function offsetTable({ type, partitions }) {
+  const isShared = type === "share";
+  const owner = ["Member", (row) => h("span.mono", name(row.member ?? UNKNOWN)), "long"];
   return table(partitions, (row) => `${row.topic} ${row.partition}`,
     ["Topic", (row) => link("topics", row.topic)],
     ["Partition", (row) => row.partition, "number"],
-    ["Member", (row) => h("span.mono", name(row.member ?? UNKNOWN)), "long"],
-    ["Committed", (row) => count(row.committed), "number"],
+    ...(isShared ? [] : [owner]),
+    [isShared ? "Start offset" : "Committed", (row) => count(row.committed), "number"],
     ["End offset", (row) => count(row.end_offset), "number"],
-    ["Lag", (row) => count(row.lag), "number"]);
+    [isShared ? "Lag, at most" : "Lag", (row) => count(row.lag), "number"]);
 }

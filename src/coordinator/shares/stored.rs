@@ -10,6 +10,7 @@ use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue}
 
 use super::deliveries::Deliveries;
 use super::{Operation, ShareKey, ShareState};
+use crate::groups::MirroredPartitions;
 use crate::record_form::{self, KEY_STRING_BYTES_MAX};
 use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
 
@@ -25,11 +26,28 @@ pub(super) struct Stored {
     /// Since the snapshot.
     updates: usize,
     deliveries: Deliveries,
+    /// The number of the last truncation by a mirror that `deliveries` reflect.
+    truncation: i32,
 }
 
 impl Stored {
     pub(super) fn state(&self) -> ShareState {
         self.deliveries.state(self.state_epoch, self.leader_epoch)
+    }
+
+    /// Forgets the records that a mirror has discarded, because others take their offsets. This
+    /// needs no record: until the next snapshot, any coordinator comes to the same result.
+    pub(super) fn lower(&mut self, key: &ShareKey, mirrored: &dyn MirroredPartitions) {
+        let last = mirrored.last_truncation(key.id());
+        if let Some((offset, _)) = mirrored.truncation_after(key.id(), self.truncation) {
+            let before = self.state();
+            self.deliveries.truncate(offset.0);
+            if self.state() != before {
+                // The leader has to read the state again before it writes.
+                self.leader_epoch = -1;
+            }
+            (self.truncation, self.updates) = (last, usize::MAX);
+        }
     }
 
     fn snapshot(&self, now: TimestampMs) -> Bytes {
@@ -43,6 +61,7 @@ impl Stored {
             create_timestamp: now.0,
             write_timestamp: now.0,
             state_batches: state.batches,
+            truncation: self.truncation,
         };
         record_form::value(0, &value)
     }
@@ -65,6 +84,7 @@ pub(super) fn decide(
     stored: Option<&Stored>,
     operation: &Operation,
     updates_per_snapshot: usize,
+    truncation: i32,
     now: TimestampMs,
 ) -> Result<Option<CoordinatorRecord>, ErrorCode> {
     if !(1..=KEY_STRING_BYTES_MAX).contains(&key.group.len()) {
@@ -92,7 +112,14 @@ pub(super) fn decide(
             }
             let state_epoch = if state_epoch < 0 { before.saturating_add(1) } else { state_epoch };
             let deliveries = Deliveries::new(start_offset, &[]);
-            Stored { snapshot_epoch, state_epoch, leader_epoch: -1, updates: 0, deliveries }
+            Stored {
+                snapshot_epoch,
+                state_epoch,
+                leader_epoch: -1,
+                updates: 0,
+                deliveries,
+                truncation,
+            }
         }
         (
             Operation::Read { leader_epoch, .. }
@@ -137,10 +164,18 @@ pub(super) fn replay(
         (SNAPSHOT, None) => drop(states.remove(&key)),
         (SNAPSHOT, Some(value)) => {
             let value: ShareSnapshotValue = record_form::read_value(record_type, value)?;
-            let ShareSnapshotValue { snapshot_epoch, state_epoch, leader_epoch, .. } = value;
+            let ShareSnapshotValue {
+                snapshot_epoch, state_epoch, leader_epoch, truncation, ..
+            } = value;
             let deliveries = Deliveries::new(value.start_offset, &value.state_batches);
-            let stored =
-                Stored { snapshot_epoch, state_epoch, leader_epoch, updates: 0, deliveries };
+            let stored = Stored {
+                snapshot_epoch,
+                state_epoch,
+                leader_epoch,
+                updates: 0,
+                deliveries,
+                truncation,
+            };
             states.insert(key, stored);
         }
         (UPDATE, Some(value)) => {

@@ -42,7 +42,7 @@ pub async fn print(
 /// `None` if there are no offsets to show.
 async fn table(admin: &Admin, id: &str, view: View, verbose: bool) -> Result<Option<String>> {
     let group = admin.group(id);
-    let described = group.describe().await?;
+    let described = group.describe().await?.filter(|it| it.group_type != "share");
     let described = described.with_context(|| format!("Consumer group '{id}' does not exist."))?;
     match described.state.as_str() {
         "Stable" => {}

@@ -39,7 +39,7 @@ use protocol::batch::BatchHeader;
 use protocol::ids::TopicPartition;
 
 use self::checkpoint::{Checkpoint, Shift};
-use self::groups::{Group, Obstacle};
+use self::groups::Group;
 use self::meter::Meter;
 use self::partition::Partition;
 use self::store::Store;
@@ -256,8 +256,7 @@ impl<'a> PushBack<'a> {
         self.groups = groups;
         moved?;
         if drain.is_some() {
-            let mut obstacles = self.groups.iter().filter_map(|it| it.obstacle);
-            if obstacles.any(|it| it != Obstacle::Excluded)
+            if self.groups.iter().any(|it| it.obstacle.is_some() && !it.is_left_out())
                 || groups::commits(&self.find_groups(true).await?) != groups::commits(&self.groups)
                 || self.unsettled().await?.is_some()
             {

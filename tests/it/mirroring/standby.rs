@@ -385,7 +385,7 @@ async fn streams_groups_are_copied_and_other_group_types_are_reported(links: Lin
     let pair = Pair::start(links, &[]).await;
     let Pair { source, standby } = &pair;
     standby.set(MIRROR_CONFIG, MIRROR, "mirror.groups.include", Some("none")).await;
-    for (group, protocol_type) in [("counter", "streams"), ("queue", "share")] {
+    for (group, protocol_type) in [("counter", "streams"), ("workers", "connect")] {
         source.commit(group, "t", 7).await;
         join(source, group, protocol_type).await;
     }
@@ -405,7 +405,7 @@ async fn streams_groups_are_copied_and_other_group_types_are_reported(links: Lin
     .await;
     assert_eq!(standby.committed("counter", "t").await.0, 7);
     let skipped = standby.syncs().await["group offsets"].clone().unwrap();
-    assert!(skipped.ends_with("skipped: queue (share)"), "{skipped}");
+    assert!(skipped.ends_with("skipped: workers (connect)"), "{skipped}");
     pair.fail_over().await;
     assert!(copied_at().await > 0);
     pair.stop().await;

@@ -79,6 +79,9 @@ impl Group {
     }
 
     async fn committed_once(&self, stable: bool) -> Result<(Commits, CommitMetadata)> {
+        if self.is_share {
+            return Ok((self.start_offsets().await?, CommitMetadata::new()));
+        }
         let request = |version: i16| {
             let (group_id, require_stable) = (self.id.clone(), stable && version >= 7);
             let mut request = OffsetFetchRequest { require_stable, ..Default::default() };
@@ -151,6 +154,9 @@ impl Group {
         commits: &Commits,
         metadata: &CommitMetadata,
     ) -> Result<()> {
+        if self.is_share {
+            return self.set_start_offsets(commits).await;
+        }
         let existing = self.admin.topics_once(&topic_names(commits.keys()), false).await?;
         let partitions = commits.iter().map(|(partition, commit)| {
             let committed = OffsetCommitRequestPartition {

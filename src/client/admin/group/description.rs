@@ -1,4 +1,4 @@
-//! Describes a classic group, a consumer group or a streams group, and computes its lag.
+//! Describes a group of any type, and computes its lag.
 
 use std::collections::BTreeMap;
 
@@ -6,9 +6,9 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TopicName, TopicPartition};
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolAssignment,
-    DescribeGroupsRequest, DescribeGroupsResponse, StreamsGroupDescribeRequest,
-    StreamsGroupDescribeResponse, consumer_group_describe_response,
-    streams_group_describe_response,
+    DescribeGroupsRequest, DescribeGroupsResponse, ShareGroupDescribeRequest,
+    ShareGroupDescribeResponse, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+    consumer_group_describe_response, streams_group_describe_response,
 };
 
 use super::Group;
@@ -24,7 +24,7 @@ const TOPIC_NAME_BYTES_MAX: usize = 249;
 /// A group and its members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupDescription {
-    /// `classic`, `consumer` or `streams`.
+    /// `classic`, `consumer`, `share` or `streams`.
     pub group_type: &'static str,
     /// The coordinator's broker id.
     pub coordinator: i32,
@@ -106,7 +106,10 @@ impl Group {
         if let Some(group) = found(self.describe_classic_group().await)? {
             return Ok(Some(group));
         }
-        found(self.describe_streams_group().await)
+        if let Some(group) = found(self.describe_streams_group().await)? {
+            return Ok(Some(group));
+        }
+        found(self.describe_share_group().await)
     }
 
     /// A member's assignment has the partitions that its active tasks read.
@@ -193,6 +196,33 @@ impl Group {
         })
     }
 
+    async fn describe_share_group(&self) -> Result<GroupDescription> {
+        let request =
+            ShareGroupDescribeRequest { group_ids: vec![self.id.clone()], ..Default::default() };
+        let response: ShareGroupDescribeResponse = self.call(request).await?;
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, group.error_message.as_deref())?;
+        let coordinator = self.coordinator().await?;
+        let members = group.members.into_iter().map(|member| {
+            let topics = member.assignment.topic_partitions.into_iter();
+            Member {
+                id: member.member_id,
+                client_id: member.client_id,
+                host: member.client_host,
+                assignment: sorted(topics.map(|it| (it.topic_name, it.partitions))),
+                ..Member::default()
+            }
+        });
+        Ok(GroupDescription {
+            group_type: "share",
+            coordinator,
+            state: group.group_state,
+            assignor: group.assignor_name,
+            epochs: Some((group.group_epoch, group.assignment_epoch)),
+            members: members.collect(),
+        })
+    }
+
     async fn describe_classic_group(&self) -> Result<GroupDescription> {
         let request =
             DescribeGroupsRequest { groups: vec![self.id.clone()], ..Default::default() };
@@ -226,16 +256,16 @@ impl Group {
 /// `None` if the group is missing or of another type, or the cluster has no groups of this type.
 fn found(described: Result<GroupDescription>) -> Result<Option<GroupDescription>> {
     match described {
-        Err(
-            Error::Net(net::Error::Unsupported { .. })
-            | Error::Refused {
-                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
-                ..
-            },
-        ) => Ok(None),
+        Err(error) if is_absent(&error) => Ok(None),
         // Before Kafka 4.0, this state stands for an unknown group.
         described => described.map(|group| Some(group).filter(|group| group.state != "Dead")),
     }
+}
+
+/// Whether the cluster lacks the group, or all groups of its type.
+pub fn is_absent(error: &Error) -> bool {
+    matches!(error, Error::Net(net::Error::Unsupported { .. }))
+        || matches!(error.code(), Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion))
 }
 
 /// The partitions in the assignment of a classic consumer, sorted; `None` if it is malformed.

@@ -88,7 +88,7 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 13] = [
+const OUR_FIELDS: [(&str, &str); 14] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
@@ -101,6 +101,7 @@ const OUR_FIELDS: [(&str, &str); 13] = [
     ("FetchResponse", "IsCopyStart"),
     ("OffsetCommitValue", "truncation"),
     ("ReadShareGroupStateRequest", "EpochStarts"),
+    ("ShareSnapshotValue", "Truncation"),
     ("TransactionLogValue", "MirrorTruncations"),
 ];
 

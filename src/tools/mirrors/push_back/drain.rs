@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use client::mirrors::problems::some_of;
 use mirror::push_back::PushPhase;
 
-use super::groups::{self, Obstacle};
+use super::groups;
 use super::{Drain, PushBack, report, say};
 
 /// Between two rounds, each of which reads the offsets of all groups.
@@ -28,7 +28,7 @@ impl PushBack<'_> {
             tokio::time::sleep((drain.quiet_period / 5).clamp(PAUSE_MIN, PAUSE_MAX)).await;
             let has_pushed = self.push_all().await?;
             let mut groups = self.find_groups(false).await?;
-            groups.retain(|it| it.obstacle != Some(Obstacle::Excluded));
+            groups.retain(|it| !it.is_left_out());
             let earlier = commits.replace(groups::commits(&groups));
             if has_pushed || (earlier.is_some() && earlier != commits) {
                 last_write = Instant::now();

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result};
 use client::admin::group::GroupListing;
 use client::admin::group::commits::{Commit, CommitMetadata, Commits, Committer};
+use client::admin::group::description::is_absent;
 use config::schema::split_list;
 use mirror::patterns::TopicPatterns;
 use protocol::error_code::ErrorCode;
@@ -20,6 +21,7 @@ const PATTERN_KEYS: [&str; 2] = ["mirror.groups.include", "mirror.groups.exclude
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
     Excluded,
+    Unsupported,
     MembersHere,
     MembersAtSource,
 }
@@ -28,6 +30,7 @@ impl Obstacle {
     pub fn text(self) -> &'static str {
         match self {
             Obstacle::Excluded => "left out by the mirror's group patterns",
+            Obstacle::Unsupported => "left out because the source serves no share groups",
             Obstacle::MembersHere => "with members here",
             Obstacle::MembersAtSource => "with members at the source",
         }
@@ -38,6 +41,7 @@ impl Obstacle {
 #[derive(Default)]
 pub struct Group {
     pub id: String,
+    group_type: String,
     pub commits: Commits,
     metadata: CommitMetadata,
     pub obstacle: Option<Obstacle>,
@@ -49,6 +53,13 @@ pub struct Group {
     pub replaced: Commits,
     /// Whether it resumes in front of records that only the source has.
     pub reads_exported: bool,
+}
+
+impl Group {
+    /// Whether it will never be moved, so that a drain does not wait for it.
+    pub fn is_left_out(&self) -> bool {
+        matches!(self.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported))
+    }
 }
 
 /// For each partition, the end of the source's own records, and the translated offsets.
@@ -65,7 +76,8 @@ impl PushBack<'_> {
         let ids: BTreeSet<_> = self.partitions.iter().map(|it| &it.id).collect();
         let listed = self.here.groups().await?;
         let groups = concurrently(listed.iter().map(async |listing| {
-            let (id, group) = (listing.id.clone(), self.here.group(&listing.id));
+            let (id, group_type) = (listing.id.clone(), listing.group_type.clone());
+            let group = self.here.group(&id).of_type(&group_type);
             let described = if is_busy(listing) { group.describe().await? } else { None };
             let (mut commits, metadata) =
                 group.committed_with_metadata(stable && described.is_none()).await?;
@@ -75,13 +87,17 @@ impl PushBack<'_> {
                 assigned.any(|id| ids.contains(id))
                     || (it.state != "Stable" && !commits.is_empty())
             });
+            let there = self.source.group(&id).of_type(&group_type);
+            let is_unsupported = group_type == "share"
+                && there.committed(false).await.is_err_and(|error| is_absent(&error));
             let obstacles = [
                 (Obstacle::Excluded, !patterns.matches(&id)),
+                (Obstacle::Unsupported, is_unsupported),
                 (Obstacle::MembersHere, is_reading),
                 (Obstacle::MembersAtSource, busy.contains(&id)),
             ];
             let obstacle = obstacles.into_iter().find_map(|(it, holds)| holds.then_some(it));
-            let group = Group { id, commits, metadata, obstacle, ..Group::default() };
+            let group = Group { id, group_type, commits, metadata, obstacle, ..Group::default() };
             Ok((is_reading || !group.commits.is_empty()).then_some(group))
         }));
         Ok(groups.await?.into_iter().flatten().collect())
@@ -91,7 +107,7 @@ impl PushBack<'_> {
     /// the same right, and changes nothing.
     pub(super) async fn denied_groups(&self) -> Result<Vec<String>> {
         let mut groups = self.find_groups(false).await?;
-        groups.retain(|it| it.obstacle != Some(Obstacle::Excluded));
+        groups.retain(|it| !it.is_left_out());
         let denied = concurrently(groups.into_iter().map(async |Group { id, .. }| {
             let request = HeartbeatRequest { group_id: id.clone(), ..Default::default() };
             let response: HeartbeatResponse = self.source.send(request).await?;
@@ -115,7 +131,7 @@ impl PushBack<'_> {
     }
 
     async fn move_group(&self, group: &mut Group, translations: &Translations) -> Result<()> {
-        let there = self.source.group(&group.id);
+        let there = self.source.group(&group.id).of_type(&group.group_type);
         let theirs = there.committed(true).await?;
         let mut commits = Commits::new();
         for (id, ours) in &group.commits {
@@ -136,7 +152,7 @@ impl PushBack<'_> {
 
 /// The offsets to move. Consumers without membership, such as Flink's, show only in these.
 pub fn commits(groups: &[Group]) -> Vec<Commits> {
-    let included = groups.iter().filter(|it| it.obstacle != Some(Obstacle::Excluded));
+    let included = groups.iter().filter(|it| !it.is_left_out());
     included.map(|it| it.commits.clone()).collect()
 }
 

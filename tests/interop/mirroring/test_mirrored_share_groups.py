@@ -1,0 +1,88 @@
+"""The start offsets of share groups: copied from a real Kafka, drained, pushed and failed back."""
+
+import harness
+import pytest
+from harness.push_back import DRAIN, RoundTrip
+from harness.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
+
+pytestmark = pytest.mark.mirroring
+
+
+@pytest.fixture(scope="module")
+def standby():
+    with harness.Heliograph(nodes=3, overrides=QUICK) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def trip(source, standby, unique, tmp_path):
+    trip = RoundTrip(source, standby, unique("jobs"), tmp_path)
+    trip.mirror(settings={"mirror.groups.sync.interval.ms": 100})
+    return trip
+
+
+def groups(trip, suffix=""):
+    return [ShareGroup(it, trip.topic + suffix, trip.topic) for it in (trip.kafka, trip.standby)]
+
+
+def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip):
+    there, here = groups(trip)
+    for offset, copied in (7, 7), (3, 3), (99, 10):
+        assert there.alter(offset) == 0
+        here.wait_start(copied)
+    with here.member():
+        assert (here.alter(1), there.alter(5)) == (NON_EMPTY_GROUP, 0)
+        witness_there, witness_here = groups(trip, "-witness")
+        assert witness_there.alter(2) == 0
+        witness_here.wait_start(2)
+        assert here.start() == 10
+    here.wait_start(5)
+    assert "share groups have no settings" in trip.cli.run("--check", "--mirror", trip.topic).stdout
+    with ShareGroup(trip.kafka, "unrelated", "other").member():
+        with there.member():
+            done = trip.cli.run(*trip.selection(), "--stop", *DRAIN, "--timeout", "2s")
+            output = done.stdout + done.stderr
+            assert done.returncode and "members" in output and "unrelated" not in output
+        assert there.alter(6) == 0
+        trip.must("--stop", *DRAIN)
+    assert here.start() == 6
+
+
+def test_failback_lowers_the_start_offset_with_the_truncation(trip):
+    _, here = groups(trip)
+    trip.stop()
+    trip.write(trip.standby, 5)
+    assert (here.alter(15), here.start()) == (0, 15)
+    trip.write(trip.kafka, 10)
+    trip.must("--start", "--discard-local-records", "--wait")
+    here.wait_start(10)
+    trip.stop()
+    assert (here.start(), here.alter(18), here.start()) == (10, 0, 18)
+
+
+@pytest.mark.long
+def test_queue_moves_here_and_back_without_a_second_delivery(trip):
+    there, here = groups(trip)
+    assert there.alter(0) == 0
+    assert there.work(10) == list(range(10))
+    assert there.start() < 10, "Kafka leaves out the last acknowledgement"
+    trip.must("--stop", *DRAIN)
+    trip.write(trip.standby, 5)
+    offsets = [it.offset for it in trip.read(trip.standby)[10:]]
+    assert here.work(offsets[3])[:3] == offsets[:3]
+    trip.push(*DRAIN)
+    rest = [it.offset for it in trip.read(trip.kafka)[13:]]
+    assert there.work(rest[-1] + 1) == rest
+
+
+@pytest.mark.long
+def test_records_that_replace_accepted_ones_are_delivered(trip):
+    _, here = groups(trip)
+    trip.stop()
+    trip.write(trip.standby, 5)
+    assert here.alter(0) == 0
+    assert len(here.work(trip.read(trip.standby)[-1].offset + 1)) == 15
+    trip.write(trip.kafka, 10)
+    trip.must("--start", "--discard-local-records", "--wait")
+    trip.stop()
+    assert here.work(20) == list(range(10, 20))
