@@ -3,8 +3,8 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, attacks, transactions, share, groups, scale, spring. scripts/bench.sh runs it, with
-tests/interop on the module path.
+mirrormaker, security, attacks, transactions, share, groups, scale, spring.
+scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
 import os

@@ -82,6 +82,8 @@ public final class ExternalCluster implements ClusterInstance {
     private void configure(int id) {
         int replicas = Math.max(1, Math.min(3, config.numBrokers()));
         nodes.configure(id, Map.of("offsets.topic.replication.factor", replicas));
+        // Kafka's test clusters store no share state unless a test asks for it.
+        nodes.configure(id, Map.of("share.coordinator.state.topic.replication.factor", replicas));
         nodes.configure(id, security().serverSettings());
         nodes.configure(id, config.serverProperties());
         nodes.configure(id, config.perServerOverrideProperties().getOrDefault(id, Map.of()));
