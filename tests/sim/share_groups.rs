@@ -193,7 +193,10 @@ impl Queue {
             assert!(Instant::now() < deadline, "the group does not finish");
             let Some(leader) = self.admin.leader(TOPIC, 0).await else { continue };
             let node = self.admin.node(leader.node).unwrap();
-            let mut log = check::read(&node, TOPIC, 0);
+            let Some(view) = node.partitions.get(&leader.id).unwrap().shared().view() else {
+                continue;
+            };
+            let mut log = check::read(&node, TOPIC, 0).split_off(&view.log_start().0);
             let end = log.keys().last().unwrap() + 1;
             let state = share_states::call(&node.shards, &self.key, Operation::Summarize).await;
             if state.is_ok_and(|state| state.start_offset == end) {
@@ -247,6 +250,23 @@ fn share_group_keeps_its_promises_under_faults_with_many_seeds() {
 }
 
 #[test]
+fn deposed_leader_neither_delivers_nor_confirms_for_a_share_group() {
+    run(1, async |simulation| {
+        let mut queue = Queue::create(simulation, 3, "2").await;
+        queue.write_for(3).await;
+        queue.start_members(simulation);
+        sleep(Duration::from_millis(500)).await;
+        assert!(!queue.ledger.lock().unwrap().confirmed.is_empty(), "the leader is not in use");
+        let leader = queue.admin.leader(TOPIC, 0).await.unwrap().node;
+        let links = simulation.pairs().into_iter().filter(|it| it.0 == leader || it.1 == leader);
+        links.for_each(|(from, to)| simulation.faults(from, to).cut());
+        sleep(Duration::from_secs(10)).await;
+        simulation.heal().await;
+        queue.drain().await;
+    });
+}
+
+#[test]
 fn share_group_gets_reused_offsets_and_skips_deleted_ones() {
     run(1, async |simulation| {
         let mut queue = Queue::create(simulation, 1, "1").await;
@@ -257,7 +277,7 @@ fn share_group_gets_reused_offsets_and_skips_deleted_ones() {
         // The only replica loses its tail, and grows past its old end before the group returns.
         simulation.crash(&[leader], Crash::PowerCut).await;
         simulation.restart(leader).await;
-        queue.write_for(5).await;
+        queue.write_for(3).await;
         let log = check::read(&queue.admin.node(leader).unwrap(), TOPIC, 0);
         assert!(!queue.ledger.lock().unwrap().processed.contains(&log[&(end - 1)]), "no loss");
         queue.start_members(simulation);

@@ -99,7 +99,8 @@ public final class ExternalCluster implements ClusterInstance {
         brokerIds().forEach(nodes()::start);
         nodes().awaitReady();
         config.features().forEach((feature, level) -> {
-            if (feature == Feature.GROUP_VERSION || feature == Feature.TRANSACTION_VERSION) {
+            if (feature == Feature.GROUP_VERSION || feature == Feature.TRANSACTION_VERSION
+                    || feature == Feature.SHARE_VERSION || feature == Feature.STREAMS_VERSION) {
                 lower(feature.featureName(), level);
             }
         });
