@@ -50,12 +50,17 @@ clean_up() {
 }
 trap clean_up EXIT
 
+# The files that come from this machine's packages.
+borrowed=()
+
 # add_program FILE NAME: copies a program and its shared libraries.
 add_program() {
   local library
   install "$1" "$system/usr/bin/$2"
+  [ "$1" = "$binary" ] || borrowed+=("$1")
   for library in $(ldd "$1" 2>/dev/null | grep -o '/[^ ]*'); do
     install -D "$library" "$system$library"
+    borrowed+=("$library")
   done
 }
 
@@ -88,44 +93,71 @@ add_tools() {
     ln -s heliograph "$system/usr/bin/$tool"
     add_script "$tool" "$tool"
   done
-  add_script kafka-server-start server
+  for tool in kafka-run-class kafka-server-start; do
+    install "$here/$tool.sh" "$scripts"
+    ln -s "/opt/kafka/bin/$tool.sh" "$system/usr/bin/$tool"
+  done
 }
 
 add_system_files() {
-  local package notice
   mkdir -p "$system"/{dev,mnt,opt,proc,sys,var/lib,etc/ssl/certs,usr/share/doc/heliograph}
   install -d -m 1777 "$system/tmp"
   printf '%s\n' root:x:0:0::/:/bin/bash appuser:x:1000:1000::/tmp:/bin/bash >"$system/etc/passwd"
   printf '%s\n' root:x:0: appuser:x:1000: >"$system/etc/group"
   echo 'hosts: files dns' >"$system/etc/nsswitch.conf"
   awk 1 "$authorities"/*.crt >"$system/etc/ssl/certs/ca-certificates.crt"
-  cp "$here/../../LICENSE" "$system/usr/share/doc/heliograph"
-  for package in bash busybox ca-certificates libbsd0 libc6 libgcc-s1 libmd0 libtinfo6 \
-    netcat-openbsd; do
-    notice=/usr/share/doc/$package/copyright
-    [ ! -f "$notice" ] || install -D -m 644 "$notice" "$system$notice"
+}
+
+# package_of FILE: dpkg knows a file either with /usr or without.
+package_of() {
+  local file
+  file=$(realpath "$1")
+  { dpkg-query -S "$file" 2>/dev/null || dpkg-query -S "${file#/usr}"; } | sed -n '$s/: .*//p'
+}
+
+add_notices() {
+  local documents=$system/usr/share/doc file package notice licence
+  cp "$here/../../LICENSE" "$documents/heliograph"
+  "$here/../notices.sh" | gzip -9n >"$documents/heliograph/THIRD-PARTY-NOTICES.txt.gz"
+  for file in "$authorities" "${borrowed[@]}"; do package_of "$file"; done | sort -u |
+    while read -r package; do
+      notice=/usr/share/doc/${package%:*}/copyright
+      install -D -m 644 "$notice" "$system$notice"
+      dpkg-query -W -f '${Package}: apt-get source ${source:Package}=${source:Version}\n' \
+        "$package"
+    done >"$documents/SOURCES"
+  # The notices only refer to the texts of common licences.
+  mkdir "$system/usr/share/common-licenses"
+  for licence in /usr/share/common-licenses/*; do
+    if grep -qrF "$licence" "$documents"; then gzip -9n <"$licence" >"$system$licence.gz"; fi
   done
 }
 
 # A named volume takes its owner from the directory that it covers, so the usual ones all exist.
 add_writable_files() {
-  local confluent=$writable/etc/confluent/docker
+  local apache=$writable/etc/kafka/docker confluent=$writable/etc/confluent/docker
   mkdir -p "$writable"/{var/lib/kafka/data,tmp/kafka-logs,tmp/kraft-combined-logs,bitnami/kafka} \
     "$writable"/{etc/kafka/{docker,secrets},mnt/shared/config,opt/kafka/config} "$confluent"
-  install "$here/run.sh" "$writable/etc/kafka/docker/run"
+  install "$here/run.sh" "$apache/run"
+  install "$here/configureDefaults" "$apache"
+  install "$here/start.sh" "$apache/launch"
+  install -m 644 "$here/server.properties" "$writable/opt/kafka/config"
+  install -D -m 644 -t "$writable/opt/kafka/config/kraft" "$here/server.properties"
+  echo '#!/bin/bash' >"$apache/configure"
   install "$here/configure.sh" "$confluent/configure"
   install "$here/launch.sh" "$confluent/launch"
-  echo '#!/bin/bash' >"$confluent/ensure"
+  printf '%s\n' '#!/bin/bash' '. /etc/confluent/docker/bash-config' >"$confluent/ensure"
   printf '%s\n' '#!/bin/bash' 'set -e' /etc/confluent/docker/{configure,ensure} \
     'exec /etc/confluent/docker/launch' >"$confluent/run"
-  chmod +x "$confluent"/{ensure,run}
-  touch "$confluent/bash-config"
+  chmod +x "$confluent"/{ensure,run} "$apache/configure"
+  touch {"$apache","$confluent"}/bash-config
   chmod -R g+w "$writable"
 }
 
 add_programs
 add_tools
 add_system_files
+add_notices
 add_writable_files
 
 version=$("$binary" --version | awk '{ print $2 }')

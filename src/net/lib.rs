@@ -8,6 +8,7 @@
 pub mod budget;
 mod fair_semaphore;
 pub mod framing;
+pub mod java_options;
 pub mod keepalive;
 pub mod listener;
 pub mod route;

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import harness
 import pytest
-from harness import package_sources
+from harness import java_packages, package_sources
 
 sys.path += [str(package_sources.PYTHON), str(package_sources.PYTHON.parent)]
 import generate  # noqa: E402
@@ -30,6 +30,7 @@ RUNNERS = {
     "python": lambda _: [sys.executable, HERE / "python" / "runner.py"],
     "javascript": lambda directory: ["node", package_sources.javascript_project(
         directory, [HERE / "javascript" / "runner.mjs"]) / "runner.mjs"],
+    "java": java_packages.scenario_runner,
     "go": lambda directory: [
         package_sources.build_go(directory / "runner", HERE / "go" / "runner" / "main.go")],
 }
