@@ -2,7 +2,7 @@
 //! topology.
 //!
 //! A task is active on at most one member, and runs at most once in a process, whose members share
-//! a state directory. As in Kafka 4.4, a topology cannot change, and no warm-up tasks are assigned.
+//! a state directory. As in Kafka 4.4, a topology cannot change, and there are no warm-up tasks.
 
 mod assignor;
 mod describe;

@@ -254,7 +254,8 @@ def test_streams_with_exactly_once_follows_a_failover(kafka, standby, running, p
         assert not re.findall("^failed: .*", streams.log.read_text(), re.MULTILINE)
 
 
-def test_streams_group_holds_up_only_its_own_drain_and_continues(kafka, standby, running, tmp_path):
+def test_streams_group_holds_up_only_its_own_drain_and_continues(kafka, standby, running,
+                                                                 tmp_path):
     def count(cluster):
         write_words(cluster)
         return running(harness.java_command(
