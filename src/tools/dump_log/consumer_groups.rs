@@ -63,8 +63,7 @@ fn print<M: Message + Inspect>(
 fn is_tagged_default(record_type: i16, name: &str, json: &str) -> bool {
     match (record_type, name) {
         (3, "metadata_hash") | (_, "assignment_timestamp") => json == "0",
-        (8, "assignment_epochs") => json == "[]",
-        (22, "assignment_epochs") | (17, "last_assignment_configs") => json == "null",
+        (_, "assignment_epochs" | "last_assignment_configs") => json == "[]",
         (17, _) => name.ends_with("topology_epoch") && json == "-1",
         _ => false,
     }

@@ -112,7 +112,7 @@ pub(super) fn replay(
 fn stored(role: Role, held: &Held<Task>) -> Vec<TaskIds> {
     let entries = role.list(held.keys()).map(|(subtopology_id, partitions)| {
         let epochs = partitions.iter().map(|at| held[&role.task(&subtopology_id, *at)]);
-        let assignment_epochs = (role == Role::Active).then(|| epochs.collect());
+        let assignment_epochs = Some(epochs.filter(|_| role == Role::Active).collect());
         TaskIds { subtopology_id, partitions, assignment_epochs }
     });
     entries.collect()
