@@ -85,4 +85,4 @@ def measure_share(report):
                             "share.coordinator.state.topic.min.isr": 2,
                             "group.share.heartbeat.interval.ms": 500,
                             "group.share.min.heartbeat.interval.ms": 500})
-    report.line("acknowledged by 4 share consumers, RF 3", ours, "k per CPU s", theirs, 3 * theirs)
+    report.line("acknowledged by 4 share consumers, RF 3", ours, "k/CPU s", theirs, 3 * theirs)

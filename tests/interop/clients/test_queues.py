@@ -24,6 +24,12 @@ SETTINGS = {"min.insync.replicas": 2, "offsets.topic.num.partitions": 3,
                 ("record.lock.duration", 4000)]}}
 
 
+@pytest.fixture
+def cluster():
+    with harness.Heliograph(nodes=1) as started:
+        yield started
+
+
 def write(cluster, topic, *values):
     client = Producer({"bootstrap.servers": cluster.bootstrap})
     for value in values:
@@ -31,27 +37,27 @@ def write(cluster, topic, *values):
     assert client.flush(30) == 0
 
 
-def test_verdicts_hold_through_kills_and_injected_errors(single, unique, tmp_path):
-    topic = group = harness.create_topic(single, unique("jobs"), 1)
-    configure(single, group, delivery_count_limit=3, isolation_level="read_committed")
-    write(single, topic, "job", "REJECT", "RELEASE", "RENEW")
-    begin(producer(single, topic), "aborted", topic).abort_transaction(30)
+def test_verdicts_hold_through_kills_and_injected_errors(cluster, tmp_path):
+    topic = group = harness.create_topic(cluster, "jobs", 1)
+    configure(cluster, group, delivery_count_limit=3, isolation_level="read_committed")
+    write(cluster, topic, "job", "REJECT", "RELEASE", "RENEW")
+    begin(producer(cluster, topic), "aborted", topic).abort_transaction(30)
 
     def outcomes():
         return {sample.labels["outcome"]: sample.value
-                for sample in Scrape(single).of("share_deliveries_total", group=group)}
-    with Worker(single, group, topic, tmp_path / "log") as worker:
+                for sample in Scrape(cluster).of("share_deliveries_total", group=group)}
+    with Worker(cluster, group, topic, tmp_path / "log") as worker:
         expected = {"accepted": 2, "rejected": 1, "released": 2, "exhausted": 1}
         harness.eventually(lambda: outcomes() == expected, 60, "every verdict")
         # Its confirmation shows that the verdicts before it are stored.
-        write(single, topic, "job")
+        write(cluster, topic, "job")
         harness.eventually(lambda: (0, 6) in worker.lines("done"))
-        assert single.chaos("kill", actors="node/*/share-coordinator/*")
-        assert single.chaos("kill", actors=f"node/*/share-partition/{topic}-0:{group}")
-        single.chaos("inject", api="ShareAcknowledge", topic=topic,
+        assert cluster.chaos("kill", actors="node/*/share-coordinator/*")
+        assert cluster.chaos("kill", actors=f"node/*/share-partition/{topic}-0:{group}")
+        cluster.chaos("inject", api="ShareAcknowledge", topic=topic,
                      effect={"error": "SHARE_SESSION_NOT_FOUND"})
-        configure(single, group, record_lock_duration_ms=3000)
-        write(single, topic, "job")
+        configure(cluster, group, record_lock_duration_ms=3000)
+        write(cluster, topic, "job")
         harness.eventually(lambda: (0, 7) in worker.lines("done"), 60)
     got = sorted(line[1:] for line in worker.lines("got"))
     assert got[:10] == [(0, 1), (1, 1), (2, 1), (2, 2), (2, 3), (3, 1), (3, 1), (6, 1), (7, 1),
@@ -59,22 +65,21 @@ def test_verdicts_hold_through_kills_and_injected_errors(single, unique, tmp_pat
 
 
 @pytest.mark.long
-def test_state_is_dumped_as_by_kafka_and_removed_with_its_topic(tmp_path):
-    with harness.Heliograph(nodes=1) as cluster:
-        topic = harness.create_topic(cluster, "jobs", 1)
-        configure(cluster, "workers", auto_offset_reset="by_duration:P1DT1H")
-        write(cluster, topic, "RELEASE", "job")
-        with Worker(cluster, "workers", topic, tmp_path / "log") as worker:
-            harness.eventually(lambda: worker.lines("done"), 60)
-        admin = harness.admin(cluster.bootstrap)
-        admin.delete_topics([topic])[topic].result(30)
-        logs = [log for log in cluster.data().rglob("__share_group_state-*/*.log")
-                if log.stat().st_size]
-        option = "--share-group-state-decoder"
-        harness.eventually(lambda: "<DELETE>" in dump_log.must(logs, option))
-        assert dump_log.must(logs, option).splitlines() == dump_log.dump(logs, option)
-        harness.eventually(
-            lambda: "share-partition" not in str(harness.chaos_request(cluster.http, "/tree")))
+def test_state_is_dumped_as_by_kafka_and_removed_with_its_topic(cluster, tmp_path):
+    topic = harness.create_topic(cluster, "jobs", 1)
+    configure(cluster, "workers", auto_offset_reset="by_duration:P1DT1H")
+    write(cluster, topic, "RELEASE", "job")
+    with Worker(cluster, "workers", topic, tmp_path / "log") as worker:
+        harness.eventually(lambda: worker.lines("done"), 60)
+    admin = harness.admin(cluster.bootstrap)
+    admin.delete_topics([topic])[topic].result(30)
+    logs = [log for log in cluster.data().rglob("__share_group_state-*/*.log")
+            if log.stat().st_size]
+    option = "--share-group-state-decoder"
+    harness.eventually(lambda: "<DELETE>" in dump_log.must(logs, option))
+    assert dump_log.must(logs, option).splitlines() == dump_log.dump(logs, option)
+    harness.eventually(
+        lambda: "share-partition" not in str(harness.chaos_request(cluster.http, "/tree")))
 
 
 @pytest.mark.long

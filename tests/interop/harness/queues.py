@@ -8,7 +8,7 @@ import harness
 
 
 def configure(cluster, group, **settings):
-    """Has a share group begin at the earliest offset. `isolation_level` is share.isolation.level."""
+    """Starts a share group at the earliest offset. `isolation_level` is share.isolation.level."""
     settings = {f"share.{name.replace('_', '.')}": str(value)
                 for name, value in {"auto_offset_reset": "earliest", **settings}.items()}
     entries = [ConfigEntry(name, value, incremental_operation=AlterConfigOpType.SET)
