@@ -24,7 +24,7 @@ use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use crate::supervision::{RestartPolicy, Verdict};
 pub(crate) use log::{ReadLimits, settings_of};
 pub(crate) use share_partition::{Exchange, Exchanged};
-use share_partition::{SharePartitionActor, SharePartitionMsg};
+use share_partition::{SharePartitionActor, SharePartitionHandle, SharePartitionMsg};
 
 /// The most share partitions on a node.
 const SHARE_PARTITIONS_MAX: usize = 50_000;
@@ -36,7 +36,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SharePartitions {
     supervisor: Arc<Mutex<Option<ActorRef<SharesMsg>>>>,
-    running: Registry<ShareKey, ActorRef<SharePartitionMsg>>,
+    running: Registry<ShareKey, SharePartitionHandle>,
 }
 
 impl SharePartitions {

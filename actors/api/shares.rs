@@ -178,9 +178,9 @@ fn admit(
 }
 
 fn as_fetch(request: ShareAcknowledgeRequest) -> ShareFetchRequest {
-    let ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, topics } =
+    let ShareAcknowledgeRequest { group_id, member_id, share_session_epoch, is_renew_ack, .. } =
         request;
-    let topics = Vec::from_iter(topics.into_iter().map(|topic| {
+    let topics = Vec::from_iter(request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| {
             let batches =
                 partition.acknowledgement_batches.into_iter().map(|it| AcknowledgementBatch {

@@ -688,7 +688,8 @@ async fn unsupported_coordinator_types_get_a_non_retriable_error() {
         })
     };
     assert_eq!(code(1, "t", 3).await, ErrorCode::None);
-    assert_eq!(code(2, "g:AAAAAAAAAAAAAAAAAAAAAQ:0", 6).await, ErrorCode::InvalidRequest);
+    assert_eq!(code(2, "g:AAAAAAAAAAAAAAAAAAAAAQ:0", 5).await, ErrorCode::InvalidRequest);
+    assert_eq!(code(2, "g:AAAAAAAAAAAAAAAAAAAAAQ:0", 6).await, ErrorCode::None);
     assert_eq!(code(3, "dr", 6).await, ErrorCode::InvalidRequest);
     assert_eq!(code(3, "dr/x", 7).await, ErrorCode::InvalidRequest);
     assert_eq!(code(3, "dr", 7).await, ErrorCode::None);

@@ -94,6 +94,8 @@ enum Call {
 /// The next offset to acquire and the end of the log, if there is something to acquire.
 type Supply = Option<(i64, i64)>;
 
+pub(super) type SharePartitionArgs = (ShareKey, SharesArgs);
+pub(super) type SharePartitionHandle = ActorRef<SharePartitionMsg>;
 pub(super) type SharePartitionActor = WorkerActor<SharePartitionState>;
 
 pub(super) struct SharePartitionState {
@@ -118,7 +120,7 @@ pub(super) struct SharePartitionState {
 
 impl Worker for SharePartitionState {
     type Msg = SharePartitionMsg;
-    type Args = (ShareKey, SharesArgs);
+    type Args = SharePartitionArgs;
 
     async fn start(myself: ActorRef<Self::Msg>, (key, args): Self::Args) -> ActorResult<Self> {
         send_interval(&myself, TICK, || SharePartitionMsg::Tick);

@@ -1,5 +1,5 @@
-//! FindCoordinator, versions 0 to 7: key types 0 (group), 1 (transaction), 2 (share partition, from
-//! version 6) and 3 (mirror, from version 7). `coordinators::locate` maps keys to coordinators.
+//! FindCoordinator, versions 0 to 7: key types 0 (group), 1 (transaction), 2 (share partition,
+//! from version 6) and 3 (mirror, from 7). `coordinators::locate` maps keys to coordinators.
 //!
 //! The first lookup creates the internal topic. Unknown key types get INVALID_REQUEST with a
 //! message, which no client retries. They would retry COORDINATOR_NOT_AVAILABLE forever.

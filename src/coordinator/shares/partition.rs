@@ -20,7 +20,7 @@ const REJECT: i8 = 3;
 /// The type that extends a lock (KIP-1222).
 pub const RENEW: i8 = 4;
 
-/// The most offsets that one fetch gets of a batch. It bounds the state, which has to fit a record.
+/// The most offsets that one fetch gets of a batch. It bounds the state, which must fit a record.
 const BATCH_OFFSETS_MAX: i64 = 20_000;
 
 /// The group's settings.

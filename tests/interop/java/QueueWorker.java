@@ -11,7 +11,8 @@ public class QueueWorker {
     public static void main(String[] args) {
         Map<String, Object> settings = new HashMap<>(Map.of("bootstrap.servers", args[0],
             "group.id", args[1], "share.acknowledgement.mode", "explicit"));
-        Arrays.stream(args).skip(3).forEach(it -> settings.put(it.split("=")[0], it.split("=")[1]));
+        Arrays.stream(args).skip(3).map(it -> it.split("="))
+            .forEach(it -> settings.put(it[0], it[1]));
         var text = new StringDeserializer();
         var consumer = new KafkaShareConsumer<>(settings, text, text);
         consumer.subscribe(List.of(args[2]));
