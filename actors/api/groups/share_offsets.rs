@@ -13,8 +13,8 @@ use protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition as AlteredPartition,
     AlterShareGroupOffsetsResponseTopic as AlteredTopic,
 };
-use protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as DeletedTopic;
-use protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic as RequestedTopic;
+use protocol::messages::delete_share_group_offsets_response as deleted;
+use protocol::messages::describe_share_group_offsets_request as requested;
 use protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as Group,
     DescribeShareGroupOffsetsResponsePartition as Partition,
@@ -35,6 +35,9 @@ use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::share_states;
 use crate::request::context::RequestContext;
+
+type RequestedTopic = requested::DescribeShareGroupOffsetsRequestTopic;
+type DeletedTopic = deleted::DeleteShareGroupOffsetsResponseTopic;
 
 /// A topic's id and its number of partitions; nil and 0 if it does not exist.
 fn find(context: &RequestContext, name: &str) -> (Uuid, i32) {
@@ -202,9 +205,6 @@ async fn try_delete(
 ) -> Result<Vec<DeletedTopic>, GroupError> {
     check_enabled(context)?;
     check_group_id(&request.group_id)?;
-    if request.topics.is_empty() {
-        return Ok(Vec::new());
-    }
     let ids = request.topics.iter().map(|it| find(context, &it.topic_name).0).collect();
     let deletion = match call(context, &request.group_id, ShareCommand::DeleteOffsets(ids)).await?
     {

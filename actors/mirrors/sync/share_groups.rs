@@ -9,7 +9,7 @@ use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use protocol::messages::describe_share_group_offsets_request as requested;
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
@@ -110,7 +110,7 @@ async fn log_ends(
 
 /// Requests all start offsets of some groups.
 pub(super) fn all_of(names: &[String]) -> DescribeShareGroupOffsetsRequest {
-    let group = |name: &String| DescribeShareGroupOffsetsRequestGroup {
+    let group = |name: &String| requested::DescribeShareGroupOffsetsRequestGroup {
         group_id: name.clone(),
         topics: None,
     };

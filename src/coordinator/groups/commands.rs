@@ -7,7 +7,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{TimestampMs, TopicIdPartition};
 use protocol::messages::create_topics_request::CreatableTopic;
 use protocol::messages::describe_groups_response::DescribedGroup;
-use protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
+use protocol::messages::describe_share_group_offsets_request as requested;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use protocol::messages::{
@@ -163,7 +163,7 @@ pub enum GroupResponse {
     /// coordinators, reports with [`ShareCommand::Deleted`], and repeats the command.
     DeleteShareState(DeleteShareGroupStateRequest),
     /// To [`ShareCommand::ListPartitions`].
-    SharePartitions(Vec<DescribeShareGroupOffsetsRequestTopic>),
+    SharePartitions(Vec<requested::DescribeShareGroupOffsetsRequestTopic>),
     /// To [`ShareCommand::AlterOffsets`]. The caller continues as after a heartbeat.
     ResetShareState(InitializeShareGroupStateRequest),
     /// To a report about share state, which the log has now.

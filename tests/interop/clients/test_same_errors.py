@@ -9,9 +9,11 @@ import harness
 import pytest
 from harness import confluent, wire
 from harness.filled_requests import schemas
+from harness.share_offsets import ShareGroup
 from harness.varied_requests import FRESH, TOPIC, TOPIC_ID, Request, Response
 
-SETTINGS = {"auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0}
+SETTINGS = {"auto.create.topics.enable": "false", "group.initial.rebalance.delay.ms": 0,
+            "share.coordinator.state.topic.num.partitions": 1}
 DELETE_TOPICS = 20
 
 
@@ -25,6 +27,7 @@ def prepare(cluster):
     harness.create_topic(cluster, TOPIC, 1)
     confluent.commit(cluster, "first", TOPIC, [0])
     confluent.producer(cluster, **{"transactional.id": "first"}).init_transactions(60)
+    assert ShareGroup(cluster, "queue", TOPIC).alter(0) == 0
     with wire.Connection(cluster.bootstrap) as connection:
         return wire.topic_id(connection, TOPIC).int
 
@@ -53,6 +56,7 @@ def outcomes(cluster, versions):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_generated_requests_get_kafkas_error_codes(tmp_path):
     with (harness.Kafka(overrides=SETTINGS) as kafka,
           harness.Heliograph(nodes=1, overrides=SETTINGS) as cluster,

@@ -54,6 +54,7 @@ UNANSWERED = [
     {"WriteTxnMarkersRequest.Markers.Topics.PartitionIndexes[]": 2},
     {"AlterConfigsRequest.Resources[]": 2},
     {"IncrementalAlterConfigsRequest.Resources.Configs.ConfigOperation": 7},
+    {"DescribeShareGroupOffsetsRequest.Groups.Topics.Partitions": 7},
     # Its process ends.
     {"AddRaftVoterRequest.Listeners.Name": ""},
 ]

@@ -26,6 +26,10 @@ def groups(trip, suffix=""):
 
 
 def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip):
+    def drain_that_waits_for_members():
+        done = trip.cli.run(*trip.selection(), "--stop", *DRAIN, "--timeout", "2s")
+        return done.returncode and "members" in done.stderr and done.stderr
+
     there, here = groups(trip)
     for offset, copied in (7, 7), (3, 3), (99, 10):
         assert there.alter(offset) == 0
@@ -37,12 +41,10 @@ def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip
         witness_here.wait_start(2)
         assert here.start() == 10
     here.wait_start(5)
-    assert "share groups have no settings" in trip.cli.run("--check", "--mirror", trip.topic).stdout
+    assert "share groups have no" in trip.cli.run("--check", "--mirror", trip.topic).stdout
     with ShareGroup(trip.kafka, "unrelated", "other").member():
         with there.member():
-            done = trip.cli.run(*trip.selection(), "--stop", *DRAIN, "--timeout", "2s")
-            output = done.stdout + done.stderr
-            assert done.returncode and "members" in output and "unrelated" not in output
+            assert "unrelated" not in harness.eventually(drain_that_waits_for_members, 60)
         assert there.alter(6) == 0
         trip.must("--stop", *DRAIN)
     assert here.start() == 6

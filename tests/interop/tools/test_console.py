@@ -11,6 +11,7 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from harness import browser, load, servers
+from harness.share_offsets import ShareGroup
 from playwright.sync_api import expect
 
 pytestmark = pytest.mark.mirroring
@@ -479,3 +480,15 @@ def test_pages_and_responses_stay_small_with_ten_thousand_partitions(page):
         sizes = page.evaluate("""performance.getEntriesByType("resource")
             .map((entry) => entry.decodedBodySize)""")
         assert max(sizes) < 100_000
+
+
+def test_share_group_shows_its_start_offsets(cluster, page):
+    group = ShareGroup(cluster, "workers", harness.create_topic(cluster, "jobs", 1))
+    assert produce(cluster, "jobs", *[{"value": "v"}] * 9) == []
+    assert group.alter(2) == 0
+    with group.member():
+        page.goto(f"{cluster.http}/#/groups")
+        link(page, "workers").click()
+        for label, value in ("Protocol", "Share"), ("Members", "1"), ("Lag", "7"):
+            expect(figure(page, label)).to_have_text(value)
+        expect(card(page, "Offsets").locator("td[data-label='Start offset']")).to_have_text("2")

@@ -5,7 +5,7 @@ use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition as Partition,
     AlterShareGroupOffsetsRequestTopic as Topic,
 };
-use protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup;
+use protocol::messages::describe_share_group_offsets_request as requested;
 use protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse,
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
@@ -18,8 +18,10 @@ use crate::{Result, only};
 
 impl Group {
     pub(super) async fn start_offsets(&self) -> Result<Commits> {
-        let all =
-            DescribeShareGroupOffsetsRequestGroup { group_id: self.id.clone(), topics: None };
+        let all = requested::DescribeShareGroupOffsetsRequestGroup {
+            group_id: self.id.clone(),
+            topics: None,
+        };
         let request = DescribeShareGroupOffsetsRequest { groups: vec![all] };
         let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
         let (group, mut starts) = (only(&self.id, response.groups)?, Commits::new());

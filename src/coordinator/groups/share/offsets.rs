@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use protocol::error_code::ErrorCode;
-use protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestTopic;
+use protocol::messages::describe_share_group_offsets_request as requested;
 use protocol::messages::{AlterShareGroupOffsetsRequest, InitializeShareGroupStateRequest};
 use uuid::Uuid;
 
@@ -54,7 +54,7 @@ impl ShareGroup {
     pub(super) fn partitions(&self) -> GroupResponse {
         let topics = self.protocol.topics.values().filter(|it| !it.is_deleting);
         GroupResponse::SharePartitions(Vec::from_iter(topics.map(|it| {
-            DescribeShareGroupOffsetsRequestTopic {
+            requested::DescribeShareGroupOffsetsRequestTopic {
                 topic_name: it.name.clone(),
                 partitions: it.initialized.union(&it.initializing).copied().collect(),
             }
