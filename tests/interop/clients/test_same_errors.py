@@ -53,6 +53,7 @@ def outcomes(cluster, versions):
 
 
 @pytest.mark.long
+@pytest.mark.timeout(600)
 def test_generated_requests_get_kafkas_error_codes(tmp_path):
     with (harness.Kafka(overrides=SETTINGS) as kafka,
           harness.Heliograph(nodes=1, overrides=SETTINGS) as cluster,

@@ -34,17 +34,17 @@ def test_topics_and_brokers_are_printed_as_by_kafkas_tool(destination, unique):
         assert "doesn't exist" in must(destination, *name, "--describe")
 
 
-def test_harmless_settings_are_stored_and_logged_once(destination, unique):
-    topics = [create_topic(destination, unique("tuned"), 1) for _ in range(2)]
-    for entity, setting in [
-        *((f"--topic {topic}", "preallocate=true") for topic in topics),
-        ("--broker 1", "num.io.threads=9"),
-        ("--entity-type client-metrics --entity-name all", "interval.ms=5000"),
-    ]:
-        must(destination, *entity.split(), "--alter", "--add-config", setting)
-        harness.eventually(lambda entity=entity, setting=setting:
-                           setting in must(destination, *entity.split(), "--describe"))
-    assert destination.process.tail(10_000).count('node=1 setting="preallocate"') == 1
+def test_harmless_settings_are_stored_and_logged_once():
+    with harness.Heliograph(nodes=1, environment={"RUST_LOG": "info"}) as cluster:
+        for entity, setting in [
+            *((f"--topic {create_topic(cluster, name, 1)}", "preallocate=true") for name in "ab"),
+            ("--broker 1", "num.io.threads=9"),
+            ("--entity-type client-metrics --entity-name all", "interval.ms=5000"),
+        ]:
+            must(cluster, *entity.split(), "--alter", "--add-config", setting)
+            assert setting in must(cluster, *entity.split(), "--describe")
+        harness.eventually(lambda: 'setting="interval.ms"' in cluster.process.tail(1000))
+        assert cluster.process.tail(1000).count('setting="preallocate"') == 1
 
 
 def test_max_connections_changes_while_the_broker_runs():
