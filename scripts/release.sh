@@ -7,6 +7,7 @@
 #   archive   the stripped binary, links for the tools' names, shell completions, sample settings
 #   wheel     for Python: the binary, an API and pytest fixtures
 #   npm       for JavaScript: the binary and an API
+#   maven     for Java: a Maven repository with the binary, a JUnit extension and Spring support
 #   go        for Go: a module, which needs the binary of the archive
 #   image     a container image; only on Debian and Ubuntu
 #
@@ -17,7 +18,7 @@ set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 usage() {
-  sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
+  sed -n '2,15s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"
 }
 
 fail() {
@@ -32,7 +33,7 @@ case $(uname -s) in
 esac
 
 processor=$(uname -m)
-all='archive wheel npm go'
+all='archive wheel npm maven go'
 [ ! -e /etc/debian_version ] || all="$all image"
 
 output="$root/target/dist"
@@ -41,7 +42,7 @@ while [ $# -gt 0 ]; do
   case $1 in
     --help | -h) usage; exit 0 ;;
     --output) [ $# -gt 1 ] || fail '--output needs a directory'; output=$2; shift ;;
-    archive | wheel | npm | go) parts="$parts $1" ;;
+    archive | wheel | npm | maven | go) parts="$parts $1" ;;
     image) [[ $all == *image ]] || fail 'the image needs Debian or Ubuntu'; parts="$parts $1" ;;
     *) fail "'$1' is not a part; choose from: $all" ;;
   esac
@@ -63,7 +64,7 @@ build_archive() {
   completions bash "$top/share/bash-completion/completions/heliograph"
   completions zsh "$top/share/zsh/site-functions/_heliograph"
   completions fish "$top/share/fish/vendor_completions.d/heliograph.fish"
-  cp "$root/LICENSE" "$root/README.md" "$top/share/doc/heliograph"
+  cp "$root/LICENSE" "$notices" "$root/README.md" "$top/share/doc/heliograph"
   cp -R "$root/config/samples/." "$top/share/doc/heliograph/config"
   rm "$top/share/doc/heliograph/config/alerts_test.yml"
   pack "$name" "$name.tar.gz"
@@ -93,7 +94,7 @@ completions() {
 # its own. So it gets an empty crate, whose linker delivers our binary. It then audits that binary,
 # and chooses the platform tag by the libraries and the version of glibc that it really needs.
 build_wheel() {
-  cp -R "$root/src/packages/python/." "$root/LICENSE" "$root/rust-toolchain.toml" "$work"
+  cp -R "$root/src/packages/python/." "$root"/{LICENSE,rust-toolchain.toml} "$notices" "$work"
   cp "$root/src/guides/install.md" "$work/README.md"
   find "$work" -name __pycache__ -prune -exec rm -r {} +
   mkdir "$work/src"
@@ -124,13 +125,34 @@ build_npm() {
   local platform cpu
   platform=$(node -p process.platform)
   cpu=$(node -p process.arch)
-  cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$work"
+  cp -R "$root/src/packages/javascript/." "$root/LICENSE" "$notices" "$work"
   cp "$root/src/guides/install.md" "$work/README.md"
   mkdir "$work/bin"
   cp "$binary" "$work/bin"
   cd "$work"
   npm pkg set "version=$version" "os[0]=$platform" "cpu[0]=$cpu"
   mv "$(npm pack --loglevel=error)" "$built/heliograph-$version-$system-$processor.npm.tgz"
+}
+
+# The archive has the layout of a Maven repository, so unpacking it into one installs it.
+build_maven() {
+  local resources=src/main/resources module directory
+  local bin="junit/$resources/io/heliograph/bin/$system-${processor/arm64/aarch64}"
+  cp -R "$root/src/packages/java/." "$work"
+  cd "$work"
+  rm -rf {junit,spring}/target
+  mkdir -p "$bin" "junit/$resources/META-INF"
+  cp "$binary" "$bin"
+  cp "$root/LICENSE" "$notices" "junit/$resources/META-INF"
+  cp "$root/LICENSE" "spring/$resources/META-INF"
+  MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}" \
+    mvn -q -B "-Drevision=$version" package
+  for module in junit spring; do
+    directory="io/heliograph/heliograph-$module/$version"
+    mkdir -p "$directory"
+    cp "$module"/target/*.{jar,pom} "$directory"
+  done
+  pack io/heliograph "heliograph-$version-$system-$processor.maven.tgz"
 }
 
 build_image() {
@@ -142,14 +164,12 @@ checksum() {
 }
 
 # All that is missing is named before the long compilation, not after it.
+# shellcheck disable=SC2086
+"$root/scripts/setup.sh" rust $parts
 if [ -n "${HELIOGRAPH_BIN:-}" ]; then
   compiled=$HELIOGRAPH_BIN
   [[ -f $compiled && -x $compiled ]] || fail "HELIOGRAPH_BIN: $compiled is not a program"
-  # shellcheck disable=SC2086
-  "$root/scripts/setup.sh" $parts
 else
-  # shellcheck disable=SC2086
-  "$root/scripts/setup.sh" rust $parts
   compiled="${CARGO_TARGET_DIR:-$root/target}/release/heliograph"
   [[ $compiled == /* ]] || compiled="$root/$compiled"
   (cd "$root" && cargo build --release --locked)
@@ -161,6 +181,8 @@ umask 022
 binary="$staging/heliograph"
 strip -o "$binary" "$compiled"
 chmod 755 "$binary"
+notices="$staging/THIRD-PARTY-NOTICES.txt"
+"$root/scripts/notices.sh" >"$notices"
 version=$("$binary" --version)
 version=${version#heliograph }
 

@@ -205,7 +205,7 @@ struct Groups {
     streams: BTreeMap<String, StreamsGroup>,
     /// Only for groups whose records are out of date.
     journals: BTreeMap<String, Journal>,
-    /// Whether a consumer group was deleted with its members, which may still heartbeat.
+    /// Whether a group was deleted with its members, which may still heartbeat or commit.
     has_evicted: bool,
 }
 
