@@ -423,3 +423,23 @@ def test_the_demo_keeps_two_clusters_busy_until_it_is_interrupted(tmp_path):
         assert demo.interrupt() == 0 and os.listdir(data) == []
     finally:
         demo.kill()
+
+
+@pytest.mark.long
+def test_streams_group_shows_the_partitions_of_its_tasks(cluster, console, tmp_path):
+    def described():
+        (listed,) = [it for it in console.get("groups")["groups"] if it["type"] == "streams"]
+        group = console.get("group", name=listed["name"])
+        return group["partitions"] and group
+
+    for topic in ("lines", "counts"):
+        harness.create_topic(cluster, topic, 1)
+    command = harness.java_command("WordCount", cluster.bootstrap, tmp_path,
+                                   "group.protocol=streams")
+    streams = harness.Process(command, tmp_path / "streams.log")
+    try:
+        group = eventually(described, 90, interval=0.5)
+    finally:
+        streams.kill()
+    owners = {it["topic"]: it["member"] for it in group["partitions"]}
+    assert (group["type"], owners["lines"]) == ("streams", group["members"][0]["id"])
