@@ -12,6 +12,7 @@ pub(crate) mod merging;
 pub(crate) mod mirrors;
 pub(crate) mod records;
 pub(crate) mod security;
+mod shares;
 pub(crate) mod special;
 pub(crate) mod transactions;
 
@@ -39,7 +40,7 @@ use cluster::{
     metadata, quorum,
 };
 use configs::{alter_configs, describe_configs, list_config_resources};
-use groups::{consumer, deletion, offsets, txn_offsets};
+use groups::{consumer, deletion, offsets, streams, txn_offsets};
 use mirrors::locate_offsets;
 use mirrors::summary::Summary;
 use records::{delete_records, describe_log_dirs, epochs, fetch, list_offsets, produce};
@@ -310,11 +311,21 @@ apis! {
         SyncGroup, Clients, Groups(Read): groups::sync(&context, request).await;
         Heartbeat, Clients, Groups(Read): groups::heartbeat(&context, request).await;
         LeaveGroup, Clients, Groups(Read): groups::leave(&context, request).await;
-        // Both also need DESCRIBE on the topics that they name.
+        // These six also need DESCRIBE on the topics that they name.
         ConsumerGroupHeartbeat, Clients, Groups(Read):
             consumer::heartbeat(&context, request).await;
         ConsumerGroupDescribe, Clients, Groups(Describe):
             consumer::describe(&context, request).await;
+        ShareGroupHeartbeat, Clients, Groups(Read):
+            groups::share::heartbeat(&context, request).await;
+        ShareGroupDescribe, Clients, Groups(Describe):
+            groups::share::describe(&context, request).await;
+        // To create internal topics, also the rights of CreateTopics.
+        StreamsGroupHeartbeat, Clients, Groups(Read): streams::heartbeat(&context, *request).await;
+        StreamsGroupDescribe, Clients, Groups(Describe):
+            streams::describe(&context, request).await;
+        StreamsGroupTopologyDescriptionUpdate, Clients, Groups(Read):
+            streams::update_description();
         // Or DESCRIBE on the cluster.
         ListGroups, Clients, InHandler(Group, Describe): groups::list(&context, request).await;
         DescribeGroups, Clients, Groups(Describe): groups::describe(&context, request).await;
@@ -327,6 +338,12 @@ apis! {
         DeleteGroups, Clients, Groups(Delete): deletion::delete_groups(&context, request).await;
         OffsetDelete, Clients, GroupAndTopics(Delete, Read):
             deletion::delete_offsets(&context, request).await;
+        DescribeShareGroupOffsets, Clients, Groups(Describe):
+            groups::share_offsets::describe(&context, request).await;
+        AlterShareGroupOffsets, Clients, GroupAndTopics(Read, Read):
+            groups::share_offsets::alter(&context, request).await;
+        DeleteShareGroupOffsets, Clients, GroupAndTopics(Delete, Read):
+            groups::share_offsets::delete(&context, request).await;
 
         // A client also needs WRITE on each topic.
         AddPartitionsToTxn, Clients, TransactionOrCluster(Write, ClusterAction):
@@ -339,6 +356,23 @@ apis! {
             listing::describe(&context, request).await;
         ListTransactions, Clients, InHandler(TransactionalId, Describe):
             listing::list(&context, request).await;
+
+        // Both also need READ on each topic.
+        ShareFetch, Clients, InHandler(Group, Read),
+        implies(shares::add_session_partitions), on_fault(shares::serve_whole):
+            shares::fetch(&context, request).await;
+        ShareAcknowledge, Clients, InHandler(Group, Read), on_fault(shares::serve_whole):
+            shares::acknowledge(&context, request).await;
+        InitializeShareGroupState, Clients, Cluster(ClusterAction):
+            shares::states::initialize(&context.broker.shards, request).await;
+        ReadShareGroupState, Clients, Cluster(ClusterAction):
+            shares::states::read(&context.broker.shards, request).await;
+        WriteShareGroupState, Clients, Cluster(ClusterAction):
+            shares::states::write(&context.broker.shards, request).await;
+        DeleteShareGroupState, Clients, Cluster(ClusterAction):
+            shares::states::delete(&context.broker.shards, request).await;
+        ReadShareGroupStateSummary, Clients, Cluster(ClusterAction):
+            shares::states::summarize(&context.broker.shards, request).await;
 
         // Brokers of other clusters may read mirrors too. They assume that a cluster has no
         // mirroring unless it lists both keys.

@@ -26,8 +26,14 @@ use crate::request::session::Session;
 
 /// The client APIs that brokers call on each other for their mirrors and metrics. For those
 /// calls, CLUSTER_ACTION is enough.
-const USED_BY_BROKERS: [ApiKey; 4] =
-    [ApiKey::OffsetCommit, ApiKey::OffsetFetch, ApiKey::DescribeMirrors, ApiKey::ListOffsets];
+const USED_BY_BROKERS: [ApiKey; 6] = [
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetFetch,
+    ApiKey::AlterShareGroupOffsets,
+    ApiKey::DescribeShareGroupOffsets,
+    ApiKey::DescribeMirrors,
+    ApiKey::ListOffsets,
+];
 
 /// The rights that an API needs, as in Kafka 4.4 and KIP-1279.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -328,7 +334,9 @@ fn check_item(
             Some(ResourceKind::Topic) => (ResourceType::Topic, Some(name)),
             Some(ResourceKind::Mirror) => (ResourceType::ClusterMirror, Some(name)),
             Some(ResourceKind::Group) => (ResourceType::Group, Some(name)),
-            Some(ResourceKind::Broker) | None => (ResourceType::Cluster, Some(CLUSTER_NAME)),
+            Some(ResourceKind::Broker | ResourceKind::ClientMetrics) | None => {
+                (ResourceType::Cluster, Some(CLUSTER_NAME))
+            }
         },
         (Rule::CoordinatorKeys(_), _) if item.transaction.is_some() => {
             (ResourceType::TransactionalId, item.transaction)

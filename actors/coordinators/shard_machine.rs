@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use coordinator::groups::{Assignor, ConsumerLimits};
+use coordinator::shares::{ShareCommand, ShareMachine, ShareResult};
 use coordinator::transactions::TransactionLimits;
 use coordinator::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
@@ -67,6 +68,8 @@ impl ShardMachine for GroupMachine {
                 groups.offsets_retention_check_interval,
             ),
             consumer,
+            share_group_size_max: groups.share.max_size,
+            streams_group_size_max: groups.streams.max_size,
             ..GroupLimits::default()
         };
         let image = || Box::new(CurrentImage(Arc::clone(host)));
@@ -118,5 +121,22 @@ impl ShardMachine for TransactionMachine {
 
     fn is_stale_left(_response: &TransactionResponse) -> bool {
         false
+    }
+}
+
+impl ShardMachine for ShareMachine {
+    const KIND: ShardKind = ShardKind::Share;
+
+    fn start(host: &Arc<Host>) -> ShareMachine {
+        ShareMachine::new(host.config.groups.share.updates_per_snapshot)
+            .with_mirrors(Box::new(CurrentImage(Arc::clone(host))))
+    }
+
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<ShareCommand> {
+        Some(stale::remove_shares(self, &host.image(), stale))
+    }
+
+    fn is_stale_left(response: &ShareResult) -> bool {
+        response.is_err()
     }
 }

@@ -8,7 +8,7 @@ mod growth;
 
 use std::collections::BTreeMap;
 
-use mirror::names::name_fault;
+use mirror::names::{METADATA_TOPIC, name_fault};
 use protocol::ids::{LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicName};
 use protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse,
@@ -21,7 +21,7 @@ pub use growth::Authority;
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{ExplicitSettings, MetadataImage};
-use crate::metadata::internal_topics::{MIRROR_STATE, TRANSACTION_STATE};
+use crate::metadata::internal_topics::{MIRROR_STATE, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::metadata::quotas::MutationAllowance;
 use crate::metadata::records::{
     ConfigRecord, MetadataRecord, PartitionRecord, ResourceKind, TopicRecord,
@@ -88,12 +88,20 @@ impl InternalTopic {
                 ("compression.type", "uncompressed"),
                 ("unclean.leader.election.enable", "false"),
             ],
+            // An update does not replace earlier ones, so its coordinators prune it instead.
+            SHARE_GROUP_STATE => &[
+                ("cleanup.policy", "delete"),
+                ("compression.type", "producer"),
+                ("retention.bytes", "-1"),
+                ("retention.ms", "-1"),
+                ("unclean.leader.election.enable", "false"),
+            ],
             _ => &[("compression.type", "producer")],
         };
         let rolls = self.segment_bytes.map(|bytes| ("segment.bytes", bytes.to_string()));
         let min_isr = self.min_isr.map(|count| ("min.insync.replicas", count.to_string()));
         own.iter()
-            .chain(&[("cleanup.policy", "compact")])
+            .chain((self.name != SHARE_GROUP_STATE).then_some(&("cleanup.policy", "compact")))
             .map(|(key, value)| (*key, (*value).to_owned()))
             .chain(rolls)
             .chain(min_isr)
@@ -284,6 +292,10 @@ impl MetadataImage {
     pub(crate) fn check_new_name(&self, name: &str) -> Result<(), Error> {
         if let Some(fault) = name_fault(name) {
             return Err(Error::InvalidTopic { reason: format!("Topic name {fault}") });
+        }
+        if name == METADATA_TOPIC {
+            let reason = format!("The name '{name}' is reserved for the controllers' log.");
+            return Err(Error::InvalidRequest { reason });
         }
         if self.topics.by_name(name).is_some() {
             return Err(Error::TopicExists { topic: name.to_owned() });

@@ -36,6 +36,11 @@ pub fn api_versions(
     {
         return refused(ErrorCode::InvalidRequest);
     }
+    if context.version >= EXPECTED_NODE_FROM
+        && request.cluster_id.is_some() != (request.node_id != -1)
+    {
+        return refused(ErrorCode::InvalidRequest);
+    }
     let image = context.broker.host.image();
     if context.version >= EXPECTED_NODE_FROM
         && let Some(cluster) = &request.cluster_id
@@ -172,6 +177,8 @@ mod tests {
                 "kraft.version",
                 "metadata.version",
                 "mirror.version",
+                "share.version",
+                "streams.version",
                 "transaction.version"
             ]
         );

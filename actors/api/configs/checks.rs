@@ -29,7 +29,9 @@ pub(super) async fn check(
         Some(ResourceKind::Group) => {
             (ErrorCode::InvalidConfig, group_fault(context, change, replaces))
         }
-        Some(ResourceKind::Topic | ResourceKind::Mirror) | None => return Ok(()),
+        Some(ResourceKind::Topic | ResourceKind::ClientMetrics | ResourceKind::Mirror) | None => {
+            return Ok(());
+        }
     };
     fault.map_or(Ok(()), |why| Err((code, why)))
 }
@@ -47,8 +49,10 @@ fn group_fault(
         // The controller reports changes that are invalid by themselves.
         false => host.image().settings_after(change).unwrap_or_default(),
     };
-    let after = GroupSettings::of(&after);
-    host.config.groups.consumer.check_group(&after).err().map(|fault| fault.to_string())
+    let groups = &host.config.groups;
+    let checked = groups.consumer.check_group(&GroupSettings::of(&after));
+    let checked = checked.and(groups.streams.check_group(&after));
+    checked.and(groups.share.check_group(&after)).err().map(|fault| fault.to_string())
 }
 
 /// Why a node could not use the stores that a change gives its listeners.

@@ -4,7 +4,7 @@
 //! Each broker lists the groups it coordinates, so their offsets are fetched from it too. Requests
 //! overlap, because the longer a copy takes, the less often it is made.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::MirrorConfig;
 use futures_util::future::{join_all, try_join_all};
@@ -23,7 +23,7 @@ use protocol::messages::{
 };
 
 use super::offsets::{GroupOffsets, SourceOffset};
-use super::{SOURCE_DEADLINE, expect};
+use super::{SOURCE_DEADLINE, expect, share_groups};
 
 /// Groups per OffsetFetch request.
 const GROUPS_MAX: usize = 100;
@@ -37,9 +37,6 @@ const MANY_GROUPS_VERSION: i16 = 8;
 /// The protocol types of groups that commit offsets; groups that never had members have none.
 const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
 
-/// The type of groups whose offsets are copied, but whose members cannot join here as they are.
-const STREAMS_TYPE: &str = "streams";
-
 pub(super) const HIDDEN: &str =
     "the mirror's user sees no group at the source: it needs DESCRIBE on groups";
 
@@ -47,10 +44,10 @@ pub(super) const HIDDEN: &str =
 #[derive(Default)]
 pub(super) struct SourceGroups {
     pub(super) offsets: GroupOffsets,
-    /// Groups of other types, such as share groups, each with its type.
+    /// Groups of other types, such as those of Connect, each with its type.
     pub(super) skipped: Vec<String>,
-    /// Groups in `offsets` that use the streams protocol.
-    pub(super) streams: Vec<String>,
+    /// The share groups. What they have in `offsets` are their start offsets.
+    pub(super) shares: BTreeSet<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
     /// The groups whose error is a missing right.
@@ -77,20 +74,26 @@ pub(super) async fn read(
     for (broker, listed) in brokers.into_iter().zip(lists) {
         let listed = groups.or_note(listed);
         sees_groups |= !listed.is_empty();
-        let mut names = Vec::new();
+        let (mut names, mut shares) = (Vec::new(), Vec::new());
         for group in listed.into_iter().filter(|group| patterns.matches(&group.group_id)) {
-            if group.group_type.eq_ignore_ascii_case(STREAMS_TYPE) {
-                groups.streams.push(group.group_id.clone());
-            }
-            if COMMITTING.contains(&group.protocol_type.as_str()) {
+            if share_groups::has_offsets(client, broker, &group) {
+                groups.shares.insert(group.group_id.clone());
+                shares.push(group.group_id);
+            } else if COMMITTING.contains(&group.protocol_type.as_str()) {
                 names.push(group.group_id);
             } else {
                 groups.skipped.push(format!("{} ({})", group.group_id, group.protocol_type));
             }
         }
-        fetches.push(async move { fetch(client, broker, &names).await });
+        fetches.push(async move {
+            let is_mirrored = |name: &str| topics.contains_key(name);
+            [
+                fetch(client, broker, &names).await,
+                share_groups::fetch(client, broker, &shares, &is_mirrored).await,
+            ]
+        });
     }
-    for fetched in join_all(fetches).await {
+    for fetched in join_all(fetches).await.into_iter().flatten() {
         for group in groups.or_note(fetched) {
             match ErrorCode::from_code(group.error_code) {
                 ErrorCode::None => {
@@ -109,8 +112,6 @@ pub(super) async fn read(
         return Err(HIDDEN.to_owned());
     }
     groups.offsets.retain(|_, offsets| !offsets.is_empty());
-    groups.streams.retain(|name| groups.offsets.contains_key(name));
-    groups.streams.sort_unstable();
     groups.skipped.sort_unstable();
     groups.patterns = Some(patterns);
     Ok(groups)

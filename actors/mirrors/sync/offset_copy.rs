@@ -48,7 +48,7 @@ async fn copy(
 ) -> Result<(UncopiedOffsets, Option<String>), String> {
     let (mut partitions, first_copies) = begin(context, image);
     let source = read(context, image).await?;
-    let committed = offsets::commit(context, &source.offsets).await;
+    let committed = offsets::commit(context, &source.offsets, &source.shares).await;
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
         partitions.retain(|id| !committed.incomplete.contains(id));
@@ -66,11 +66,9 @@ async fn copy(
         Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
     };
     let waiting = committed.incomplete.iter().filter_map(name).collect();
-    let streams = ["streams group needs", "streams groups need"];
     let skipped = ["group of another type is", "groups of other types are"];
     let partitions = ["partition gets", "partitions get"];
     let remarks = join([
-        sentence(streams, "group.protocol=classic to run here", source.streams),
         sentence(skipped, "skipped", source.skipped),
         sentence(partitions, "no offsets before the state MIRRORING", waiting),
     ]);
@@ -174,6 +172,6 @@ fn sentence(subject: [&str; 2], rest: &str, names: Vec<String>) -> Option<String
     join_errors(names).err().map(|names| format!("{subject} {rest}: {names}"))
 }
 
-fn join(sentences: [Option<String>; 3]) -> Option<String> {
+fn join(sentences: impl IntoIterator<Item = Option<String>>) -> Option<String> {
     sentences.into_iter().flatten().reduce(|first, second| format!("{first}. {second}"))
 }

@@ -21,7 +21,9 @@ WORDS = "to be or not that is the question whether tis nobler in mind suffer".sp
 @pytest.fixture(scope="module")
 def cluster():
     """Looks for old data all the time, as it would during days."""
-    settings = {"log.retention.check.interval.ms": 200, "log.cleaner.backoff.ms": 200}
+    settings = {"log.retention.check.interval.ms": 200, "log.cleaner.backoff.ms": 200,
+                "group.streams.session.timeout.ms": 6000,
+                "group.streams.min.session.timeout.ms": 6000}
     with harness.Heliograph(nodes=3, overrides=settings) as running:
         yield running
 
@@ -59,9 +61,10 @@ def test_streams_count_words_and_restore_their_state(cluster, tmp_path):
         found = load.read_all(cluster.bootstrap, "counts", 2)
         return {key: int(value) for _, _, key, value in found}
 
-    for run in range(2):
-        # The second run has no local state: it restores it from its compacted topic.
-        command = harness.java_command("WordCount", cluster.bootstrap, tmp_path / f"state-{run}")
+    for run in ("streams", "classic"):
+        # The second run takes over the offsets. It has no local state, and restores it.
+        command = harness.java_command("WordCount", cluster.bootstrap, tmp_path / f"state-{run}",
+                                       f"group.protocol={run}")
         streams = harness.Process(command, tmp_path / f"streams-{run}.log")
         try:
             write(300)

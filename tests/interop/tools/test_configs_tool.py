@@ -3,6 +3,7 @@
 
 import harness
 import pytest
+from harness import wire
 from harness.configs_tool import kafkas, must, refused
 from harness.topics import create_topic, produce
 
@@ -33,13 +34,45 @@ def test_topics_and_brokers_are_printed_as_by_kafkas_tool(destination, unique):
         assert "doesn't exist" in must(destination, *name, "--describe")
 
 
+def test_harmless_settings_are_stored_and_logged_once():
+    with harness.Heliograph(nodes=1, environment={"RUST_LOG": "info"}) as cluster:
+        for entity, setting in [
+            *((f"--topic {create_topic(cluster, name, 1)}", "preallocate=true") for name in "ab"),
+            ("--broker 1", "num.io.threads=9"),
+            ("--entity-type client-metrics --entity-name all", "interval.ms=5000"),
+        ]:
+            must(cluster, *entity.split(), "--alter", "--add-config", setting)
+            assert setting in must(cluster, *entity.split(), "--describe")
+        harness.eventually(lambda: 'setting="interval.ms"' in cluster.process.tail(1000))
+        assert cluster.process.tail(1000).count('setting="preallocate"') == 1
+
+
+def test_max_connections_changes_while_the_broker_runs():
+    with harness.Heliograph(nodes=1) as cluster, wire.Connection(cluster.bootstrap) as first:
+        def limit(count):
+            text = wire.compact_string
+            setting = text("max.connections") + b"\0" + text(str(count)) + wire.TAGS
+            brokers = b"\4" + text("") + wire.compact_array([setting]) + wire.TAGS
+            response, _ = first.call(44, 1, wire.compact_array([brokers]) + b"\0" + wire.TAGS)
+            assert (response.int32(), response.varint(), response.int16()) == (0, 2, 0)
+
+        limit(1)
+        with wire.Connection(cluster.bootstrap, timeout=0.5) as second:
+            with pytest.raises(TimeoutError):
+                wire.api_versions(second)
+            limit(100)
+            second.socket.settimeout(20)
+            assert second.receive(4)
+
+
 def test_settings_of_groups_are_shown_changed_and_bounded(destination):
     change = ["--group", "billing", "--alter", "--add-config"]
     changed = must(destination, *change, "consumer.session.timeout.ms=50000")
     assert changed == "Completed updating config for group billing.\n"
     for setting, expected in [("consumer.session.timeout.ms=1000", "range 45000 to 60000"),
                               ("consumer.session.timeout.ms=soon", "a whole number"),
-                              ("share.auto.offset.reset=earliest", "not built")]:
+                              ("streams.num.standby.replicas=3", "or equal to 2"),
+                              ("errors.deadletterqueue.topic.name=dead", "not built")]:
         error = refused(destination, *change, setting)
         assert "INVALID_CONFIG (40): " in error and expected in error
     everything = ["--entity-type", "groups", "--describe"]

@@ -40,11 +40,22 @@ pub fn listing(name: &'static str, needs: &[Right], request: impl Into<Request>)
 /// The cases of one version of an API.
 pub fn cases(api: ApiKey, of: &Inputs) -> Vec<Case> {
     let areas = [
-        records, offsets, topics, metadata, groups, consumers, commits, configs, cluster, mirrors,
+        records,
+        offsets,
+        topics,
+        metadata,
+        groups,
+        consumers,
+        share_and_streams_members,
+        commits,
+        start_offsets,
+        configs,
+        cluster,
+        mirrors,
         nodes,
     ];
     let all = areas.into_iter().flat_map(|area| area(of)).chain(super::transactions::cases(of));
-    all.filter(|case| case.request.api_key() == api).collect()
+    all.chain(super::shares::cases(of)).filter(|case| case.request.api_key() == api).collect()
 }
 
 /// A resource that the matrix's ACLs match, but that does not exist.
@@ -259,6 +270,35 @@ fn consumers(of: &Inputs) -> Vec<Case> {
     ]
 }
 
+fn share_and_streams_members(of: &Inputs) -> Vec<Case> {
+    use protocol::messages::streams_group_heartbeat_request::{Subtopology, Topology};
+    let share = build(|it: &mut ShareGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
+        it.subscribed_topic_names = Some(vec![TOPIC.to_owned()]);
+    });
+    let streams = build(|it: &mut StreamsGroupHeartbeatRequest| {
+        (it.group_id, it.member_id, it.member_epoch) = (missing(GROUP), "member".to_owned(), 1);
+        let reader = build(|it: &mut Subtopology| it.source_topics = vec![TOPIC.to_owned()]);
+        it.topology = Some(Topology { epoch: 0, subtopologies: vec![reader] });
+    });
+    let update = build(|it: &mut StreamsGroupTopologyDescriptionUpdateRequest| {
+        it.group_id = GROUP.to_owned()
+    });
+    vec![
+        case(&[(Group, Read), (Topic, Describe)], share),
+        case(&[(Group, Read), (Topic, Describe)], streams),
+        case(&[(Group, Read)], update),
+        case(
+            &[(Group, Describe)],
+            ShareGroupDescribeRequest { group_ids: of.groups.clone(), ..Default::default() },
+        ),
+        case(
+            &[(Group, Describe)],
+            StreamsGroupDescribeRequest { group_ids: of.groups.clone(), ..Default::default() },
+        ),
+    ]
+}
+
 fn commits(of: &Inputs) -> Vec<Case> {
     let commit = build(|it: &mut OffsetCommitRequest| {
         it.group_id = GROUP.to_owned();
@@ -300,6 +340,32 @@ fn commits(of: &Inputs) -> Vec<Case> {
     ];
     cases.extend((of.version >= 2).then(|| listing("committed_offset", &describe, fetch(true))));
     cases
+}
+
+fn start_offsets(of: &Inputs) -> Vec<Case> {
+    let describe = build(|it: &mut DescribeShareGroupOffsetsRequest| {
+        each(&mut it.groups, &of.groups, |it, group| {
+            it.group_id = format!("{group}-starts");
+            each(it.topics.insert(Vec::new()), &of.topics, |it, (name, _)| {
+                (it.topic_name, it.partitions) = (name.clone(), vec![0]);
+            });
+        });
+    });
+    let alter = build(|it: &mut AlterShareGroupOffsetsRequest| {
+        it.group_id = format!("{GROUP}-starts");
+        each(&mut it.topics, &of.topics, |it, (name, _)| {
+            (it.topic_name, it.partitions) = (name.clone(), vec![Default::default()]);
+        });
+    });
+    let delete = build(|it: &mut DeleteShareGroupOffsetsRequest| {
+        it.group_id = format!("{GROUP}-starts");
+        each(&mut it.topics, &of.topics, |it, (name, _)| it.topic_name = name.clone());
+    });
+    vec![
+        case(&[(Group, Describe), (Topic, Describe)], describe),
+        case(&[(Group, Read), (Topic, Read)], alter),
+        case(&[(Group, Delete), (Topic, Read)], delete),
+    ]
 }
 
 fn configs(of: &Inputs) -> Vec<Case> {

@@ -442,6 +442,7 @@ fn text(bytes: &Bytes) -> String {
     bytes.escape_ascii().to_string()
 }
 
+#[expect(clippy::too_many_lines, reason = "one arm for each response")]
 fn show(response: GroupResponse) -> String {
     match response {
         GroupResponse::JoinGroup(join) => {
@@ -508,6 +509,15 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::Removed(groups) => format!("removed {groups:?}"),
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
+        other @ (GroupResponse::Refused(..)
+        | GroupResponse::ShareHeartbeat(..)
+        | GroupResponse::DescribeShareGroup(_)
+        | GroupResponse::DeleteShareState(_)
+        | GroupResponse::SharePartitions(_)
+        | GroupResponse::ResetShareState(_)
+        | GroupResponse::ShareStateRecorded
+        | GroupResponse::StreamsHeartbeat(..)
+        | GroupResponse::DescribeStreamsGroup(_)) => format!("{other:?}"),
     }
 }
 
