@@ -239,6 +239,7 @@ async fn serve(
     wait_until_ready(cluster, &arguments.new_topics).await?;
     let mut ready = Ready {
         access: ReadyAccess::of(cluster),
+        http_token: cluster.http_token().map(str::to_owned),
         console: Some(console::address(cluster.http_url(), cluster.http_token())),
         ..Ready::of(cluster.nodes.brokers(), started.elapsed())
     };

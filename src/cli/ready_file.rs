@@ -26,6 +26,9 @@ pub struct Ready {
     pub cluster_id: String,
     /// The base URL of the HTTP API, if the process serves one.
     pub http: Option<String>,
+    /// Only for `dev`, and only if its HTTP API needs a token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub http_token: Option<String>,
     /// The address of the console, if it is on. It holds no token but `http_token`.
     pub console: Option<String>,
     /// The nodes of this process.
@@ -46,7 +49,6 @@ pub struct ReadyAccess {
     client_config: ClientFiles,
     users: BTreeMap<String, ClientFiles>,
     ca_certificate: Option<PathBuf>,
-    http_token: Option<String>,
 }
 
 impl ReadyAccess {
@@ -56,7 +58,6 @@ impl ReadyAccess {
             client_config: cluster.client_files()?.clone(),
             users: cluster.security.user_files.clone(),
             ca_certificate: cluster.ca_certificate().map(Path::to_owned),
-            http_token: cluster.http_token().map(str::to_owned),
         })
     }
 }
@@ -96,6 +97,7 @@ impl Ready {
             ready_ms: elapsed.as_millis(),
             mirror_bootstrap: BTreeMap::new(),
             access: None,
+            http_token: None,
         }
     }
 }
@@ -164,6 +166,7 @@ mod tests {
             ready_ms: 87,
             mirror_bootstrap: BTreeMap::new(),
             access: None,
+            http_token: None,
         }
     }
 

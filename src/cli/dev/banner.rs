@@ -131,6 +131,7 @@ mod tests {
                 nodes: vec![node(1, 9092), node(2, 9093)],
                 ready_ms: 87,
                 access: None,
+                http_token: None,
             },
             console: "http://127.0.0.1:59092/".to_owned(),
             replication: 2,

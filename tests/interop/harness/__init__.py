@@ -527,7 +527,8 @@ class Heliograph:
         """Executes a command of src/chaos/command.rs, and returns what it hit:
         chaos("crash", node=2), chaos("cut", from_=1, to="clients")."""
         body = {"command": command, **{key.rstrip("_"): value for key, value in fields.items()}}
-        return chaos_request(self.http, "", body, self.overrides.get("chaos.token"))["hit"]
+        token = self.ready.get("http_token") or self.overrides.get("chaos.token")
+        return chaos_request(self.http, "", body, token)["hit"]
 
     def data(self, node=None):
         return self.directory / "data"
