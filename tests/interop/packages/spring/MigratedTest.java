@@ -76,7 +76,7 @@ class MigratedTest {
     @Nested
     @EmbeddedHeliograph(value = 2, brokerProperties = {
         "listeners=EXTERNAL://localhost:0,CONTROLLER://localhost:0",
-        "listener.security.protocol.map=EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"})
+        "listener.security.protocol.map=EXTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL"})
     class WithoutContext {
         @Test
         void kafkaTestUtilsWork(EmbeddedKafkaBroker broker, Cluster cluster) throws Exception {

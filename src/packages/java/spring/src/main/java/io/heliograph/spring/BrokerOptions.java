@@ -8,6 +8,8 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.List;
+import java.util.Locale;
 import java.util.Properties;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -16,7 +18,6 @@ import org.apache.commons.logging.LogFactory;
 import org.springframework.core.env.Environment;
 import org.springframework.core.io.DefaultResourceLoader;
 import org.springframework.core.io.support.PropertiesLoaderUtils;
-import org.springframework.kafka.test.EmbeddedKafkaBroker;
 
 /** Translates the annotation into the options of a cluster. */
 record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
@@ -25,8 +26,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
             "(advertised\\.)?(listeners|port|host\\.name)|log\\.dirs?|(broker|node)\\.id"
             + "|zookeeper\\..*|listener\\.security\\.protocol\\.map"
             + "|(controller|inter\\.broker)\\.listener\\.names?");
-    private static final Pattern LISTENER = Pattern.compile("\\w+://.*:(\\d+)");
-    private static final Pattern SECURED = Pattern.compile("\\b(SSL|SASL_\\w+)\\b");
+    private static final Pattern LISTENER = Pattern.compile("(\\w+)://.*:(\\d+)");
     private static final Set<Integer> PORTS_OF_THIS_JVM = ConcurrentHashMap.newKeySet();
 
     HeliographBroker start() {
@@ -44,9 +44,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
         if (!version.isEmpty()) {
             builder.kafkaVersion(version);
         }
-        var cluster = builder.start();
-        System.setProperty(EmbeddedKafkaBroker.SPRING_EMBEDDED_KAFKA_BROKERS, cluster.bootstrap());
-        return new HeliographBroker(cluster, topics, annotation.partitions(),
+        return new HeliographBroker(builder.start(), topics, annotation.partitions(),
                 Duration.ofSeconds(annotation.adminTimeout()));
     }
 
@@ -68,19 +66,24 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
     }
 
     private int firstPort(Properties settings) {
-        var listeners = settings.getProperty("listeners", "");
-        var protocols = settings.getProperty("listener.security.protocol.map", "");
-        var forClients = Arrays.stream(listeners.split(",")).map(String::strip)
-                .filter(it -> !it.isEmpty() && !it.startsWith("CONTROLLER:")).toList();
+        var listeners = list(settings.getProperty("listeners", ""));
+        var protocols = list(settings.getProperty("listener.security.protocol.map", ""));
+        var controllers = list(settings.getProperty("controller.listener.names", "CONTROLLER"));
+        var forClients = listeners.stream()
+                .filter(it -> controllers.stream().noneMatch(one -> it.startsWith(one + ":")))
+                .toList();
         var listener = LISTENER.matcher(String.join(",", forClients));
-        if (SECURED.matcher(listeners + "," + protocols).find() || forClients.size() > 1
+        // Without listeners, the map can still secure the one that Spring's broker calls EXTERNAL.
+        var name = listener.matches() ? listener.group(1) : "EXTERNAL";
+        var protocol = protocols.stream().filter(it -> it.startsWith(name + ":")).findFirst();
+        if (protocol.orElse(name).matches("(.*:)?(SSL|SASL_.*)") || forClients.size() > 1
                 || (forClients.size() == 1 && !listener.matches())) {
-            throw new HeliographException("clients must have one PLAINTEXT listener, not '"
-                    + listeners + "' with the protocols '" + protocols
-                    + "': remove these settings, or use Cluster.builder() for TLS and logins");
+            throw new HeliographException("clients must have one PLAINTEXT listener, not "
+                    + listeners + " with the protocols " + protocols
+                    + ": remove these settings, or use Cluster.builder() for TLS and logins");
         }
         if (listener.matches()) {
-            return Integer.parseInt(listener.group(1));
+            return Integer.parseInt(listener.group(2));
         }
         var ports = annotation.ports();
         for (var at = 1; at < ports.length; at++) {
@@ -90,6 +93,12 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
             }
         }
         return ports.length == 0 ? 0 : ports[0];
+    }
+
+    /** Kafka ignores the case of listeners and protocols. */
+    private static List<String> list(String text) {
+        return Arrays.stream(text.toUpperCase(Locale.ROOT).replace(" ", "").split(","))
+                .filter(it -> !it.isEmpty()).toList();
     }
 
     /** Spring's KRaft broker ignores ports, so suites name the same one in all their contexts. */

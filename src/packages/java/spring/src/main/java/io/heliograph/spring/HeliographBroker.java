@@ -25,15 +25,18 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
     private static final Duration ASSIGNMENT_TIMEOUT = Duration.ofMinutes(1);
 
     private final Cluster cluster;
-    private final Set<String> topics;
+    private final List<String> declared;
+    private final Set<String> addedNames = new CopyOnWriteArraySet<>();
+    private final String previousBrokers;
     private final int partitions;
     private volatile Duration adminTimeout;
 
     HeliographBroker(Cluster cluster, List<String> topics, int partitions, Duration adminTimeout) {
         this.cluster = cluster;
-        this.topics = new CopyOnWriteArraySet<>(topics);
+        this.declared = topics;
         this.partitions = partitions;
         this.adminTimeout = adminTimeout;
+        previousBrokers = System.setProperty(SPRING_EMBEDDED_KAFKA_BROKERS, cluster.bootstrap());
     }
 
     Cluster cluster() {
@@ -46,6 +49,8 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
 
     @Override
     public void destroy() {
+        System.getProperties().computeIfPresent(SPRING_EMBEDDED_KAFKA_BROKERS,
+                (key, brokers) -> brokers.equals(cluster.bootstrap()) ? previousBrokers : brokers);
         cluster.close();
     }
 
@@ -56,10 +61,13 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
 
     @Override
     public Set<String> getTopics() {
-        // A reset deletes those that were added.
-        var existing = new HashSet<>(cluster.run("kafka-topics", "--list").lines().toList());
-        existing.retainAll(topics);
-        return existing;
+        var topics = new HashSet<>(addedNames);
+        if (!topics.isEmpty()) {
+            // A reset deletes those that were added.
+            topics.retainAll(cluster.run("kafka-topics", "--list").lines().toList());
+        }
+        topics.addAll(declared);
+        return topics;
     }
 
     @Override
@@ -94,7 +102,7 @@ final class HeliographBroker implements EmbeddedKafkaBroker {
             admin.createTopics(List.of(added), options).values().forEach((name, creation) -> {
                 try {
                     creation.get();
-                    topics.add(name);
+                    addedNames.add(name);
                     results.put(name, null);
                 } catch (ExecutionException error) {
                     results.put(name, error);
