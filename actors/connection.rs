@@ -277,7 +277,7 @@ async fn read_requests<R: AsyncRead + Unpin>(
     throttle: &Throttle,
     pacing: &Pacing,
 ) -> Result<(), Error> {
-    let connected = context.disconnected.get_or_insert_default().clone().drop_guard();
+    let connected = context.disconnected.get_or_insert_default().as_ref().clone().drop_guard();
     let mut superseded = CancellationToken::new();
     let (mut is_link, mut is_closing, mut unset_route) = (false, false, Some(route));
     let mut admitted = cost::admit_connection(&context, pacing, false)?;

@@ -1,5 +1,6 @@
 //! Supervises this node's share partitions: one for each share group and partition that is read
-//! here. A fetch starts one, and it stops by itself once it is no longer used.
+//! here. A fetch starts one, and it stops by itself once it is no longer used. The supervisor
+//! also runs the task that prunes the share coordinators' logs.
 
 mod log;
 mod share_partition;
@@ -13,7 +14,7 @@ use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 
-use crate::coordinators::{Shards, share_states};
+use crate::coordinators::{Shards, pruning};
 use crate::partition::Partitions;
 use crate::runtime::mailbox;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -23,7 +24,7 @@ use crate::supervision::registry::Registry;
 use crate::supervision::supervisor::{ActorResult, Supervisor, SupervisorActor};
 use crate::supervision::{RestartPolicy, Verdict};
 pub(crate) use log::{ReadLimits, settings_of};
-pub(crate) use share_partition::{Exchange, Exchanged};
+pub(crate) use share_partition::{Exchange, Exchanged, NO_STATE_ADVICE};
 use share_partition::{SharePartitionActor, SharePartitionHandle, SharePartitionMsg};
 
 /// The most share partitions on a node.
@@ -117,7 +118,7 @@ impl Supervisor for SharesState {
         let children = host.children(name, &myself, SharesMsg::Child, |_| RestartPolicy::Always);
         shares.running.entries().iter().for_each(|(dead, _)| shares.running.remove(dead));
         *shares.supervisor.lock() = Some(myself);
-        let pruning = host.runtimes.spawn_data(share_states::prune_for_ever(shards, partitions));
+        let pruning = host.runtimes.spawn_data(pruning::prune_for_ever(shards, partitions));
         Ok(SharesState { args, children, count: 0, _pruning: AbortOnDrop::new(pruning) })
     }
 

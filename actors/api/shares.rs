@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::special::Split;
 use crate::error::Error;
 use crate::request::context::RequestContext;
-use crate::request::share_sessions::{CLOSE, Member, OPEN};
+use crate::request::share_sessions::{CLOSE, Member, OPEN, member_of};
 use crate::request::started::{Reply, StartedRequest};
 
 /// The length of a UUID as text.
@@ -91,12 +91,6 @@ pub(super) fn add_session_partitions(context: &RequestContext, request: &mut Sha
             FetchTopic { topic_id: key.topic_id, partitions: vec![partition] }
         },
     ));
-}
-
-fn member_of(request: &ShareFetchRequest) -> Member {
-    [&request.group_id, &request.member_id]
-        .map(|id| id.as_deref().unwrap_or_default().into())
-        .into()
 }
 
 fn max_wait(request: &ShareFetchRequest) -> Duration {

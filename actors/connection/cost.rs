@@ -166,6 +166,8 @@ fn price(
     {
         entries +=
             context.broker.fetch_sessions.implied_entries(fetch.session_id, fetch.session_epoch);
+    } else if let Request::ShareFetch(fetch) = request {
+        entries += context.broker.share_sessions.implied_entries(fetch);
     }
     let whole = parts * PARTS_COPIES + entries * ENTRY_BYTES + queued_bytes.unwrap_or(0);
     let is_free = match queued_bytes {

@@ -31,6 +31,10 @@ impl MirroredPartitions for CurrentImage {
         Some((lowest.offset, lowest.leader_epoch))
     }
 
+    fn leader_epoch(&self, id: TopicIdPartition) -> Option<LeaderEpoch> {
+        self.0.image().topics.partition(id).map(|found| found.leader_epoch)
+    }
+
     fn is_mirrored(&self, id: TopicIdPartition) -> bool {
         self.0.image().mirror_of(id.topic_id, id.partition).is_some_and(|role| role.is_read_only())
     }

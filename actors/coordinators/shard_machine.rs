@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use coordinator::groups::{Assignor, ConsumerLimits};
-use coordinator::shares::{ShareCommand, ShareMachine, ShareResult};
+use coordinator::shares::{ShareMachine, ShareResult, ShareStateCommand};
 use coordinator::transactions::TransactionLimits;
 use coordinator::{
     GroupCommand, GroupLimits, GroupMachine, GroupResponse, Machine, MirrorStateCommand,
@@ -132,7 +132,7 @@ impl ShardMachine for ShareMachine {
             .with_mirrors(Box::new(CurrentImage(Arc::clone(host))))
     }
 
-    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<ShareCommand> {
+    fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<ShareStateCommand> {
         Some(stale::remove_shares(self, &host.image(), stale))
     }
 

@@ -1,21 +1,19 @@
-//! Calls the share coordinator of a share partition, on this node or another, and prunes the logs
-//! of this node's.
+//! Calls the share coordinator of a share partition, on this node or another.
 
 use coordinator::shares::{
-    Operation, ShareCommand, ShareKey, ShareMachine, ShareResult, ShareState,
+    NO_STATE, Operation, ShareKey, ShareMachine, ShareResult, ShareState, ShareStateCommand,
 };
 use coordinator::state_batches;
 use futures_util::future::join_all;
 use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::ids::{NodeId, TopicIdPartition};
+use protocol::ids::NodeId;
 use protocol::messages::read_share_group_state_request::EpochStart;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::{ShardId, ShardKind, Shards, locate};
 use crate::host::leader_client;
-use crate::partition::Partitions;
 use crate::runtime::retries::Retries;
 
 const RETRIES: Retries = Retries::doubling_ms(5, 200);
@@ -24,7 +22,7 @@ const RETRIES: Retries = Retries::doubling_ms(5, 200);
 const CONCURRENT_MAX: usize = 128;
 
 /// Runs an operation, with retries for `share.coordinator.write.timeout.ms`. The first
-/// initialization creates the internal topic.
+/// initialization creates the internal topic; until then there is no state.
 ///
 /// # Errors
 /// The coordinator's refusal, or COORDINATOR_NOT_AVAILABLE: then it may still take effect.
@@ -35,6 +33,10 @@ pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> Shar
     if matches!(operation, Operation::Initialize { .. }) {
         let created = Box::pin(locate::ensure_topic(host, ShardKind::Share, timeout)).await;
         created.or(Err(ErrorCode::CoordinatorNotAvailable))?;
+    }
+    let lacks_topic = || locate::partition_count(&host.image(), ShardKind::Share).is_none();
+    if matches!(operation, Operation::Summarize | Operation::Delete) && lacks_topic() {
+        return Ok(ShareState::none());
     }
     loop {
         let result = match coordinator_of(&host.image(), key) {
@@ -63,7 +65,7 @@ pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> Shar
             Some(result) => return result,
         }
         if !retries.wait_before(end).await {
-            return Err(ErrorCode::CoordinatorNotAvailable);
+            return Err(if lacks_topic() { NO_STATE } else { ErrorCode::CoordinatorNotAvailable });
         }
     }
 }
@@ -95,7 +97,10 @@ pub(crate) async fn call_here(
         return Err(ErrorCode::UnknownTopicOrPartition);
     }
     let timeout = shards.host.config.groups.share.write_timeout;
-    shard.call(ShareCommand::One(key, operation), timeout).await.map_err(|error| error.code())?
+    shard
+        .call(ShareStateCommand::One(key, operation), timeout)
+        .await
+        .map_err(|error| error.code())?
 }
 
 fn coordinator_of(image: &MetadataImage, key: &ShareKey) -> Option<NodeId> {
@@ -166,27 +171,4 @@ fn result(response: Response) -> Option<ShareResult> {
         _ => return None,
     };
     Some(if code == 0 { Ok(state) } else { Err(ErrorCode::from_code(code)) })
-}
-
-/// Regularly has each share coordinator of this node write new snapshots, and deletes the records
-/// before them. What fails is left for the next round.
-pub(crate) async fn prune_for_ever(shards: Shards, partitions: Partitions) {
-    let config = &shards.host.config.groups.share;
-    loop {
-        tokio::time::sleep(config.prune_interval).await;
-        for (ShardId { kind, partition }, shard) in shards.running.entries() {
-            if let Some(shard) = shard.of::<ShareMachine>()
-                && let Some(topic_id) = shards.host.image().topics.id_of(kind.topic())
-                && let Some(log) = partitions.get(&TopicIdPartition { topic_id, partition })
-                && let Some(view) = log.shared().view()
-                && let end = view.high_watermark()
-                && let Ok(records) = usize::try_from(end.0 - view.log_start().0)
-                && let Ok(Ok(_)) =
-                    shard.call(ShareCommand::Replace(records), config.write_timeout).await
-                && let Err(error) = log.delete_records(end, config.write_timeout).await
-            {
-                tracing::debug!(%partition, %error, "the share coordinator's log was not pruned");
-            }
-        }
-    }
 }

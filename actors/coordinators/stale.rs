@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::mirror_state::LiveRows;
-use coordinator::shares::{ShareCommand, ShareMachine};
+use coordinator::shares::{ShareMachine, ShareStateCommand};
 use coordinator::{GroupCommand, GroupMachine, MirrorStateCommand, MirrorStateMachine};
 use protocol::ids::{TimestampMs, TopicId, TopicName};
 use raft::{MetadataDelta, MetadataImage};
@@ -110,8 +110,8 @@ pub fn remove_shares(
     machine: &ShareMachine,
     image: &MetadataImage,
     stale: &Stale,
-) -> ShareCommand {
-    ShareCommand::Forget(match stale {
+) -> ShareStateCommand {
+    ShareStateCommand::Forget(match stale {
         Stale::Anything => {
             let topics = machine.keys().map(|key| key.topic_id);
             topics.filter(|id| image.topics.by_id(TopicId(*id)).is_none()).collect()

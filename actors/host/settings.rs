@@ -120,8 +120,8 @@ impl Settings {
     }
 
     /// The settings for a topic's logs.
-    pub(crate) fn log_config(&self, topic: &str) -> LogConfig {
-        let topic = self.topic(topic);
+    pub(crate) fn log_config(&self, name: &str) -> LogConfig {
+        let topic = self.topic(name);
         LogConfig {
             segment_bytes: topic.segment_bytes,
             segment_ms: topic.segment_ms,
@@ -134,6 +134,7 @@ impl Settings {
                 MessageTimestampType::LogAppendTime => TimestampKind::LogAppendTime,
             },
             flush_messages: topic.flush_messages,
+            syncs_before_deleting: name == raft::SHARE_GROUP_STATE,
             flush_ms: topic.flush_ms,
             producer_id_expiration_ms: millis(self.broker.producer_id_expiration),
             file_delete_delay_ms: topic.file_delete_delay_ms,

@@ -38,6 +38,8 @@ pub struct LogLimits {
     pub copied_commits: OncePerCause,
     /// A caller lacked a right.
     pub denials: OncePerCause,
+    /// A share group fetched a partition in which it has no state.
+    pub share_states: LogLimit,
     /// A response could not be encoded.
     pub responses: LogLimit,
     /// An internal topic that a client needs could not be created.

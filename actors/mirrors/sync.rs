@@ -9,6 +9,7 @@ mod acls;
 pub(crate) mod comparison;
 pub(crate) mod delayed_settings;
 mod epochs;
+mod group_settings;
 pub(super) mod groups;
 mod locate;
 mod offset_copy;
@@ -85,7 +86,8 @@ pub async fn run(context: SyncContext) {
         Step::Partitions,
         partitions::sync(&context, &survey, &copied.all).await.map(|()| None),
     );
-    record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
+    let result = settings::sync(&context, &config, &copied).await;
+    record(Step::Settings, Box::pin(group_settings::sync(&context, result, false)).await);
     drop(copy_offsets(&context).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
 }
@@ -101,7 +103,8 @@ pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, Strin
     Box::pin(acls::sync(context, Ok(()))).await;
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
-    let result = settings::sync(context, &config, &copied).await.map(|()| None);
+    let result = settings::sync(context, &config, &copied).await;
+    let result = Box::pin(group_settings::sync(context, result, true)).await;
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
     drop(permit);

@@ -9,6 +9,7 @@ use raft::ExplicitSettings;
 
 use super::offset_changes::OffsetChanges;
 use super::sync::delayed_settings::DelayedSettings;
+use super::sync::share_groups::Floors;
 
 /// One kind of data that is kept in sync with the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,6 +99,9 @@ pub struct SyncStatus {
     steps: Mutex<BTreeMap<Step, StepStatus>>,
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
+    pub(super) share_floors: Floors,
+    /// The source's share groups that read the topics, as of the last copy of offsets.
+    pub(super) share_readers: Mutex<BTreeSet<String>>,
     /// How long the last periodic copy of offsets took.
     last_offset_copy: Mutex<Duration>,
 }

@@ -53,7 +53,7 @@ pub struct RequestContext {
     /// On a link between nodes nothing waits, and only a fetch is superseded, by the next fetch.
     pub superseded: CancellationToken,
     /// Cancelled when the client has closed or lost its connection; `None` without one.
-    pub(crate) disconnected: Option<CancellationToken>,
+    pub(crate) disconnected: Option<Arc<CancellationToken>>,
 }
 
 impl RequestContext {

@@ -21,8 +21,17 @@ pub(crate) const CLOSE: i32 = -1;
 const BYTES_MAX: usize = 256 * 1024 * 1024;
 const PARTITION_BYTES: usize = 512;
 
+/// The most sessions of one connection. Clients open one.
+const PER_CONNECTION_MAX: usize = 16;
+
 /// A group's id and a member's.
 pub(crate) type Member = (Arc<str>, Arc<str>);
+
+pub(crate) fn member_of(request: &ShareFetchRequest) -> Member {
+    [&request.group_id, &request.member_id]
+        .map(|id| id.as_deref().unwrap_or_default().into())
+        .into()
+}
 
 #[derive(Debug)]
 struct ShareSession {
@@ -30,7 +39,9 @@ struct ShareSession {
     /// Whether each is still fetched. The member may hold records of the others too.
     partitions: BTreeMap<ShareKey, bool>,
     ended: CancellationToken,
+    disconnected: Arc<CancellationToken>,
     memory: Grant,
+    _slot: Grant,
 }
 
 /// The share sessions of a node. Cheap to clone.
@@ -38,7 +49,8 @@ struct ShareSession {
 pub(crate) struct ShareSessions {
     sessions: Arc<Mutex<BTreeMap<Member, ShareSession>>>,
     budget: Arc<Budget>,
-    count_max: usize,
+    /// Counts sessions, so that an account with the maximum does not lock out the others.
+    slots: Arc<Budget>,
     pub(crate) partitions: SharePartitions,
 }
 
@@ -48,7 +60,7 @@ impl ShareSessions {
         ShareSessions {
             sessions: Arc::default(),
             budget,
-            count_max,
+            slots: Arc::new(Budget::new(count_max)),
             partitions: SharePartitions::default(),
         }
     }
@@ -57,24 +69,41 @@ impl ShareSessions {
         self.sessions.lock().len()
     }
 
-    /// Opens a session, in place of the member's previous one. Its locks remain.
+    /// Opens a session, in place of the member's previous one. Its locks last until this one ends.
     pub(crate) fn open(
         &self,
         member: &Member,
         owner: Owner,
-        disconnected: CancellationToken,
+        disconnected: Arc<CancellationToken>,
     ) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
-        sessions.remove(member).iter().for_each(|previous| previous.ended.cancel());
-        let memory = self.budget.account(owner).try_take(PARTITION_BYTES + member.0.len());
-        let memory = memory.filter(|_| sessions.len() < self.count_max);
+        let (member, mut partitions) = match sessions.remove_entry(member) {
+            Some((member, previous)) => {
+                previous.ended.cancel();
+                (member, previous.partitions)
+            }
+            None => (member.clone(), BTreeMap::new()),
+        };
+        partitions.values_mut().for_each(|is_fetched| *is_fetched = false);
+        let price = (partitions.len() + 1) * (PARTITION_BYTES + member.0.len());
+        let memory = self.budget.account(owner.clone()).try_take(price);
+        let siblings = sessions.values().filter(|it| Arc::ptr_eq(&it.disconnected, &disconnected));
+        let slot = self.slots.account(owner).try_take(1);
+        let Some((memory, _slot)) =
+            memory.zip(slot).filter(|_| siblings.count() < PER_CONNECTION_MAX)
+        else {
+            partitions.keys().for_each(|key| self.partitions.release(key, &member.1));
+            return Err(ErrorCode::ShareSessionLimitReached);
+        };
         let session = ShareSession {
             next_epoch: OPEN,
-            partitions: BTreeMap::new(),
+            partitions,
             ended: CancellationToken::new(),
-            memory: memory.ok_or(ErrorCode::ShareSessionLimitReached)?,
+            disconnected: Arc::clone(&disconnected),
+            memory,
+            _slot,
         };
-        let (this, member, ended) = (self.clone(), member.clone(), session.ended.clone());
+        let (this, ended) = (self.clone(), session.ended.clone());
         sessions.insert(member.clone(), session);
         tokio::spawn(async move {
             ended.run_until_cancelled(disconnected.cancelled()).await;
@@ -121,6 +150,12 @@ impl ShareSessions {
         Ok(session.ended.clone())
     }
 
+    /// How many partitions a request involves without naming them.
+    pub(crate) fn implied_entries(&self, request: &ShareFetchRequest) -> usize {
+        let member = member_of(request);
+        self.sessions.lock().get(&member).map_or(0, |it| it.partitions.len())
+    }
+
     /// The partitions that a member fetches.
     pub(crate) fn fetched(&self, member: &Member) -> Vec<ShareKey> {
         let sessions = self.sessions.lock();
@@ -136,6 +171,41 @@ impl ShareSessions {
         {
             ended.cancel();
             session.partitions.keys().for_each(|key| self.partitions.release(key, &member.1));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn neither_a_connection_nor_an_account_takes_all_sessions() {
+        let sessions = ShareSessions::new(21);
+        let open_all = |group: &str, user: &str| {
+            let (connection, owner) = (Arc::default(), Owner::Principal(user.into()));
+            let members = (0..99).map(|id| (group.into(), id.to_string().into()));
+            members
+                .filter(|it| sessions.open(it, owner.clone(), Arc::clone(&connection)).is_ok())
+                .count()
+        };
+        assert_eq!([open_all("a", "eve"), open_all("b", "eve"), open_all("c", "bob")], [16, 5, 7]);
+    }
+
+    #[tokio::test]
+    async fn reopened_session_pays_for_earlier_partitions_but_does_not_fetch_them() {
+        let (sessions, empty) = (ShareSessions::new(1), ShareFetchRequest::default());
+        let topic =
+            FetchTopic { partitions: vec![FetchPartition::default()], ..Default::default() };
+        let member = member_of(&empty);
+        for topics in [vec![topic], Vec::new()] {
+            let request = ShareFetchRequest { topics, ..empty.clone() };
+            sessions.open(&member, Owner::Process, Arc::default()).unwrap();
+            sessions.resume(&member, &request, true).unwrap();
+            assert_eq!(sessions.implied_entries(&empty), 1);
+            assert_eq!(sessions.fetched(&member).len(), request.topics.len());
         }
     }
 }

@@ -8,7 +8,7 @@ use coordinator::shares::{Demand, LogBatch, Operation, ShareKey, SharePartition,
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::share_fetch_response::AcquiredRecords;
-use raft::ResourceKind;
+use raft::{MirrorDesired, MirrorRole, ResourceKind};
 use storage::{ReadUpTo, ReadView, Serving, ServingRole};
 
 use crate::coordinators::{Shards, share_states};
@@ -20,7 +20,7 @@ use crate::partition::{PartitionShared, Partitions};
 /// How many of the log's latest epochs the coordinator compares with the stored one.
 const EPOCHS_MAX: usize = 1_000;
 
-/// No read is smaller because of an estimate.
+/// Added to the estimated size of a read, in case it is too low.
 const READ_BYTES_MIN: usize = 16 * 1024;
 
 /// The settings in force for a share group.
@@ -76,7 +76,14 @@ impl Log {
         let epochs = view.epochs_from(Offset::ZERO);
         let epochs = epochs.iter().skip(epochs.len().saturating_sub(EPOCHS_MAX));
         let epochs = epochs.map(|it| (it.epoch.0, it.start.0));
-        let epoch_starts = epochs.chain([(leader_epoch, view.log_end().0)]).collect();
+        // What a mirror's log lacks comes back from the source, unless it is being stopped.
+        let (image, id) = (host.image(), key.id());
+        let is_copy = matches!(
+            image.mirror_of(id.topic_id, id.partition),
+            Some(MirrorRole::Mirroring { desired, .. }) if desired != MirrorDesired::Stopped
+        );
+        let own = (!is_copy).then(|| (leader_epoch, view.log_end().0));
+        let epoch_starts = epochs.chain(own).collect();
         if view.serving() != serving {
             return Err(protocol::error_code::ErrorCode::NotLeaderOrFollower);
         }

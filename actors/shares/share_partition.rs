@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::shares::{
-    Operation, ShareKey, ShareLimits, SharePartition, ShareResult, ShareTotals,
+    NO_STATE, Operation, ShareKey, ShareLimits, SharePartition, ShareResult, ShareTotals,
 };
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset};
@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::SharesArgs;
 use super::log::{Log, ReadLimits, settings_of};
 use crate::coordinators::share_states;
+use crate::limits::log_limit::Shortened;
 use crate::partition::waiters::{MovedPartitions, Subscription};
 use crate::runtime::clock::millis;
 use crate::runtime::mailbox::{respond, send_interval};
@@ -39,10 +40,15 @@ const IDLE_UNLOADED: Duration = Duration::from_secs(2);
 /// The size of a record until one has been read.
 const RECORD_BYTES_GUESS: usize = 2_048;
 
+/// State that is lost cannot be told from state that was deleted, so an operator has to decide.
+pub(crate) const NO_STATE_ADVICE: &str = "The share group has no state in this partition. If it \
+    is assigned, the state was lost: stop the members, and reset the group's offsets.";
+
 /// What one request of a member wants of one share partition.
 pub(crate) struct Exchange {
     pub member: Arc<str>,
-    /// The member has just begun to read it. The group may have been empty, and reset.
+    /// The member's first fetch. The state is verified, since offsets may have been reset while
+    /// the group was empty.
     pub is_new: bool,
     pub acknowledgements: Vec<AcknowledgementBatch>,
     pub fetch: Option<ReadLimits>,
@@ -53,6 +59,7 @@ pub(crate) struct Exchange {
 pub(crate) struct Exchanged {
     pub acknowledge_error: Option<ErrorCode>,
     pub read_error: Option<storage::Error>,
+    pub lacks_state: bool,
     pub records: Bytes,
     pub acquired: Vec<AcquiredRecords>,
     /// The member may learn of the result only once this yields a value.
@@ -106,10 +113,13 @@ pub(super) struct SharePartitionState {
     /// `None` until it is loaded in that epoch.
     machine: Option<SharePartition>,
     call: Call,
+    /// The error of the last call. Nothing is acquired until one succeeds: the records would hold
+    /// up those of other partitions in the same response.
+    call_error: Option<ErrorCode>,
     /// Whether to write even without a change, to find out if the state was reset.
     must_verify: bool,
     unconfirmed: Vec<Unconfirmed>,
-    /// The fetches that got nothing, with what there was.
+    /// Waiting fetches, each with the range that was available at its last attempt.
     waiting: Vec<(Supply, oneshot::Sender<()>)>,
     record_bytes: usize,
     last_used: Instant,
@@ -138,6 +148,7 @@ impl Worker for SharePartitionState {
             leader_epoch: LeaderEpoch::NONE,
             machine: None,
             call: Call::Idle,
+            call_error: None,
             must_verify: false,
             unconfirmed: Vec::new(),
             waiting: Vec::new(),
@@ -211,7 +222,10 @@ impl SharePartitionState {
         }
         if let Some(limits) = fetch {
             let supply = self.supply(log);
-            if let Some(machine) = &mut self.machine {
+            if self.call_error == Some(NO_STATE) {
+                result.lacks_state = true;
+                self.warn_of_missing_state();
+            } else if let (Some(machine), None) = (&mut self.machine, self.call_error) {
                 match log.acquire(machine, &member, limits, &mut self.record_bytes).await {
                     Ok(found) => (result.records, result.acquired) = found,
                     // Retention has overtaken the read; the next event skips those records.
@@ -236,6 +250,16 @@ impl SharePartitionState {
             result.stored = Some(receiver);
         }
         result
+    }
+
+    fn warn_of_missing_state(&self) {
+        let (host, key) = (&self.args.shards.host, &self.key);
+        host.log_limits.share_states.admit(host.clock.now(), |suppressed| {
+            let image = host.image();
+            let topic = image.topics.name_of(key.id().topic_id).map(|name| name.as_str());
+            let (group, partition) = (Shortened(&key.group), key.partition);
+            tracing::warn!(?group, topic, partition, suppressed, "{NO_STATE_ADVICE}");
+        });
     }
 
     /// Starts the load, or the next write.
@@ -271,7 +295,8 @@ impl SharePartitionState {
         let Call::Running { covers, .. } = std::mem::replace(&mut self.call, Call::Idle) else {
             return;
         };
-        if let Err(code) = &result {
+        self.call_error = result.as_ref().err().copied();
+        if let Some(code) = self.call_error {
             tracing::debug!(key = ?self.key, ?code, "a call to the share coordinator failed");
         }
         match (&mut self.machine, result) {
@@ -314,7 +339,8 @@ impl SharePartitionState {
     }
 
     fn supply(&self, log: &Log) -> Supply {
-        Some((self.machine.as_ref()?.next_offset()?, log.end())).filter(|(next, end)| next < end)
+        let machine = self.machine.as_ref().filter(|_| self.call_error.is_none())?;
+        Some((machine.next_offset()?, log.end())).filter(|(next, end)| next < end)
     }
 
     fn wake_fetches(&mut self, log: &Log) {

@@ -78,7 +78,7 @@ pub(super) const KEYS: &[Key] = &[
         "group.share.max.share.sessions",
         Int,
         Some("2000"),
-        "Maximum number of share sessions on a broker.",
+        "Maximum number of one user's share sessions on a broker.",
     )
     .at_least(1),
     Key::new(

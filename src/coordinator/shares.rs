@@ -66,7 +66,7 @@ impl ShareKey {
 pub struct ShareState {
     /// Rises when the state is reset.
     pub state_epoch: i32,
-    /// That of the last leader to load it; −1 if none has.
+    /// The partition's when the state was last loaded or reset; −1 before that.
     pub leader_epoch: i32,
     /// All records below it are finished; −1 until a leader has chosen it.
     pub start_offset: i64,
@@ -75,6 +75,16 @@ pub struct ShareState {
     /// The offsets from there on that are finished or were delivered, in order.
     pub batches: Vec<StateBatch>,
 }
+
+impl ShareState {
+    /// The summary of a share partition that has no state.
+    pub fn none() -> ShareState {
+        ShareState { start_offset: -1, complete_count: -1, ..ShareState::default() }
+    }
+}
+
+/// The error for a read or write of state that does not exist, as in Kafka.
+pub const NO_STATE: ErrorCode = ErrorCode::InvalidRequest;
 
 /// What to do with the state of one share partition.
 #[derive(Clone, Debug, PartialEq)]
@@ -104,14 +114,14 @@ pub enum Operation {
 
 /// A request to a share coordinator.
 #[derive(Clone, Debug)]
-pub enum ShareCommand {
+pub enum ShareStateCommand {
     /// An operation on one share partition.
     One(ShareKey, Operation),
     /// Removes the state of deleted topics.
     Forget(BTreeSet<Uuid>),
     /// Writes all state again, so that the given number of records before it can be deleted. Fails
     /// with OFFSET_NOT_AVAILABLE if that would gain nothing.
-    Replace(usize),
+    Snapshot(usize),
 }
 
 /// The state after an operation.
@@ -152,19 +162,12 @@ impl ShareMachine {
     fn advance(&mut self, now: TimestampMs, key: ShareKey, effects: &mut Effects<Self>) {
         while let Some((_, operation)) = self.queues.get(&key).and_then(VecDeque::front) {
             let mirrored = self.mirrored.as_deref();
-            let truncation = mirrored.map_or(0, |it| it.last_truncation(key.id()));
             if let Some((stored, mirrored)) = self.states.get_mut(&key).zip(mirrored) {
                 stored.lower(&key, mirrored);
             }
             let stored = self.states.get(&key);
-            match stored::decide(
-                &key,
-                stored,
-                operation,
-                self.updates_per_snapshot,
-                truncation,
-                now,
-            ) {
+            match stored::decide(&key, stored, operation, self.updates_per_snapshot, mirrored, now)
+            {
                 Ok(Some(record)) => {
                     self.last_token += 1;
                     let token = Token(self.last_token);
@@ -190,14 +193,14 @@ impl ShareMachine {
             self.requests.insert(to, left);
             return None;
         }
-        let none = ShareState { start_offset: -1, complete_count: -1, ..ShareState::default() };
-        let response = result.map(|()| self.states.get(key).map_or(none, Stored::state));
+        let response =
+            result.map(|()| self.states.get(key).map_or_else(ShareState::none, Stored::state));
         Some(Effect::Reply { to, response })
     }
 }
 
 impl Machine for ShareMachine {
-    type Command = ShareCommand;
+    type Command = ShareStateCommand;
     type Response = ShareResult;
     type Timer = ();
 
@@ -209,18 +212,23 @@ impl Machine for ShareMachine {
         Vec::new()
     }
 
-    fn handle(&mut self, now: TimestampMs, to: RequestId, command: ShareCommand) -> Effects<Self> {
+    fn handle(
+        &mut self,
+        now: TimestampMs,
+        to: RequestId,
+        command: ShareStateCommand,
+    ) -> Effects<Self> {
         let (keys, operation) = match command {
-            ShareCommand::One(key, operation) => (vec![key], operation),
-            ShareCommand::Forget(topics) => {
+            ShareStateCommand::One(key, operation) => (vec![key], operation),
+            ShareStateCommand::Forget(topics) => {
                 let keys = self.keys().filter(|key| topics.contains(&key.topic_id));
                 (keys.cloned().collect(), Operation::Delete)
             }
-            ShareCommand::Replace(records) if (1..records).contains(&self.states.len()) => {
+            ShareStateCommand::Snapshot(records) if (1..records).contains(&self.states.len()) => {
                 let read = Operation::Read { leader_epoch: -1, epoch_starts: Vec::new() };
                 (self.keys().cloned().collect(), read)
             }
-            ShareCommand::Replace(_) => {
+            ShareStateCommand::Snapshot(_) => {
                 return vec![Effect::Reply { to, response: Err(ErrorCode::OffsetNotAvailable) }];
             }
         };

@@ -35,6 +35,9 @@ pub struct LogConfig {
     /// `flush.ms`: a background sync starts at most this long after an append; 0 syncs every
     /// group before it is acknowledged, `i64::MAX` none.
     pub flush_ms: i64,
+    /// Whether the log is synced before its start rises, because later records replace the deleted
+    /// ones: a power cut must not take both.
+    pub syncs_before_deleting: bool,
     /// `producer.id.expiration.ms`: how long the state of an idle producer is kept.
     pub producer_id_expiration_ms: i64,
     /// `file.delete.delay.ms`: how long files stay on the disk after the log has removed them.
@@ -83,6 +86,7 @@ impl Default for LogConfig {
             max_message_bytes: 1_048_588,
             timestamp_type: TimestampKind::CreateTime,
             flush_messages: i64::MAX,
+            syncs_before_deleting: false,
             flush_ms: i64::MAX,
             producer_id_expiration_ms: 24 * 3_600 * 1_000,
             file_delete_delay_ms: 0,

@@ -8,10 +8,11 @@ use std::time::Duration;
 use actors::coordinators::share_states;
 use actors::runtime::entropy::Entropy;
 use chaos::Command;
-use coordinator::shares::{Operation, ShareKey};
+use coordinator::shares::{Operation, ShareKey, ShareResult};
 use protocol::ids::NodeId;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use protocol::messages::share_fetch_response::PartitionData;
 use protocol::messages::{DeleteRecordsRequest, ShareFetchRequest, ShareFetchResponse};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -177,6 +178,19 @@ impl Queue {
         }
     }
 
+    async fn call(&self, operation: Operation) -> ShareResult {
+        share_states::call(&self.admin.any_node().await.shards, &self.key, operation).await
+    }
+
+    /// Opens a session at the leader, and returns its first result.
+    async fn fetch_once(&self) -> PartitionData {
+        let member =
+            Member { client: self.admin.clone(), key: self.key.clone(), ledger: Arc::default() };
+        let leader = self.admin.leader(TOPIC, 0).await.unwrap().node;
+        let response = self.admin.call(leader, member.request(0, 0, &[])).await.unwrap();
+        ShareFetchResponse::try_from(response).unwrap().responses.remove(0).partitions.remove(0)
+    }
+
     async fn write_for(&self, seconds: u64) {
         let writer = Writer::start(self.admin.clone(), TOPIC, 0);
         sleep(Duration::from_secs(seconds)).await;
@@ -291,6 +305,89 @@ fn share_group_gets_reused_offsets_and_skips_deleted_ones() {
             .call(leader, DeleteRecordsRequest { topics, timeout_ms: 1_000 })
             .await
             .unwrap();
+        queue.start_members(simulation);
+        queue.drain().await;
+    });
+}
+
+fn reset(start_offset: i64) -> Operation {
+    Operation::Initialize { state_epoch: -1, start_offset }
+}
+
+#[test]
+fn share_group_gets_offsets_that_were_reused_after_its_reset() {
+    run(1, async |simulation| {
+        let mut queue = Queue::create(simulation, 1, "1").await;
+        queue.write_for(1).await;
+        queue.call(reset(10)).await.unwrap();
+        let leader = queue.admin.leader(TOPIC, 0).await.unwrap().node;
+        simulation.crash(&[leader], Crash::PowerCut).await;
+        simulation.restart(leader).await;
+        queue.write_for(3).await;
+        queue.start_members(simulation);
+        queue.drain().await;
+    });
+}
+
+#[test]
+fn pruned_share_state_survives_a_power_cut() {
+    in_virtual_time(1, Level::DEBUG, async |trace| {
+        let mut simulation = Simulation::start(1, 1, &SETTINGS, trace).await;
+        let queue = Queue::create(&simulation, 1, "1").await;
+        queue.call(reset(7)).await.unwrap();
+        sleep(Duration::from_secs(2)).await;
+        let node = queue.admin.any_node().await.host.node_id();
+        simulation.crash(&[node], Crash::PowerCut).await;
+        simulation.restart(node).await;
+        assert_eq!(queue.call(Operation::Summarize).await.unwrap().start_offset, 7);
+        trace.end();
+        simulation.end().await;
+    });
+}
+
+#[test]
+fn missing_share_state_is_reported_until_the_group_is_reset() {
+    run(1, async |simulation| {
+        let mut queue = Queue::create(simulation, 3, "2").await;
+        queue.write_for(1).await;
+        queue.call(Operation::Delete).await.unwrap();
+        queue.fetch_once().await;
+        let data = queue.fetch_once().await;
+        assert!(data.error_code != 0 && data.error_message.unwrap().contains("reset"));
+        queue.call(reset(0)).await.unwrap();
+        queue.start_members(simulation);
+        queue.drain().await;
+    });
+}
+
+#[test]
+fn share_state_is_empty_before_its_topic_exists() {
+    run(1, async |simulation| {
+        let node = client(simulation, "admin").any_node().await;
+        let key = ShareKey { group: "workers".into(), topic_id: Default::default(), partition: 0 };
+        for operation in [Operation::Summarize, Operation::Delete] {
+            let state = share_states::call(&node.shards, &key, operation).await;
+            assert_eq!(state.map(|it| it.start_offset), Ok(-1));
+        }
+    });
+}
+
+#[test]
+fn share_fetch_does_not_wait_for_a_coordinator_that_is_known_to_be_away() {
+    run(1, async |simulation| {
+        let mut queue = Queue::create(simulation, 1, "1").await;
+        queue.write_for(1).await;
+        assert!(!queue.fetch_once().await.acquired_records.is_empty());
+        let leader = queue.admin.leader(TOPIC, 0).await.unwrap().node;
+        let member =
+            Member { client: queue.admin.clone(), key: queue.key.clone(), ledger: Arc::default() };
+        simulation.pairs().into_iter().for_each(|(from, to)| simulation.faults(from, to).cut());
+        // The locks expire, and the write for that fails.
+        sleep(Duration::from_secs(8)).await;
+        let fetch = Box::pin(member.fetch(leader, 2, 0, Vec::new()));
+        let held = tokio::time::timeout(Duration::from_millis(400), fetch).await.unwrap();
+        assert!(held.unwrap().is_empty());
+        simulation.heal().await;
         queue.start_members(simulation);
         queue.drain().await;
     });

@@ -75,7 +75,7 @@ async fn try_heartbeat(
 }
 
 /// Has the share coordinators initialize state, and reports to the group's coordinator.
-/// Fails unless all have.
+/// Fails if any partition could not be initialized.
 pub(super) async fn initialize_state(
     context: &RequestContext,
     request: InitializeShareGroupStateRequest,

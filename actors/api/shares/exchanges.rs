@@ -27,18 +27,26 @@ use crate::request::context::RequestContext;
 use crate::request::share_sessions::Member;
 use crate::request::throttle::FetchQuota;
 use crate::runtime::clock::wire_millis;
-use crate::shares::{Exchange, Exchanged, ReadLimits, settings_of};
+use crate::shares::{Exchange, Exchanged, NO_STATE_ADVICE, ReadLimits, settings_of};
 
 /// One partition of a request or of its session.
 #[derive(Default)]
-struct Part {
+struct RequestedPartition {
     is_named: bool,
     is_fetched: bool,
     /// Until they are passed on.
     acknowledgements: Vec<AcknowledgementBatch>,
-    /// The writes to wait for, and whether each is for acknowledgements and for records.
-    writes: Vec<(oneshot::Receiver<()>, bool, bool)>,
+    writes: Vec<PendingWrite>,
+    /// Unlike other errors it does not end the wait, because clients retry at once.
+    lacks_state: bool,
     data: PartitionData,
+}
+
+/// A write of the share coordinator that the response waits for.
+struct PendingWrite {
+    stored: oneshot::Receiver<()>,
+    acknowledges: bool,
+    delivers: bool,
 }
 
 /// Acknowledges what the request says, and acquires records of the `fetched` partitions.
@@ -81,7 +89,10 @@ pub(super) async fn run(
             Ok(None) => break,
             Ok(Some(index)) if Instant::now() < deadline => vec![index],
             // Take what there is, however little.
-            _ if std::mem::take(&mut limits.bytes_min) > 1 => all.clone(),
+            _ if limits.bytes_min > 1 => {
+                limits.bytes_min = 0;
+                all.clone()
+            }
             _ => break,
         };
     }
@@ -119,8 +130,8 @@ fn parts_of(
     request: ShareFetchRequest,
     fetched: Vec<ShareKey>,
     allows_renewal: bool,
-) -> Vec<(ShareKey, Part)> {
-    let mut parts = BTreeMap::<_, Part>::new();
+) -> Vec<(ShareKey, RequestedPartition)> {
+    let mut parts = BTreeMap::<_, RequestedPartition>::new();
     for key in fetched {
         parts.entry((key.topic_id, key.partition)).or_default().is_fetched = true;
     }
@@ -155,7 +166,7 @@ fn check(context: &RequestContext, key: &ShareKey) -> Result<(), ErrorCode> {
     serving_replica(running, &image, id, LeaderEpoch::NONE, AllowedReplicas::Leader).map(drop)
 }
 
-impl Part {
+impl RequestedPartition {
     /// Calls the share partition, and deducts what it delivers from `limits`. If that is nothing,
     /// returns what to wait for.
     async fn exchange(
@@ -194,9 +205,13 @@ impl Part {
         if let Some(error) = &result.read_error {
             self.data.error_code = read_error_code(&context.broker.host, key.id(), error).code();
         }
-        self.writes.extend(
-            result.stored.map(|stored| (stored, acknowledges, !result.acquired.is_empty())),
-        );
+        self.lacks_state = result.lacks_state;
+        let delivers = !result.acquired.is_empty();
+        self.writes.extend(result.stored.map(|stored| PendingWrite {
+            stored,
+            acknowledges,
+            delivers,
+        }));
         for range in &result.acquired {
             limits.demand.records -= range.last_offset - range.first_offset + 1;
             (limits.is_first, limits.bytes_min) = (false, 0);
@@ -208,7 +223,7 @@ impl Part {
 
     /// Without its write, an acknowledgement may or may not last, and no record is delivered.
     async fn await_writes(&mut self) {
-        for (stored, acknowledges, delivers) in self.writes.drain(..) {
+        for PendingWrite { stored, acknowledges, delivers } in self.writes.drain(..) {
             let has_failed = stored.await.is_err();
             if has_failed && delivers {
                 (self.data.records, self.data.acquired_records) = (None, Vec::new());
@@ -220,9 +235,16 @@ impl Part {
     }
 }
 
-fn response(context: &RequestContext, parts: Vec<(ShareKey, Part)>) -> ShareFetchResponse {
+fn response(
+    context: &RequestContext,
+    parts: Vec<(ShareKey, RequestedPartition)>,
+) -> ShareFetchResponse {
     let (mut responses, mut leaders) = (Vec::<ShareFetchableTopicResponse>::new(), Vec::new());
-    for (key, Part { is_named, mut data, .. }) in parts {
+    for (key, RequestedPartition { is_named, lacks_state, mut data, .. }) in parts {
+        if lacks_state {
+            data.error_code = ErrorCode::UnknownServerError.code();
+            data.error_message = Some(NO_STATE_ADVICE.to_owned());
+        }
         if !is_named && data.error_code == 0 && data.acquired_records.is_empty() {
             continue;
         }

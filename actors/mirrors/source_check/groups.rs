@@ -15,6 +15,7 @@ use protocol::messages::describe_groups_response::DescribedGroup;
 use protocol::messages::describe_mirrors_response::SourceGroupStatus;
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
+use protocol::messages::share_group_describe_response::DescribedGroup as ShareGroup;
 use protocol::messages::streams_group_describe_response::DescribedGroup as StreamsGroup;
 use protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerProtocolSubscription,
@@ -88,7 +89,8 @@ impl SourceChecker<'_> {
         let subscribed = self.subscribed(broker, listed, topics).await?;
         let mut committed = fetch(&self.client, broker, &names).await?;
         let is_selected = |name: &str| topics.contains_key(name);
-        committed.extend(share_groups::fetch(&self.client, broker, &shares, &is_selected).await?);
+        committed
+            .extend(share_groups::fetch(&self.client, broker, &shares, &is_selected, None).await?);
         let ids: BTreeSet<TopicId> = topics.values().copied().collect();
         let statuses = committed.into_iter().filter_map(|group| {
             let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));
@@ -131,19 +133,11 @@ impl SourceChecker<'_> {
         let shares =
             listed.iter().filter(|it| share_groups::has_offsets(&self.client, broker, it));
         let shares = Vec::from_iter(shares.map(|it| it.group_id.clone()));
-        let is_selected = |name: &String| topics.contains_key(name.as_str());
         if !shares.is_empty() {
             let request = ShareGroupDescribeRequest { group_ids: shares, ..Default::default() };
             let described: ShareGroupDescribeResponse = self.call(broker, request.into()).await?;
-            for group in described.groups.into_iter().filter(|it| it.error_code == 0) {
-                let reads = group.members.iter().any(|member| {
-                    let assigned = member.assignment.topic_partitions.iter();
-                    assigned
-                        .map(|it| &it.topic_name)
-                        .chain(&member.subscribed_topic_names)
-                        .any(is_selected)
-                });
-                subscribed.insert(group.group_id, Some(reads));
+            for group in described.groups {
+                subscribed.insert(group.group_id.clone(), has_share_subscriber(&group, topics));
             }
         }
         let group_ids = of_type("streams");
@@ -180,12 +174,10 @@ fn is_subscribed(group: &DescribedGroup, topics: &Topics) -> Option<bool> {
     }))
 }
 
-/// The same for a consumer group; `None` if it also reads topics that the mirror may not describe.
+/// The same for a consumer group.
 fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
-    match ErrorCode::from_code(group.error_code) {
-        ErrorCode::None => {}
-        ErrorCode::TopicAuthorizationFailed => return None,
-        _ => return Some(true),
+    if group.error_code != 0 {
+        return after_error(group.error_code);
     }
     let members = || group.members.iter();
     let assigned = members().flat_map(|member| &member.assignment.topic_partitions);
@@ -200,16 +192,32 @@ fn has_subscriber(group: &ConsumerGroup, topics: &Topics) -> Option<bool> {
 
 /// The same for a streams group, which also reads its repartition and changelog topics.
 fn has_input(group: &StreamsGroup, topics: &Topics) -> Option<bool> {
-    match ErrorCode::from_code(group.error_code) {
-        ErrorCode::None => {}
-        ErrorCode::TopicAuthorizationFailed => return None,
-        _ => return Some(true),
+    if group.error_code != 0 {
+        return after_error(group.error_code);
     }
     let mut names = group.topology.as_ref()?.subtopologies.as_ref()?.iter().flat_map(|it| {
         let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
         it.source_topics.iter().chain(internal.map(|topic| &topic.name))
     });
     Some(names.any(|name| topics.contains_key(&TopicName::from(name.as_str()))))
+}
+
+/// The same for a share group.
+fn has_share_subscriber(group: &ShareGroup, topics: &Topics) -> Option<bool> {
+    if group.error_code != 0 {
+        return after_error(group.error_code);
+    }
+    let mut names = group.members.iter().flat_map(|member| {
+        let assigned = member.assignment.topic_partitions.iter().map(|it| &it.topic_name);
+        assigned.chain(&member.subscribed_topic_names)
+    });
+    Some(names.any(|name| topics.contains_key(name.as_str())))
+}
+
+/// A group that is not described counts as a reader. But one that also reads topics that the
+/// mirror may not describe never will be, so its offsets decide.
+fn after_error(code: i16) -> Option<bool> {
+    (code != ErrorCode::TopicAuthorizationFailed.code()).then_some(true)
 }
 
 /// The topics in a member's metadata. Every version begins like the first.
@@ -237,4 +245,20 @@ fn status(
         has_members,
         offset_sum: offset_sum.unwrap_or(-1),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn share_group_that_is_not_described_counts_as_a_reader() {
+        let reads = |code: ErrorCode| {
+            let group = ShareGroup { error_code: code.code(), ..ShareGroup::default() };
+            has_share_subscriber(&group, &Topics::new())
+        };
+        assert_eq!(reads(ErrorCode::None), Some(false));
+        assert_eq!(reads(ErrorCode::NotCoordinator), Some(true));
+        assert_eq!(reads(ErrorCode::TopicAuthorizationFailed), None);
+    }
 }

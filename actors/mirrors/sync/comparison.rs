@@ -3,7 +3,7 @@
 
 pub(crate) mod security;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use config::schema::split_list;
 use config::{CHECK_EXCLUDE, MirrorConfig};
@@ -14,7 +14,10 @@ use net::Dialect;
 use raft::{Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
-use super::{SOURCE_DEADLINE, SyncContext, explain, groups, join_errors, list_source, settings};
+use super::{
+    SOURCE_DEADLINE, SyncContext, explain, group_settings, groups, join_errors, list_source,
+    settings,
+};
 use crate::mirrors::source;
 use crate::mirrors::source::survey::TopicListing;
 
@@ -147,7 +150,7 @@ impl Comparer<'_> {
         let all = MirrorConfig { groups_include, groups_exclude, ..config.clone() };
         let topics = self.image.mirror_topics(self.context.mirror());
         let topics = BTreeMap::from_iter(topics.map(|topic| (topic.name.as_str(), topic.id)));
-        let theirs = match groups::read(&self.context.client, &all, &topics).await {
+        let theirs = match groups::read(&self.context.client, &all, &topics, None).await {
             Err(error) if error == groups::HIDDEN && !copied.include.is_empty() => {
                 return Ok(vec![of.finding(Blocker, error)]);
             }
@@ -158,17 +161,26 @@ impl Comparer<'_> {
             return Err("the source did not report the offsets of all groups".to_owned());
         }
         let counts = |name: &&String| !self.ignored.matches(name);
-        let lacks_settings = |name: &&String| {
-            theirs.shares.contains(*name)
-                && self.image.configs.settings(raft::ResourceKind::Group, name).is_empty()
-        };
+        let readers = BTreeSet::from_iter(theirs.offsets.keys().chain(&theirs.share_readers));
+        let shares = Vec::from_iter(theirs.share_readers.iter().filter(counts).cloned());
+        let (mut differing, mut unread) = (Vec::new(), Vec::new());
+        for (name, found) in group_settings::read(self.context, &shares).await? {
+            match found.map(|it| group_settings::differences(self.context, &name, &it, false)) {
+                Ok(phrases) if phrases.is_empty() => {}
+                Ok(_) => differing.push(name),
+                Err(_) => unread.push(name),
+            }
+        }
         let faults = [
             of.finding(Warning, "the offsets of groups that read these topics are not copied")
                 .advise("See mirror.groups.include and mirror.groups.exclude.")
-                .about(theirs.offsets.keys().filter(counts).filter(|it| !copied.matches(it))),
-            of.finding(Warning, "share groups have no settings here, and theirs are not copied")
-                .advise("Set share.auto.offset.reset and what else they have at the source.")
-                .about(theirs.offsets.keys().filter(counts).filter(lacks_settings)),
+                .about(readers.into_iter().filter(counts).filter(|it| !copied.matches(it))),
+            of.finding(Warning, "share groups would get other records here than at the source")
+                .advise("Compare their share.auto.offset.reset and share.isolation.level.")
+                .about(differing),
+            of.finding(Warning, "the settings of share groups cannot be read, and are not copied")
+                .advise("The mirror's user needs DESCRIBE_CONFIGS on them at the source.")
+                .about(unread),
             of.finding(Blocker, "the mirror's user needs DESCRIBE on groups at the source")
                 .about(theirs.denied.iter().filter(counts).filter(|it| copied.matches(it))),
         ];

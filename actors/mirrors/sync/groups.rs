@@ -48,6 +48,8 @@ pub(super) struct SourceGroups {
     pub(super) skipped: Vec<String>,
     /// The share groups. What they have in `offsets` are their start offsets.
     pub(super) shares: BTreeSet<String>,
+    /// Those of them that read the topics, even if they have no start offset yet.
+    pub(super) share_readers: BTreeSet<String>,
     /// Why groups may be missing.
     pub(super) errors: Vec<String>,
     /// The groups whose error is a missing right.
@@ -61,6 +63,7 @@ pub(super) async fn read(
     client: &Client,
     config: &MirrorConfig,
     topics: &BTreeMap<&str, TopicId>,
+    floors: Option<&share_groups::Floors>,
 ) -> Result<SourceGroups, String> {
     let patterns = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
         .map_err(|error| error.to_string())?;
@@ -89,7 +92,7 @@ pub(super) async fn read(
             let is_mirrored = |name: &str| topics.contains_key(name);
             [
                 fetch(client, broker, &names).await,
-                share_groups::fetch(client, broker, &shares, &is_mirrored).await,
+                share_groups::fetch(client, broker, &shares, &is_mirrored, floors).await,
             ]
         });
     }
@@ -97,6 +100,9 @@ pub(super) async fn read(
         for group in groups.or_note(fetched) {
             match ErrorCode::from_code(group.error_code) {
                 ErrorCode::None => {
+                    if groups.shares.contains(&group.group_id) && !group.topics.is_empty() {
+                        groups.share_readers.insert(group.group_id.clone());
+                    }
                     groups.offsets.insert(group.group_id, mirrored(group.topics, topics));
                 }
                 code => {

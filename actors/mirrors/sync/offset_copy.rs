@@ -10,7 +10,7 @@ use raft::{MetadataImage, MirrorEventKind};
 
 use super::groups::{self, SourceGroups};
 use super::offsets::{self, Committed};
-use super::{SOURCE_DEADLINE, SyncContext, counted, explain, join_errors};
+use super::{SOURCE_DEADLINE, SyncContext, counted, explain, group_settings, join_errors};
 use crate::mirrors::history;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::sync_status::{Step, StepResult, UncopiedOffsets};
@@ -48,6 +48,7 @@ async fn copy(
 ) -> Result<(UncopiedOffsets, Option<String>), String> {
     let (mut partitions, first_copies) = begin(context, image);
     let source = read(context, image).await?;
+    Box::pin(group_settings::note_readers(context, &source)).await;
     let committed = offsets::commit(context, &source.offsets, &source.shares).await;
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
@@ -111,7 +112,7 @@ async fn read(context: &SyncContext, image: &MetadataImage) -> Result<SourceGrou
         .map_err(|error| error.to_string())?;
     let topics: BTreeMap<&str, TopicId> =
         image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
-    groups::read(&context.client, &config, &topics).await
+    groups::read(&context.client, &config, &topics, Some(&context.shared.syncs.share_floors)).await
 }
 
 /// Records the groups that have copied offsets here, but none at the source any more. They are

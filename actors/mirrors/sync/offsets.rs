@@ -249,7 +249,7 @@ async fn known_offsets(
             if group.error_code != 0 {
                 let code = ErrorCode::from_code(group.error_code);
                 refused.is_loading |= code.is_retriable();
-                errors.push(format!("group {}: {}", group.group_id, code.message()));
+                errors.push(refusal(&group.group_id, code));
                 continue;
             }
             let offsets = group.topics.iter().flat_map(|topic| {
@@ -324,8 +324,20 @@ async fn send(
     match codes.into_iter().find(|code| *code != 0).map(ErrorCode::from_code) {
         None => Ok(true),
         Some(ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) => Ok(false),
-        Some(code) => Err(format!("group {group}: {}", code.message())),
+        Some(code) => Err(refusal(group, code)),
     }
+}
+
+/// Why a group's offsets cannot be stored here, with the remedy if that will not pass by itself.
+fn refusal(group: &str, code: ErrorCode) -> String {
+    let remedy = match code {
+        ErrorCode::UnsupportedVersion => {
+            "share groups are disabled here: upgrade the feature share.version to 1"
+        }
+        ErrorCode::GroupIdNotFound => "a group of another type has this id here: delete that one",
+        code => return format!("group {group}: {}", code.message()),
+    };
+    format!("group {group}: {remedy}, or add the group to mirror.groups.exclude")
 }
 
 #[cfg(test)]

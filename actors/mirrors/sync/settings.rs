@@ -18,7 +18,7 @@ use super::{SOURCE_DEADLINE, SyncContext, explain, join_errors, refusal, send_to
 use crate::mirrors::source::{self, SourceSettings};
 
 /// `ConfigOperation`: set.
-const SET: i8 = 0;
+pub(super) const SET: i8 = 0;
 /// `ConfigOperation`: delete.
 const DELETE: i8 = 1;
 
@@ -95,6 +95,7 @@ pub(super) async fn sync(
         }
     }
     for part in resources.chunks(TOPICS_MAX) {
+        tracing::info!(mirror = context.mirror(), topics = part.len(), "copying topic settings");
         errors.extend(alter(context, part.to_vec()).await?);
     }
     join_errors(errors)
@@ -188,12 +189,11 @@ fn differs(one: &str, other: &str) -> bool {
     one != other
 }
 
-/// Returns an error for each topic that was refused.
-async fn alter(
+/// Returns an error for each resource that was refused.
+pub(super) async fn alter(
     context: &SyncContext,
     resources: Vec<AlterConfigsResource>,
 ) -> Result<Vec<String>, String> {
-    tracing::info!(mirror = context.mirror(), topics = resources.len(), "copying topic settings");
     let request =
         IncrementalAlterConfigsRequest { resources, ..IncrementalAlterConfigsRequest::default() };
     let response: IncrementalAlterConfigsResponse = send_to_controller(context, request).await?;

@@ -2,8 +2,10 @@
 //! rules apply to copies of both.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use net::Client;
+use parking_lot::Mutex;
 use protocol::api::ApiKey;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::alter_share_group_offsets_request::{
@@ -19,6 +21,7 @@ use protocol::messages::{
     DescribeShareGroupOffsetsResponse, OffsetCommitRequest,
 };
 use raft::MetadataImage;
+use tokio::time::Instant;
 
 use super::{SOURCE_DEADLINE, expect};
 use crate::mirrors::source;
@@ -28,11 +31,58 @@ use crate::partition::mirror::services::SourcePartition;
 /// Groups per request.
 const GROUPS_MAX: usize = 100;
 
+/// How long a floor is remembered for a group that the source no longer shows.
+const FLOOR_MEMORY: Duration = Duration::from_secs(60 * 60);
+
 /// Whether it is a share group whose offsets its broker reports, which Kafka 4.0 does not.
 pub(in crate::mirrors) fn has_offsets(client: &Client, broker: i32, group: &ListedGroup) -> bool {
     group.group_type.eq_ignore_ascii_case("share") && {
         let connection = client.reconnecting(broker, 0).open_connection();
         connection.is_none_or(|it| it.version(ApiKey::DescribeShareGroupOffsets).is_some())
+    }
+}
+
+/// How far groups had got when they last had no lag, if the source reported less. Without this,
+/// the next record would look like a reset to the reported offset.
+#[derive(Debug, Default)]
+pub(in crate::mirrors) struct Floors(Mutex<BTreeMap<(String, TopicIdPartition), Floor>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Floor {
+    reported: i64,
+    finished: i64,
+    seen_at: Instant,
+}
+
+/// A group's start offset and lag in one partition.
+struct Start<'a> {
+    group: &'a str,
+    partition: SourcePartition,
+    offset: &'a mut i64,
+    lag: i64,
+}
+
+impl Floors {
+    /// A floor holds only while the source reports the same offset.
+    fn of(&self, start: &Start<'_>) -> Option<i64> {
+        let floor = *self.0.lock().get(&(start.group.to_owned(), start.partition.id()))?;
+        (floor.reported == *start.offset).then_some(floor.finished)
+    }
+
+    /// Raises a start offset, given log ends from `before` and `after` it was read.
+    fn raise(&self, start: &mut Start<'_>, before: Option<Offset>, after: Option<Offset>) {
+        // Only the lag shows a reset to the very offset that was reported.
+        let floor = self.of(start).filter(|floor| {
+            after.is_none_or(|end| end.0.saturating_sub(start.lag.max(0)) >= *floor)
+        });
+        let finished = before.filter(|_| start.lag == 0).map(|end| end.0).or(floor);
+        let (key, reported) = ((start.group.to_owned(), start.partition.id()), *start.offset);
+        if let Some(finished) = finished.filter(|it| *it > reported) {
+            self.0.lock().insert(key, Floor { reported, finished, seen_at: Instant::now() });
+            *start.offset = finished;
+        } else {
+            self.0.lock().remove(&key);
+        }
     }
 }
 
@@ -45,40 +95,57 @@ pub(in crate::mirrors) async fn fetch(
     broker: i32,
     names: &[String],
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
+    floors: Option<&Floors>,
 ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
-    let mut groups = Vec::new();
+    let (mut groups, no_floors) = (Vec::new(), Floors::default());
+    let floors = floors.unwrap_or(&no_floors);
     for part in names.chunks(GROUPS_MAX) {
         let describe = || client.call(broker, all_of(part), SOURCE_DEADLINE);
         let mut response = expect(describe().await)?;
-        let idle = without_lag(&mut response).into_iter().map(|(partition, _)| partition);
-        let idle = Vec::from_iter(idle.filter(|it| is_wanted(&it.topic)));
+        let idle = select(&starts(&mut response, is_wanted), |it| it.lag == 0);
+        let before = log_ends(client, broker, &idle).await?;
         if !idle.is_empty() {
-            let ends = log_ends(client, broker, &idle).await?;
             response = expect(describe().await)?;
-            for (partition, start) in without_lag(&mut response) {
-                *start = ends.get(&partition.id()).map_or(*start, |end| end.0.max(*start));
-            }
+        }
+        let starts = starts(&mut response, is_wanted);
+        let doubtful = select(&starts, |it| it.lag > 0 && floors.of(it).is_some());
+        let after = log_ends(client, broker, &doubtful).await?;
+        for mut start in starts {
+            let id = start.partition.id();
+            floors.raise(&mut start, before.get(&id).copied(), after.get(&id).copied());
         }
         groups.extend(
             as_commits(response, is_wanted).into_iter().filter(|it| part.contains(&it.group_id)),
         );
     }
+    floors.0.lock().retain(|_, floor| floor.seen_at.elapsed() < FLOOR_MEMORY);
     Ok(groups)
 }
 
-/// The partitions in which a group has no lag, each with its start offset.
-fn without_lag(
-    response: &mut DescribeShareGroupOffsetsResponse,
-) -> Vec<(SourcePartition, &mut i64)> {
+fn starts<'a>(
+    response: &'a mut DescribeShareGroupOffsetsResponse,
+    is_wanted: &dyn Fn(&str) -> bool,
+) -> Vec<Start<'a>> {
     let mut found = Vec::new();
-    for of in response.groups.iter_mut().flat_map(|group| &mut group.topics) {
-        let (topic, topic_id) = (TopicName::from(of.topic_name.as_str()), TopicId(of.topic_id));
-        for it in of.partitions.iter_mut().filter(|it| it.lag == 0 && it.start_offset >= 0) {
-            let (topic, partition) = (topic.clone(), PartitionIndex(it.partition_index));
-            found.push((SourcePartition { topic, topic_id, partition }, &mut it.start_offset));
+    for group in &mut response.groups {
+        for of in group.topics.iter_mut().filter(|it| is_wanted(&it.topic_name)) {
+            let (topic, topic_id) =
+                (TopicName::from(of.topic_name.as_str()), TopicId(of.topic_id));
+            for it in
+                of.partitions.iter_mut().filter(|it| it.error_code == 0 && it.start_offset >= 0)
+            {
+                let (topic, partition) = (topic.clone(), PartitionIndex(it.partition_index));
+                let partition = SourcePartition { topic, topic_id, partition };
+                let (offset, lag) = (&mut it.start_offset, it.lag);
+                found.push(Start { group: &group.group_id, partition, offset, lag });
+            }
         }
     }
     found
+}
+
+fn select(starts: &[Start<'_>], is_due: impl Fn(&Start<'_>) -> bool) -> Vec<SourcePartition> {
+    starts.iter().filter(|it| is_due(it)).map(|it| it.partition.clone()).collect()
 }
 
 async fn log_ends(
@@ -86,6 +153,9 @@ async fn log_ends(
     broker: i32,
     partitions: &[SourcePartition],
 ) -> Result<BTreeMap<TopicIdPartition, Offset>, String> {
+    if partitions.is_empty() {
+        return Ok(BTreeMap::new());
+    }
     let names = BTreeSet::from_iter(partitions.iter().map(|it| it.topic.clone()));
     let request = metadata_request(Some(&Vec::from_iter(names)));
     let survey = Survey::new(expect(client.call(broker, request, SOURCE_DEADLINE).await)?);
@@ -164,4 +234,25 @@ pub(super) fn as_change(
         Some(AlterShareGroupOffsetsRequestTopic { topic_name, partitions: partitions.collect() })
     });
     AlterShareGroupOffsetsRequest { topics: topics.collect(), group_id: commit.group_id }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_records_do_not_rewind_a_share_group_but_resets_do() {
+        let floors = Floors::default();
+        let copied = |mut offset, lag, end| {
+            let (topic, partition) = (TopicName::from("t"), PartitionIndex(0));
+            let partition = SourcePartition { topic, topic_id: TopicId::ZERO, partition };
+            let mut start = Start { group: "g", partition, offset: &mut offset, lag };
+            floors.raise(&mut start, Some(Offset(end)), Some(Offset(end)));
+            offset
+        };
+        for reset in [2, 4, 6] {
+            assert_eq!([copied(4, 0, 10), copied(4, 1, 11), copied(4, -1, 11)], [10; 3]);
+            assert_eq!([copied(reset, 11 - reset, 11), copied(4, 1, 11)], [reset, 4]);
+        }
+    }
 }

@@ -10,14 +10,15 @@ use client::admin::offsets::{OffsetSpec, Offsets};
 
 use super::report::GroupResult;
 
-/// Committed offsets by group.
+/// Committed offsets by group; for a share group, its start offsets.
 pub type GroupOffsets = BTreeMap<String, Offsets>;
 
 /// What groups have committed in the partitions of `ends`.
 pub async fn read(admin: &Admin, ends: &Offsets) -> Result<GroupOffsets> {
     let mut groups = GroupOffsets::new();
-    for group in admin.groups().await?.into_iter().filter(|group| group.commits_offsets()) {
-        for (partition, commit) in admin.group(&group.id).committed(false).await? {
+    for group in admin.groups().await?.into_iter().filter(|group| group.has_offsets()) {
+        let handle = admin.group(&group.id).of_type(&group.group_type);
+        for (partition, commit) in handle.committed(false).await? {
             if ends.contains_key(&partition) {
                 groups.entry(group.id.clone()).or_default().insert(partition, commit.offset);
             }

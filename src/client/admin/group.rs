@@ -41,9 +41,9 @@ impl GroupListing {
         matches!(self.protocol_type.as_str(), "" | "consumer")
     }
 
-    /// Whether its members commit offsets.
-    pub fn commits_offsets(&self) -> bool {
-        self.is_consumer_group() || self.protocol_type == "streams"
+    /// Whether it is of a type with committed offsets, or with start offsets.
+    pub fn has_offsets(&self) -> bool {
+        self.is_consumer_group() || matches!(self.protocol_type.as_str(), "share" | "streams")
     }
 }
 

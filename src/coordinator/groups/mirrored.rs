@@ -27,6 +27,11 @@ pub trait MirroredPartitions: Debug + Send {
 
     /// The last wall time at which it was mirrored: `now` until its stop, `NONE` if it never was.
     fn last_mirrored(&self, partition: TopicIdPartition, now: TimestampMs) -> TimestampMs;
+
+    /// The current leader epoch of any partition, if it is known.
+    fn leader_epoch(&self, _partition: TopicIdPartition) -> Option<LeaderEpoch> {
+        None
+    }
 }
 
 pub(super) fn partition_id(topic_id: Uuid, partition: i32) -> TopicIdPartition {

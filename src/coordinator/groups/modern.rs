@@ -2,7 +2,7 @@
 //! as opposed to classic: members only send heartbeats, and the coordinator assigns the work.
 //!
 //! A change of members, subscriptions or topics raises the *group epoch*. An assignor then
-//! computes the *target assignment* for that epoch, and each member moves towards its share with
+//! computes the *target assignment* for that epoch, and each member moves towards its target with
 //! its own heartbeats: first it gives up partitions, then it reaches the epoch, and it gets each
 //! new partition once nobody else holds it.
 //!

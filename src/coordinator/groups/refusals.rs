@@ -1,4 +1,4 @@
-//! The error responses to JoinGroup and SyncGroup, which both kinds of group send.
+//! The error responses to JoinGroup and SyncGroup, which classic and consumer groups send.
 
 use protocol::error_code::ErrorCode;
 use protocol::messages::{JoinGroupResponse, SyncGroupResponse};

@@ -9,7 +9,7 @@ use protocol::ids::TimestampMs;
 use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
 
 use super::deliveries::Deliveries;
-use super::{Operation, ShareKey, ShareState};
+use super::{NO_STATE, Operation, ShareKey, ShareState};
 use crate::groups::MirroredPartitions;
 use crate::record_form::{self, KEY_STRING_BYTES_MAX};
 use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
@@ -22,7 +22,11 @@ const UPDATE: i16 = 1;
 pub(super) struct Stored {
     snapshot_epoch: i32,
     state_epoch: i32,
+    /// The state says nothing about the records of later epochs.
     leader_epoch: i32,
+    /// Whether a leader has read it since it was reset or lowered, and may write. If not, its
+    /// snapshot has no count of complete deliveries.
+    is_loaded: bool,
     /// Since the snapshot.
     updates: usize,
     deliveries: Deliveries,
@@ -42,10 +46,7 @@ impl Stored {
         if let Some((offset, _)) = mirrored.truncation_after(key.id(), self.truncation) {
             let before = self.state();
             self.deliveries.truncate(offset.0);
-            if self.state() != before {
-                // The leader has to read the state again before it writes.
-                self.leader_epoch = -1;
-            }
+            self.is_loaded &= self.state() == before;
             (self.truncation, self.updates) = (last, usize::MAX);
         }
     }
@@ -57,7 +58,7 @@ impl Stored {
             state_epoch: state.state_epoch,
             leader_epoch: state.leader_epoch,
             start_offset: state.start_offset,
-            delivery_complete_count: state.complete_count,
+            delivery_complete_count: if self.is_loaded { state.complete_count } else { -1 },
             create_timestamp: now.0,
             write_timestamp: now.0,
             state_batches: state.batches,
@@ -84,7 +85,7 @@ pub(super) fn decide(
     stored: Option<&Stored>,
     operation: &Operation,
     updates_per_snapshot: usize,
-    truncation: i32,
+    mirrored: Option<&dyn MirroredPartitions>,
     now: TimestampMs,
 ) -> Result<Option<CoordinatorRecord>, ErrorCode> {
     if !(1..=KEY_STRING_BYTES_MAX).contains(&key.group.len()) {
@@ -99,9 +100,7 @@ pub(super) fn decide(
     let next = match (operation, stored.cloned()) {
         (Operation::Summarize, _) | (Operation::Delete, None) => return Ok(None),
         (Operation::Delete, Some(_)) => return record(SNAPSHOT, None),
-        (Operation::Read { .. } | Operation::Write(_), None) => {
-            return Err(ErrorCode::InvalidRequest);
-        }
+        (Operation::Read { .. } | Operation::Write(_), None) => return Err(NO_STATE),
         (Operation::Initialize { start_offset: ..0, .. }, Some(stored))
         | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored,
         (&Operation::Initialize { state_epoch, start_offset }, stored) => {
@@ -111,14 +110,15 @@ pub(super) fn decide(
                 return Err(ErrorCode::FencedStateEpoch);
             }
             let state_epoch = if state_epoch < 0 { before.saturating_add(1) } else { state_epoch };
-            let deliveries = Deliveries::new(start_offset, &[]);
+            let current = mirrored.and_then(|it| it.leader_epoch(key.id()));
             Stored {
                 snapshot_epoch,
                 state_epoch,
-                leader_epoch: -1,
+                leader_epoch: current.filter(|_| start_offset >= 0).map_or(-1, |it| it.0),
+                is_loaded: false,
                 updates: 0,
-                deliveries,
-                truncation,
+                deliveries: Deliveries::new(start_offset, &[]),
+                truncation: mirrored.map_or(0, |it| it.last_truncation(key.id())),
             }
         }
         (
@@ -131,11 +131,12 @@ pub(super) fn decide(
             if let Some((_, start)) = unseen {
                 stored.deliveries.truncate(*start);
             }
-            Stored { leader_epoch: *leader_epoch, ..stored }
+            Stored { leader_epoch: *leader_epoch, is_loaded: true, ..stored }
         }
         (Operation::Write(change), Some(mut stored)) => {
             // After a reset, even to the same state epoch, a leader has to read first.
-            if change.state_epoch != stored.state_epoch
+            if !stored.is_loaded
+                || change.state_epoch != stored.state_epoch
                 || change.leader_epoch != stored.leader_epoch
             {
                 return Err(ErrorCode::FencedStateEpoch);
@@ -172,6 +173,7 @@ pub(super) fn replay(
                 snapshot_epoch,
                 state_epoch,
                 leader_epoch,
+                is_loaded: value.delivery_complete_count >= 0,
                 updates: 0,
                 deliveries,
                 truncation,

@@ -107,7 +107,7 @@ impl Coordinator {
         it
     }
 
-    fn run(&mut self, command: ShareCommand) -> ShareResult {
+    fn run(&mut self, command: ShareStateCommand) -> ShareResult {
         let mut effects = self.0.handle(TimestampMs(0), RequestId(1), command);
         while let [Effect::Append { records, token }] = &effects[..] {
             self.1.extend_from_slice(records);
@@ -119,7 +119,7 @@ impl Coordinator {
 
     fn one(&mut self, operation: Operation) -> ShareResult {
         let key = ShareKey { group: "g".into(), topic_id: Uuid::max(), partition: 0 };
-        self.run(ShareCommand::One(key, operation))
+        self.run(ShareStateCommand::One(key, operation))
     }
 
     fn read(&mut self, leader_epoch: i32, starts: &[(i32, i64)]) -> Result<i64, ErrorCode> {
@@ -159,10 +159,10 @@ fn state_survives_late_writes_snapshots_and_pruning_until_its_topic_is_deleted()
         assert_eq!((&it.write(5, 0), &it.reloaded_from(0)), (&state, &state));
     }
     assert_eq!(Vec::from_iter(it.1.iter().map(|record| record.key[1])), [0, 0, 1, 1, 0, 1]);
-    assert!(it.run(ShareCommand::Replace(1)).is_err());
-    it.run(ShareCommand::Replace(6)).unwrap();
+    assert!(it.run(ShareStateCommand::Snapshot(1)).is_err());
+    it.run(ShareStateCommand::Snapshot(6)).unwrap();
     assert_eq!(it.reloaded_from(5), state);
-    it.run(ShareCommand::Forget([Uuid::max()].into())).unwrap();
+    it.run(ShareStateCommand::Forget([Uuid::max()].into())).unwrap();
     assert_eq!(it.reloaded_from(0).unwrap().start_offset, -1);
 }
 

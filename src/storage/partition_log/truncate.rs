@@ -346,6 +346,11 @@ impl PartitionLog {
                 end: high_watermark,
             });
         }
+        if self.config.syncs_before_deleting {
+            let synced = self.sync_all();
+            self.or_close(synced)?;
+            self.recovery_point = self.next_offset;
+        }
         if start == self.next_offset && self.active.bytes() > 0 {
             self.roll(start)?;
         }

@@ -7,7 +7,7 @@ import harness
 from harness import wire
 from harness.wire import TAGS, compact_array, compact_string
 
-FIND_COORDINATOR, HEARTBEAT, DESCRIBE_OFFSETS, ALTER_OFFSETS = 10, 76, 90, 91
+FIND_COORDINATOR, HEARTBEAT, FETCH, DESCRIBE_OFFSETS, ALTER_OFFSETS = 10, 76, 78, 90, 91
 NON_EMPTY_GROUP = 68
 RETRIABLE = (14, 15, 16)
 # For a cluster's settings: members get their partitions soon.
@@ -64,6 +64,16 @@ class ShareGroup:
         assert heartbeat(0) == 0
         yield
         assert heartbeat(-1) == 0
+
+    def fetch(self):
+        """Has the partition's leader load the state, and acknowledges nothing."""
+        for address in self.cluster.bootstrap.split(","):
+            with wire.Connection(address) as connection:
+                partitions = compact_array([bytes(4) + compact_array([]) + TAGS])
+                topic = wire.topic_id(connection, self.topic).bytes + partitions + TAGS
+                connection.call(FETCH, 1, compact_string(self.name) + compact_string("idle")
+                                + struct.pack(">6i", 0, 300, 1, 1000, 1, 1)
+                                + compact_array([topic]) + compact_array([]) + TAGS)
 
     def work(self, end):
         """Runs Java's consumer up to an offset, and returns the offsets that it got."""

@@ -2,7 +2,9 @@
 
 import harness
 import pytest
+from harness import confluent, servers
 from harness.push_back import DRAIN, RoundTrip
+from harness.queues import configure
 from harness.share_offsets import NON_EMPTY_GROUP, QUICK, ShareGroup
 
 pytestmark = pytest.mark.mirroring
@@ -41,13 +43,50 @@ def test_start_offsets_follow_the_source_and_a_drain_waits_only_for_readers(trip
         witness_here.wait_start(2)
         assert here.start() == 10
     here.wait_start(5)
-    assert "share groups have no" in trip.cli.run("--check", "--mirror", trip.topic).stdout
     with ShareGroup(trip.kafka, "unrelated", "other").member():
         with there.member():
             assert "unrelated" not in harness.eventually(drain_that_waits_for_members, 60)
         assert there.alter(6) == 0
         trip.must("--stop", *DRAIN)
     assert here.start() == 6
+
+
+def test_group_without_a_start_offset_keeps_its_backlog_and_differences_are_named(trip):
+    def is_named():
+        found = trip.cli.run("--check", "--mirror", trip.topic).stdout
+        return "would get other records" in found and here.name in found
+
+    there, here = groups(trip, "-new")
+    configure(trip.kafka, there.name, isolation_level="read_committed")
+    servers.run("kafka-configs", "--bootstrap-server", trip.standby.bootstrap, "--alter",
+                "--group", here.name, "--add-config", "share.isolation.level=read_uncommitted")
+    with there.member():
+        harness.eventually(is_named)
+    done = trip.cli.run(*trip.selection(), "--stop", *DRAIN)
+    summary = " ".join((done.stdout + done.stderr).split())
+    assert f"{here.name}: share.isolation.level is read_uncommitted here" in summary
+    with here.member():
+        harness.eventually(lambda: here.fetch() or here.start() >= 0)
+    assert here.start() == 0
+
+
+def test_group_whose_id_is_taken_here_is_reported_with_the_remedy(trip):
+    there, here = groups(trip)
+    confluent.commit(trip.standby, here.name, trip.topic, [1])
+    assert there.alter(3) == 0
+    harness.eventually(lambda: "another type has this id here" in " ".join(
+        trip.cli.run("--describe", "--mirror", trip.topic).stdout.split()))
+
+
+def test_start_offset_beyond_the_copy_is_lowered_only_by_a_stop(trip):
+    _, here = groups(trip)
+    assert here.alter(15) == 0
+    for node in 1, 2:
+        trip.standby.chaos("move-leader", topic=trip.topic, partition=0, node=node)
+        here.fetch()
+    assert here.start() == 15
+    trip.stop()
+    harness.eventually(lambda: here.fetch() or 10 <= here.start() < 15)
 
 
 def test_failback_lowers_the_start_offset_with_the_truncation(trip):
@@ -88,3 +127,18 @@ def test_records_that_replace_accepted_ones_are_delivered(trip):
     trip.must("--start", "--discard-local-records", "--wait")
     trip.stop()
     assert here.work(20) == list(range(10, 20))
+
+
+@pytest.mark.long
+def test_new_record_at_the_source_does_not_rewind_a_finished_group(trip):
+    there, here = groups(trip)
+    assert (there.alter(0), there.work(10)) == (0, list(range(10)))
+    here.wait_start(10)
+    trip.write(trip.kafka, 1)
+    witness_there, witness_here = groups(trip, "-witness")
+    for offset in 1, 2:
+        assert witness_there.alter(offset) == 0
+        witness_here.wait_start(offset)
+    assert there.start() < here.start() == 10
+    assert there.alter(0) == 0
+    here.wait_start(0)

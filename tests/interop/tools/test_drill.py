@@ -11,6 +11,7 @@ import pytest
 from confluent_kafka import Producer
 from harness import browser, guides, load, servers
 from harness.mirror_sync import consume
+from harness.share_offsets import ShareGroup
 from harness.topics import create_topic, produce
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
@@ -27,6 +28,7 @@ def main():
         produce(cluster, create_topic(cluster, "orders", 1), 1000, size=5000)
         create_topic(cluster, "payments", 3)
         consume(cluster, "orders", GROUP, 600)
+        assert ShareGroup(cluster, "workers", "orders").alter(900) == 0
         yield cluster
 
 
@@ -107,7 +109,8 @@ def test_commands_of_the_guide_pass_under_load_and_write_a_report(main, standby,
     assert [step["passed"] for step in report["steps"]] == [True] * 6
     assert report["recoveryPoint"]["state"] == "protected" and report["failoverMs"] is not None
     assert report["topics"][0] == {"topic": "orders", "partitions": 1, "equalOffsets": 1000}
-    assert report["groups"] == [{"group": GROUP, "partitions": 1, "lag": 400, "skipped": 0}]
+    assert report["groups"] == [{"group": GROUP, "partitions": 1, "lag": 400, "skipped": 0},
+                                {"group": "workers", "partitions": 1, "lag": 100, "skipped": 0}]
     assert not any("hunter2" in file.read_text() for file in tmp_path.iterdir())
     with browser.chromium() as chromium:
         page = chromium.new_page(viewport={"width": 400, "height": 800})

@@ -144,8 +144,11 @@ impl StreamsGroup {
                     topology::find(&self.protocol.topology, &id).into_iter().flat_map(inputs)
                 {
                     let size = self.protocol.layout.sizes.get(topic);
-                    let partitions = tasks.iter().copied().filter(|it| Some(it) < size).collect();
-                    topics.push(TopicPartition { topic: topic.clone(), partitions });
+                    let existing = tasks.iter().copied().take_while(|it| Some(it) < size);
+                    let partitions = Vec::from_iter(existing);
+                    if !partitions.is_empty() {
+                        topics.push(TopicPartition { topic: topic.clone(), partitions });
+                    }
                 }
             }
             topics

@@ -21,6 +21,9 @@ const TASKS_MAX: i64 = 50_000;
 const SUBTOPOLOGIES_MAX: usize = 2_000;
 const ID_BYTES_MAX: usize = 64;
 
+/// The partitions of all inputs. Heartbeats list them by endpoint.
+const INPUT_PARTITIONS_MAX: i64 = 100_000;
+
 /// How often in a row a topology may repartition its records.
 const DEPTH_MAX: usize = 100;
 
@@ -122,6 +125,8 @@ fn stored(sent: sent::Subtopology) -> Subtopology {
 fn fault_of(of: &Subtopology) -> Option<&'static str> {
     if inputs(of).next().is_none() {
         Some("has no source topics")
+    } else if BTreeSet::from_iter(inputs(of)).len() < inputs(of).count() {
+        Some("lists a source topic twice")
     } else if of.state_changelog_topics.iter().any(|it| it.partitions != 0) {
         Some("sets the number of partitions of a changelog topic")
     } else if of.repartition_source_topics.iter().any(|it| it.partitions < 0) {
@@ -211,6 +216,13 @@ impl Layout {
         if tasks > TASKS_MAX {
             return Err(misfit(format!(
                 "The topology has {tasks} tasks; the limit is {TASKS_MAX}."
+            )));
+        }
+        let read = topology.subtopologies.iter().flat_map(inputs).filter_map(|it| sizes.get(it));
+        let read: i64 = read.copied().map(i64::from).sum();
+        if read > INPUT_PARTITIONS_MAX {
+            return Err(misfit(format!(
+                "The topology reads {read} partitions; the limit is {INPUT_PARTITIONS_MAX}."
             )));
         }
         let mut missing = Vec::new();

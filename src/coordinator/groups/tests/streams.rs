@@ -107,6 +107,22 @@ fn settle(shard: &mut Shard, members: &mut [Member]) {
 }
 
 #[test]
+fn inputs_must_be_distinct_and_their_partitions_are_limited() {
+    let mut shard = Shard::new(&[("t", 40_000), ("u", 40_000), ("v", 40_000)]);
+    let reading = |names: [&str; 3]| {
+        let subtopologies =
+            vec![Subtopology { source_topics: names.map(String::from).into(), ..counter() }];
+        let mut member = Member::new("a");
+        member.request.topology = Some(Topology { epoch: 0, subtopologies });
+        member
+    };
+    let repeated = send(&mut shard, reading(["t", "u", "t"]).request);
+    assert_eq!(code(&repeated), ErrorCode::StreamsInvalidTopology);
+    let status = reading(["t", "u", "v"]).beat(&mut shard).status.unwrap();
+    assert!(status[0].status_detail.contains("reads 120000 partitions"), "{status:?}");
+}
+
+#[test]
 fn internal_topics_get_their_sizes_from_sources_and_joins() {
     let writer =
         Subtopology { repartition_sink_topics: vec!["joined".into(), "free".into()], ..counter() };
