@@ -339,6 +339,7 @@ fn pruned_share_state_survives_a_power_cut() {
         let node = queue.admin.any_node().await.host.node_id();
         simulation.crash(&[node], Crash::PowerCut).await;
         simulation.restart(node).await;
+        queue.admin.wait_for_topic(raft::SHARE_GROUP_STATE, 1).await;
         assert_eq!(queue.call(Operation::Summarize).await.unwrap().start_offset, 7);
         trace.end();
         simulation.end().await;
