@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use parking_lot::RwLock;
 use protocol::batch::BatchHeader;
 use protocol::ids::{
     LeaderEpoch, MirrorIncarnation, Offset, PartitionEpoch, PartitionIndex, TopicId,
@@ -55,7 +55,7 @@ pub struct PartitionShared {
     pub delays_deletion: AtomicBool,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,
-    view: ArcSwapOption<ReadView>,
+    view: RwLock<Option<Arc<ReadView>>>,
     truncating: Arc<()>,
 }
 
@@ -77,7 +77,7 @@ impl PartitionShared {
             mirror_totals: MirrorTotals::default(),
             delays_deletion: AtomicBool::new(false),
             follower_ranges: FollowerRanges::default(),
-            view: ArcSwapOption::empty(),
+            view: RwLock::default(),
             truncating: Arc::default(),
         }
     }
@@ -114,7 +114,7 @@ impl PartitionShared {
 
     /// What can be read of the log; `None` until the first actor has taken its lease.
     pub fn view(&self) -> Option<Arc<ReadView>> {
-        self.view.load_full()
+        self.view.read().clone()
     }
 
     /// The settings for its log. Until a mirror topic is STOPPED, only the log start of its source
@@ -178,7 +178,7 @@ impl PartitionShared {
         }
         // It may have closed itself before the listener was set.
         listener();
-        self.view.store(Some(view));
+        *self.view.write() = Some(view);
         self.waiters.wake_all();
     }
 

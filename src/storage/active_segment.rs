@@ -1,12 +1,10 @@
 //! The writer's side of the segment a log appends to: the bytes staged for the next write, its
 //! indexes, and when it must roll. Never assigns offsets or checks batches.
 
-use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use protocol::batch::{BatchHeader, PREFIX_BYTES, crc32c};
+use protocol::batch::{BatchHeader, crc32c};
 use protocol::ids::{Offset, TimestampMs};
 
 use crate::config::LogConfig;
@@ -14,33 +12,23 @@ use crate::disk::DiskFile;
 use crate::error::Error;
 use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
+use crate::pending_write::{Chunk, PendingWrite, write_chunks};
 use crate::segment::{Indexes, Segment, SegmentFile, create_empty_transaction_index};
 use crate::time_index::{self, TimeEntry};
 
-/// Bytes to be written next.
-pub(crate) enum Chunk {
-    /// The rewritten start of a batch.
-    Prefix([u8; PREFIX_BYTES]),
-    /// One or more batches, or the unchanged rest of one.
-    Shared(Bytes),
-}
-
-impl Chunk {
-    fn as_slice(&self) -> &[u8] {
-        match self {
-            Chunk::Prefix(bytes) => bytes,
-            Chunk::Shared(bytes) => bytes,
-        }
-    }
-}
+/// An active segment of at most this size needs no index files: one read rebuilds the indexes,
+/// where loading them takes two.
+pub(crate) const UNINDEXED_BYTES_MAX: u64 = 4_096;
 
 /// The last segment of a log.
 ///
-/// Invariants: `segment.bytes() <= bytes`, and the staged chunks are exactly the difference.
+/// Invariants: `segment.bytes() <= bytes`, and the pending write and the staged chunks are exactly
+/// the difference.
 pub(crate) struct ActiveSegment {
     pub(crate) segment: Arc<Segment>,
     /// Where the next batch goes, after all written and staged bytes.
     bytes: u64,
+    pending: Option<Arc<PendingWrite>>,
     staged: Vec<Chunk>,
     bytes_since_entry: u64,
     /// The last offset and the position of the last batch, if it is known.
@@ -77,6 +65,7 @@ impl ActiveSegment {
             jitter_seed,
             segment,
             bytes: 0,
+            pending: None,
             staged: Vec::new(),
             bytes_since_entry: 0,
             last_batch: None,
@@ -106,7 +95,7 @@ impl ActiveSegment {
     }
 
     pub(crate) fn has_staged(&self) -> bool {
-        !self.staged.is_empty()
+        !self.staged.is_empty() || self.pending.is_some()
     }
 
     /// Whether the batch needs a new segment, by Kafka's rules.
@@ -173,26 +162,54 @@ impl ActiveSegment {
 
     /// Writes everything staged at once; readers see it after [`Self::publish`].
     pub(crate) fn write_staged(&mut self, files: &Files) -> Result<(), Error> {
+        let position = self.staged_position();
+        let failed = |error| Error::io("write", self.segment.path(), &error);
+        if let Some(pending) = self.pending.take() {
+            pending.complete().map_err(failed)?;
+        }
         if self.staged.is_empty() {
             return Ok(());
         }
-        let path = self.segment.path();
-        let bytes = self.bytes - self.segment.bytes();
-        let admitted = files.reserve.admit(&files.disk, path, bytes);
-        admitted.map_err(|error| Error::io("write", path, &error))?;
-        let file = self.segment.file(files)?;
-        let mut parts: Vec<IoSlice<'_>> =
-            self.staged.iter().map(|chunk| IoSlice::new(chunk.as_slice())).collect();
-        file.write_vectored_at(self.segment.bytes(), &mut parts)
-            .map_err(|error| Error::io("write", path, &error))?;
+        let file = self.admit(files, position)?;
+        write_chunks(&file, position, &self.staged).map_err(failed)?;
         self.staged.clear();
         Ok(())
+    }
+
+    /// Turns the staged bytes into a write for another thread. They count as staged until
+    /// [`Self::write_staged`] has completed it.
+    pub(crate) fn begin_write(&mut self, files: &Files) -> Result<Arc<PendingWrite>, Error> {
+        assert!(self.pending.is_none(), "a segment has one pending write at most");
+        let position = self.staged_position();
+        let (file, chunks) = (self.admit(files, position)?, std::mem::take(&mut self.staged));
+        let write = Arc::new(PendingWrite::new(file, position, self.bytes, chunks));
+        Ok(Arc::clone(self.pending.insert(write)))
+    }
+
+    /// Makes sure that no other thread writes to the file any more.
+    pub(crate) fn cancel_write(&self) {
+        if let Some(pending) = &self.pending {
+            pending.cancel();
+        }
+    }
+
+    /// Where the staged chunks go.
+    fn staged_position(&self) -> u64 {
+        self.pending.as_ref().map_or(self.segment.bytes(), |pending| pending.end)
+    }
+
+    /// The segment's file, if the disk has space for the bytes from `position` on.
+    fn admit(&self, files: &Files, position: u64) -> Result<Arc<DiskFile>, Error> {
+        let path = self.segment.path();
+        let admitted = files.reserve.admit(&files.disk, path, self.bytes - position);
+        admitted.map_err(|error| Error::io("write", path, &error))?;
+        self.segment.file(files)
     }
 
     /// Publishes what was written. The largest timestamp comes last, so that a reader who sees it
     /// also finds its record.
     pub(crate) fn publish(&self) {
-        debug_assert!(self.staged.is_empty(), "published before it was written");
+        debug_assert!(!self.has_staged(), "published before it was written");
         self.segment.set_bytes(self.bytes);
         self.segment.set_max_timestamp(self.largest.timestamp);
     }
@@ -211,10 +228,26 @@ impl ActiveSegment {
         let base = self.segment.base;
         extend(files, &SegmentFile::OffsetIndex.path(dir, base), from.offsets * 8, &offsets)?;
         extend(files, &SegmentFile::TimeIndex.path(dir, base), from.times * 12, &times)?;
-        if self.segment.with_aborted(|aborted| aborted.entries().is_empty()) {
-            create_empty_transaction_index(files, dir, base)?;
-        }
         self.persisted = now;
+        self.complete_transaction_index(files, dir)
+    }
+
+    /// As [`Self::complete_indexes`], but a small segment gets no offset and time index yet.
+    pub(crate) fn complete_for_stop(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
+        let is_small = self.bytes <= UNINDEXED_BYTES_MAX
+            && self.segment.change_indexes(|indexes| indexes.offsets.last().is_none());
+        // The next start would trust files that are left from an earlier stop.
+        let times = SegmentFile::TimeIndex.path(dir, self.segment.base);
+        if is_small && files.disk.exists(&times).is_ok_and(|exists| !exists) {
+            return self.complete_transaction_index(files, dir);
+        }
+        self.complete_indexes(files, dir)
+    }
+
+    fn complete_transaction_index(&self, files: &Files, dir: &Path) -> Result<(), Error> {
+        if self.segment.with_aborted(|aborted| aborted.entries().is_empty()) {
+            create_empty_transaction_index(files, dir, self.segment.base)?;
+        }
         Ok(())
     }
 
@@ -254,7 +287,7 @@ impl ActiveSegment {
     /// Removes everything from the batch at `position` on, whose first offset is `offset`. Nothing
     /// may be staged. The caller then counts the truncation and calls [`Self::truncate_files`].
     pub(crate) fn truncate(&mut self, position: u64, offset: Offset) {
-        assert!(self.staged.is_empty(), "truncated while bytes are staged");
+        assert!(!self.has_staged(), "truncated while bytes are staged");
         self.bytes = position;
         self.bytes_since_entry = 0;
         self.last_batch = None;
@@ -322,7 +355,7 @@ impl ActiveSegment {
         let staged: usize = self.staged.iter().map(|chunk| chunk.as_slice().len()).sum();
         let staged = u64::try_from(staged).expect("a length fits");
         assert_eq!(
-            self.segment.bytes() + staged,
+            self.staged_position() + staged,
             self.bytes,
             "published and staged bytes of segment {} do not add up",
             self.segment.base

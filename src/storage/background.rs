@@ -1,6 +1,6 @@
 //! Slow work of a log directory, done outside its writer so that appends do not wait: syncing
 //! sealed segments, recovering logs that closed themselves, compaction, writing checkpoints,
-//! removing files. The writer receives each job's outcome as a command.
+//! removing files, the large writes of mirrors. The writer receives each outcome as a command.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -19,10 +19,13 @@ use crate::compaction::{CompactionJob, CompactionOutcome};
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::partition_log::{PartitionLog, Recovery, RecoveryOutcome};
+use crate::pending_write::PendingWrite;
 use crate::sealed_segments::{SyncJob, SyncOutcome};
 
 /// Work that would take the writer too long.
 pub(crate) enum Job {
+    /// Write a mirror's batches to the log of this slot.
+    Copy(usize, Arc<PendingWrite>),
     /// Make sealed segments durable.
     Sync(SyncJob),
     /// Recover a log that closed itself.
@@ -41,6 +44,8 @@ pub(crate) enum Job {
 
 /// The outcome of a job, for the writer.
 pub(crate) enum Outcome {
+    /// The write to the log of this slot has ended.
+    Copied(usize),
     Synced(SyncOutcome),
     Recovered(Box<RecoveryOutcome>),
     Compacted(Box<CompactionOutcome>),
@@ -54,6 +59,10 @@ impl Job {
     /// Runs the job. Returns an outcome if the writer needs one.
     pub(crate) fn run(self, files: &Files) -> Option<Outcome> {
         match self {
+            Job::Copy(slot, write) => {
+                write.run();
+                return Some(Outcome::Copied(slot));
+            }
             Job::Sync(job) => return Some(Outcome::Synced(job.run(files))),
             Job::Recover(recovery) => return Some(Outcome::Recovered(Box::new(recovery.run()))),
             Job::Compact(job) => return Some(Outcome::Compacted(Box::new(job.run(files)))),
@@ -74,6 +83,7 @@ impl Job {
 
     fn thread(&self) -> ThreadKind {
         match self {
+            Job::Copy(..) => ThreadKind::Copy,
             Job::Sync(_) => ThreadKind::Sync,
             Job::Recover(_) => ThreadKind::Recover,
             Job::Compact(job) => ThreadKind::Compact(job.thread),
@@ -97,6 +107,7 @@ fn warn_if_left(path: &std::path::Path, removed: io::Result<()>) {
 /// Each kind has its own thread: its jobs run in order and never wait for another kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ThreadKind {
+    Copy,
     Sync,
     Recover,
     /// By number: several logs may be compacted at a time.
@@ -110,6 +121,7 @@ impl ThreadKind {
     /// Prefix of the thread's name.
     fn name(self) -> &'static str {
         match self {
+            ThreadKind::Copy => "copy",
             ThreadKind::Sync => "sync",
             ThreadKind::Recover => "recover",
             ThreadKind::Compact(_) => "compact",
@@ -177,13 +189,17 @@ impl Background {
         }
     }
 
-    /// Stops every log cleanly; returns one of the errors.
-    pub(crate) fn stop_all(&self, logs: Vec<&mut PartitionLog>) -> Result<(), Error> {
+    /// Runs a step of the clean stop for every log; returns one of the errors.
+    pub(crate) fn stop_all(
+        &self,
+        logs: &mut [&mut PartitionLog],
+        step: fn(&mut PartitionLog) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let threads = match self {
             Background::Inline => 1,
             Background::Threads(_) => STOPPING_THREADS,
         };
-        for_each_on_threads(logs, threads, PartitionLog::stop_cleanly)
+        for_each_on_threads(logs.iter_mut().collect(), threads, |log| step(log))
     }
 }
 
@@ -275,8 +291,8 @@ impl Background {
     /// Hands every job to the test instead of running it.
     pub(crate) fn held_back() -> (Self, mpsc::Receiver<Job>) {
         let (sender, jobs) = mpsc::channel();
-        use ThreadKind::{AwaitSwap, Checkpoint, Compact, Recover, Remove, Sync};
-        let kinds = [Sync, Recover, Compact(0), AwaitSwap, Checkpoint, Remove];
+        use ThreadKind::{AwaitSwap, Checkpoint, Compact, Copy, Recover, Remove, Sync};
+        let kinds = [Copy, Sync, Recover, Compact(0), AwaitSwap, Checkpoint, Remove];
         let worker = |kind| (kind, Worker { jobs: sender.clone(), thread: None });
         let threads = Threads {
             directory: String::new(),

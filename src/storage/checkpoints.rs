@@ -2,7 +2,7 @@
 //! three files, and losses in a fourth. Decides when a file must be written and which corrupt ones
 //! can be rebuilt; the format is in [`crate::checkpoint`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use protocol::ids::{Offset, TopicPartition};
@@ -13,6 +13,7 @@ use crate::checkpoint::{
 };
 use crate::disk::Disk;
 use crate::error::Error;
+use crate::log_id::LogId;
 use crate::partition_log::{LogCheckpoint, Stop};
 
 /// The checkpoints of one directory, as last written or read.
@@ -136,16 +137,31 @@ impl Checkpoints {
         })
     }
 
-    /// Every log named in the files, some more than once.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &TopicPartition> {
+    /// The logs that the files name besides `known`, which must be sorted; some more than once.
+    pub(crate) fn others<'a>(
+        &'a self,
+        known: impl Iterator<Item = &'a TopicPartition> + Clone,
+    ) -> impl Iterator<Item = &'a TopicPartition> {
         let files =
             [&self.recovery_points, &self.log_starts, &self.high_watermarks, &self.lost_ends];
-        files.into_iter().flat_map(|file| file.written.keys())
+        files.into_iter().flat_map(move |file| {
+            let mut known = known.clone().peekable();
+            file.written.keys().filter(move |log| {
+                while known.next_if(|known| known < log).is_some() {}
+                known.peek() != Some(log)
+            })
+        })
     }
 
-    /// The logs that have records according to the files, with a lower bound of where each ended.
-    pub(crate) fn log_ends(&self, stop: Stop) -> BTreeMap<TopicPartition, Offset> {
-        let ends = self.names().filter_map(|log| {
+    /// The logs besides `found` that have records according to the files, with a lower bound of
+    /// where each ended.
+    pub(crate) fn ends_of_others(
+        &self,
+        found: &[LogId],
+        stop: Stop,
+    ) -> BTreeMap<TopicPartition, Offset> {
+        let found: BTreeSet<_> = found.iter().map(LogId::key).collect();
+        let ends = self.others(found.iter()).filter_map(|log| {
             let known = self.of(log, stop);
             let end = known.log_end_min()?;
             (end > known.log_start.unwrap_or(Offset::ZERO)).then(|| (log.clone(), end))

@@ -14,12 +14,13 @@ use parking_lot::Mutex;
 use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, TimestampMs};
 
-use crate::active_segment::{ActiveSegment, Chunk};
+use crate::active_segment::ActiveSegment;
 use crate::config::LogConfig;
 use crate::error::Error;
 use crate::log_sync::sync_checkpoint;
 use crate::offset_index::relative_offset;
 use crate::open_files::Files;
+use crate::pending_write::Chunk;
 use crate::read_view::ReadView;
 use crate::reserve::RESERVE_BYTES;
 use crate::scan::Scan;

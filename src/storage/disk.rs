@@ -4,7 +4,8 @@
 //! After a crash, callers may rely on these and nothing else:
 //!
 //! - bytes written before a [`DiskFile::sync_data`] of their file;
-//! - files created, renamed or removed before a [`Disk::sync_dir`] of their directory.
+//! - files created, renamed or removed before a [`Disk::sync_dir`] of their directory;
+//! - both of these before a [`DiskLock::sync_file_system`].
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -45,12 +46,31 @@ pub struct DirectoryEntry {
 
 /// A lock on a directory, held until it is dropped.
 #[derive(Debug)]
-pub struct DiskLock(#[expect(dead_code, reason = "held for its drop")] LockKind);
+pub struct DiskLock(LockKind);
 
 #[derive(Debug)]
 enum LockKind {
-    Os(#[expect(dead_code, reason = "held for its drop")] os::OsLock),
-    Memory(#[expect(dead_code, reason = "held for its drop")] memory::MemoryLock),
+    Os(os::OsLock),
+    Memory(memory::MemoryLock),
+}
+
+impl DiskLock {
+    /// Whether [`Self::sync_file_system`] is as reliable here as a sync of each file.
+    pub fn can_sync_file_system(&self) -> bool {
+        match &self.0 {
+            LockKind::Os(lock) => lock.can_sync_file_system(),
+            LockKind::Memory(_) => true,
+        }
+    }
+
+    /// Makes everything on the directory's file system durable. Fails if any write to it has
+    /// failed since the lock was taken.
+    pub fn sync_file_system(&self) -> io::Result<()> {
+        match &self.0 {
+            LockKind::Os(lock) => lock.sync_file_system(),
+            LockKind::Memory(lock) => lock.sync_file_system(),
+        }
+    }
 }
 
 /// The file system that holds log directories. Clones share it.

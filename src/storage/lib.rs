@@ -30,6 +30,7 @@ mod writer;
 mod active_segment;
 pub mod offset_index;
 mod old_bytes;
+mod pending_write;
 mod scan;
 mod segment;
 pub mod time_index;

@@ -10,7 +10,7 @@ use crate::open_files::Files;
 use crate::segment::{Segment, SegmentFile};
 
 /// The file with the compaction checkpoint. Kafka has one for the whole directory.
-const COMPACTION_FILE: &str = "compaction-checkpoint";
+pub(crate) const COMPACTION_FILE: &str = "compaction-checkpoint";
 
 pub(crate) fn checkpoint_path(dir: &Path) -> PathBuf {
     dir.join(COMPACTION_FILE)

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
-use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -92,7 +91,7 @@ impl OpenFiles {
         if !slot.is_open() || slot.checks_left.load(Ordering::Relaxed) > 0 {
             return;
         }
-        slot.file.store(None);
+        slot.close();
         let mut open = self.open.lock();
         if let Some(at) = open.iter().rposition(|other| other.as_ptr() == Arc::as_ptr(slot)) {
             open.remove(at);
@@ -139,7 +138,7 @@ pub(crate) struct FileSlot {
     earlier_paths: Mutex<Vec<PathBuf>>,
     /// Whether `path` may be another file by now.
     replaced: AtomicBool,
-    file: ArcSwapOption<DiskFile>,
+    file: Mutex<Option<Arc<DiskFile>>>,
     used: AtomicBool,
     /// For how many more checks the file stays open because it was written.
     checks_left: AtomicU8,
@@ -156,7 +155,7 @@ impl FileSlot {
             path,
             earlier_paths: Mutex::new(earlier_paths),
             replaced: AtomicBool::new(false),
-            file: ArcSwapOption::empty(),
+            file: Mutex::default(),
             used: AtomicBool::new(false),
             checks_left: AtomicU8::new(0),
         })
@@ -187,7 +186,7 @@ impl FileSlot {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.file.load().is_some()
+        self.file.lock().is_some()
     }
 
     /// Returns the file, opening it if necessary. Fails if it does not exist.
@@ -225,17 +224,22 @@ impl FileSlot {
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
         }
-        if let Some(file) = self.file.load_full() {
+        if let Some(file) = self.file.lock().clone() {
             return Ok(file);
         }
         let opened = open(&files.disk).map_err(|error| Error::io("open", &self.path, &error))?;
         self.check_not_replaced()?;
         let opened = Arc::new(opened);
-        let before = self.file.swap(Some(Arc::clone(&opened)));
+        let before = self.file.lock().replace(Arc::clone(&opened));
         if before.is_none() {
             files.open.admit(self);
         }
         Ok(opened)
+    }
+
+    fn close(&self) {
+        // Dropped after the lock is released: closing may wait for the disk.
+        let _file = self.file.lock().take();
     }
 
     fn close_if_idle(&self) -> bool {
@@ -248,7 +252,7 @@ impl FileSlot {
     fn close_if_unused(&self) -> bool {
         let unused = !self.used.swap(false, Ordering::Relaxed);
         if unused {
-            self.file.store(None);
+            self.close();
         }
         unused
     }

@@ -7,7 +7,7 @@
 //! | file | content | when it reaches the disk |
 //! |---|---|---|
 //! | `<base>.log` | record batches | at each append; synced after a roll, at a stop or per group |
-//! | `<base>.index`, `.timeindex` | sparse indexes | with the batches, once sealed |
+//! | `<base>.index`, `.timeindex` | sparse indexes | once sealed; at a clean stop, unless tiny |
 //! | `<base>.txnindex` | aborted transactions | with their marker; if none, empty once sealed |
 //! | `<offset>.snapshot` | producer state at an offset | at each roll and at a clean stop |
 //! | `leader-epoch-checkpoint` | epoch → first offset | before a sync |
@@ -38,8 +38,9 @@ use crate::error::Error;
 use crate::last_use;
 use crate::lease::{Appended, Reply};
 use crate::log_id::LogId;
-use crate::log_sync::{sync_epochs, sync_indexes, sync_names};
+use crate::log_sync::sync_names;
 use crate::open_files::Files;
+use crate::pending_write::PendingWrite;
 use crate::producers::ProducerStates;
 use crate::read_view::ReadView;
 use crate::sealed_segments::{SealedSegment, SyncJob, SyncOutcome};
@@ -49,10 +50,12 @@ mod append;
 mod breaks;
 mod compaction;
 mod comparisons;
+mod listing;
 mod open;
 mod producer_state;
 mod recover;
 mod retention;
+mod stop;
 mod truncate;
 
 use compaction::CompactionState;
@@ -187,6 +190,8 @@ impl PartitionLog {
 
     /// Closes the log because of `error`. Returns the error for the caller.
     fn close_because(&mut self, error: &Error) -> Error {
+        // A late write must not reach the file during or after its recovery.
+        self.active.cancel_write();
         if error.is_failed_sync() && !std::mem::replace(&mut self.sync_failed, true) {
             record_failed_sync(&self.files, &self.dir);
         }
@@ -234,6 +239,13 @@ impl PartitionLog {
         }
         self.check_in_debug();
         Ok(())
+    }
+
+    /// The write of the staged appends, for another thread; [`Self::flush`] completes them. `None`
+    /// if the log has closed instead.
+    pub(crate) fn begin_write(&mut self) -> Option<Arc<PendingWrite>> {
+        let write = self.active.begin_write(&self.files);
+        self.or_close(write).ok()
     }
 
     fn write_staged(&mut self, sync: bool) -> Result<(), Error> {
@@ -395,50 +407,6 @@ impl PartitionLog {
         (self.names_durable, self.epochs_durable) = (false, false);
         replace_file(&self.files, &path, text.as_bytes())?;
         self.epochs_written = true;
-        Ok(())
-    }
-
-    /// Whether [`Self::stop_cleanly`] has anything to do. A log without records can lose nothing.
-    pub(crate) fn is_unfinished(&self) -> bool {
-        let epochs_durable = self.epochs_written && self.epochs_durable;
-        self.must_complete() || (!epochs_durable && self.next_offset > Offset::ZERO)
-    }
-
-    fn must_complete(&self) -> bool {
-        self.changed
-            || self.closed.is_some()
-            || self.has_staged()
-            || self.recovery_point != self.next_offset
-    }
-
-    /// Makes everything durable, so that the next start has nothing to recover.
-    pub(crate) fn stop_cleanly(&mut self) -> Result<(), Error> {
-        if self.closed.is_some() {
-            // Nobody waits for these syncs otherwise, and the next start must know if one fails.
-            for segment in
-                std::mem::take(&mut self.syncing).into_iter().chain(self.timed_sync.take())
-            {
-                let synced = segment.sync(&self.files);
-                let _ = self.or_close(synced);
-            }
-        }
-        self.flush()?;
-        self.check_open()?;
-        let stopped = self.try_stop();
-        self.or_close(stopped)
-    }
-
-    fn try_stop(&mut self) -> Result<(), Error> {
-        if !self.must_complete() {
-            // Only the epoch moved, as in every idle log whose leader changed.
-            self.complete_epochs()?;
-            return sync_epochs(&self.files, &self.dir);
-        }
-        self.active.complete_indexes(&self.files, &self.dir)?;
-        self.write_snapshot(self.next_offset)?;
-        sync_indexes(&self.files, &self.active.segment)?;
-        self.sync_all()?;
-        self.recovery_point = self.next_offset;
         Ok(())
     }
 

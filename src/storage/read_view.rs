@@ -12,7 +12,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use protocol::control::EndTransactionMarker;
@@ -156,7 +155,8 @@ pub struct ReadView {
     bounds: Mutex<()>,
     listener: RwLock<Option<LogListener>>,
     files: Files,
-    segments: ArcSwap<Vec<Arc<Segment>>>,
+    /// Not an `ArcSwap`: each store and drop of one visits all threads, which slows down a start.
+    segments: RwLock<Arc<Vec<Arc<Segment>>>>,
     epochs: RwLock<Epochs>,
     compaction: RwLock<Vec<CompactionReach>>,
     producers: Mutex<ProducerStates>,
@@ -185,7 +185,7 @@ impl ReadView {
             bounds: Mutex::new(()),
             listener: RwLock::new(None),
             files,
-            segments: ArcSwap::default(),
+            segments: RwLock::default(),
             epochs: RwLock::default(),
             compaction: RwLock::default(),
             producers: Mutex::new(ProducerStates::new(Offset::ZERO)),
@@ -228,7 +228,7 @@ impl ReadView {
     /// Size of the log's batches in bytes.
     #[must_use]
     pub fn size_in_bytes(&self) -> u64 {
-        self.segments.load().iter().map(|segment| segment.bytes()).sum()
+        self.segments().iter().map(|segment| segment.bytes()).sum()
     }
 
     /// Increases whenever the log is truncated, reset, reopened or deleted.

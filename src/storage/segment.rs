@@ -23,7 +23,7 @@ use crate::open_files::{FileSlot, Files};
 use crate::time_index::{self, TimeIndex};
 
 /// The files of a segment.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum SegmentFile {
     Log,
     OffsetIndex,

@@ -20,7 +20,7 @@ use crate::config::LogConfig;
 use crate::disk::DiskLock;
 use crate::error::Error;
 use crate::last_use;
-use crate::lease::{Append, Appended, Lease, Reply, is_damaged_id};
+use crate::lease::{Lease, Reply, is_damaged_id};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
 use crate::strays;
@@ -30,6 +30,7 @@ use self::truncations::PendingTruncation;
 use self::upkeep::Upkeep;
 use crate::log_id::LogId;
 
+mod appends;
 mod swaps;
 pub(crate) mod sync_timers;
 mod truncations;
@@ -37,6 +38,10 @@ mod upkeep;
 
 /// Suffix of a directory that is being deleted: `t-0.7-delete`.
 pub(crate) const DELETE_SUFFIX: &str = "-delete";
+
+/// From this many changed logs on, a clean stop syncs the whole file system once, instead of
+/// several files of each log. That also waits for what other programs have written.
+pub(crate) const JOINT_SYNC_LOGS_MIN: usize = 1_000;
 
 pub(crate) struct Writer {
     pub(crate) path: PathBuf,
@@ -49,6 +54,8 @@ pub(crate) struct Writer {
     missing: BTreeMap<TopicPartition, Offset>,
     /// Slots of logs with staged appends, in the order of their first one.
     dirty: Vec<usize>,
+    /// Slots of logs whose staged appends were handed to the copy thread instead.
+    copying: BTreeSet<usize>,
     /// The last number given to a lease or to a deleted log's directory.
     last_number: u64,
     checkpoints: Arc<Mutex<Checkpoints>>,
@@ -81,7 +88,7 @@ pub(crate) struct Writer {
     /// A close that waits for recoveries, and whether it is a clean one.
     closing: Option<(bool, Reply<()>)>,
     pub(crate) background: Background,
-    _lock: DiskLock,
+    lock: DiskLock,
 }
 
 /// Sends a reply once what it reports is durable, or cannot be made so.
@@ -117,9 +124,9 @@ impl Writer {
     pub(crate) fn new(parts: WriterParts) -> Self {
         let slots: BTreeMap<_, _> =
             parts.logs.iter().enumerate().map(|(slot, log)| (log.id.key(), slot)).collect();
-        let is_gone =
-            |log: &&TopicPartition| !slots.contains_key(*log) && !parts.missing.contains_key(*log);
-        let removed: BTreeSet<_> = parts.checkpoints.names().filter(is_gone).cloned().collect();
+        let is_gone = |log: &&TopicPartition| !parts.missing.contains_key(*log);
+        let removed: BTreeSet<_> =
+            parts.checkpoints.others(slots.keys()).filter(is_gone).cloned().collect();
         // Write losses to their file now: an operator accepts a loss by removing that file.
         let checkpoints_due = !removed.is_empty()
             || !parts.deleted.is_empty()
@@ -134,6 +141,7 @@ impl Writer {
             slots,
             missing: parts.missing,
             dirty: Vec::new(),
+            copying: BTreeSet::new(),
             last_number: parts.last_number,
             checkpoints_due,
             checkpoints_owed: false,
@@ -150,7 +158,7 @@ impl Writer {
             truncations: BTreeMap::new(),
             closing: None,
             background: parts.background,
-            _lock: parts.lock,
+            lock: parts.lock,
         }
     }
 
@@ -197,6 +205,7 @@ impl Writer {
                     .chain(commands)
                     .for_each(|command| command.refuse(self.is_closed()));
                 self.checkpoints_due |= !self.removed.is_empty();
+                self.write_staged();
                 self.flush();
                 let outcome = if clean { self.stop_cleanly() } else { Ok(()) };
                 return Some(CloseReply { reply, outcome });
@@ -231,6 +240,7 @@ impl Writer {
         match command {
             Command::Append { lease, append, reply } => self.on_append(&lease, append, reply),
             Command::Lease { id, config, reply } => {
+                self.write_staged();
                 self.flush();
                 self.on_lease(id, config, reply);
             }
@@ -265,6 +275,7 @@ impl Writer {
             Command::Done(outcome) => self.on_done(outcome),
             Command::SyncDue(delay) => self.on_sync_due(delay),
             Command::Clean { cleaning, reply } => {
+                self.write_staged();
                 self.flush();
                 self.on_clean(&cleaning, reply);
             }
@@ -294,6 +305,7 @@ impl Writer {
 
     fn on_done(&mut self, outcome: Outcome) {
         match outcome {
+            Outcome::Copied(slot) => self.on_copied(slot),
             Outcome::Synced(synced) => {
                 if let Some(log) = self.logs.get_mut(synced.slot).and_then(Option::as_mut) {
                     let slot = synced.slot;
@@ -320,19 +332,6 @@ impl Writer {
         }
     }
 
-    fn on_append(&mut self, lease: &Lease, append: Append, reply: Reply<Appended>) {
-        match leased_log(&mut self.logs, lease) {
-            Ok(log) => {
-                let clean = !log.has_staged();
-                log.stage(&append, reply);
-                if clean && log.has_staged() {
-                    self.dirty.push(lease.slot);
-                }
-            }
-            Err(error) => reply(Err(error)),
-        }
-    }
-
     /// Changes a log after writing its staged appends.
     fn change<T>(
         &mut self,
@@ -349,21 +348,10 @@ impl Writer {
         reply(outcome);
     }
 
-    /// Writes the staged appends of every log.
-    fn write_staged(&mut self) {
-        for slot in std::mem::take(&mut self.dirty) {
-            if let Some(log) = self.logs[slot].as_mut() {
-                // If the write fails, the log closes and its appends get the error.
-                let _ = log.flush();
-            }
-            self.sync_sealed(slot);
-        }
-    }
-
-    /// Writes the staged appends of every log, runs the truncations that wait, and writes the
-    /// checkpoints if they are due.
+    /// Writes the staged appends, except those of the copy thread, runs the truncations that wait,
+    /// and writes the checkpoints if they are due.
     pub(crate) fn flush(&mut self) {
-        self.write_staged();
+        self.write_dirty();
         self.run_truncations();
         // What could not be written earlier is due again with the next reply that needs it.
         let is_owed = self.checkpoints_owed && !self.unconfirmed.is_empty();
@@ -532,11 +520,24 @@ impl Writer {
         Ok(())
     }
 
+    /// Completes and syncs the logs that have changed; returns one of the errors.
+    fn stop_logs(&mut self) -> Result<(), Error> {
+        let mut logs: Vec<_> =
+            self.logs.iter_mut().flatten().filter(|log| log.is_unfinished()).collect();
+        if logs.len() < JOINT_SYNC_LOGS_MIN || !self.lock.can_sync_file_system() {
+            return self.background.stop_all(&mut logs, PartitionLog::stop_cleanly);
+        }
+        let completed = self.background.stop_all(&mut logs, PartitionLog::complete_files);
+        // A failure names no file, so it counts for every log.
+        let synced =
+            self.lock.sync_file_system().map_err(|error| Error::io("sync", &self.path, &error));
+        logs.into_iter().map(|log| log.end_stop(synced.clone())).fold(completed, Result::and)
+    }
+
     /// Makes every log durable, then writes the clean-shutdown file.
     fn stop_cleanly(&mut self) -> Result<(), Error> {
-        let unfinished = self.logs.iter_mut().flatten().filter(|log| log.is_unfinished());
         // A closed log prevents the clean-shutdown file, but the others are still synced.
-        let stopped = self.background.stop_all(unfinished.collect());
+        let stopped = self.stop_logs();
         self.write_checkpoints()?;
         stopped?;
         let broker_epoch = BrokerEpoch(self.broker_epoch.load(Ordering::Acquire));

@@ -3,8 +3,10 @@
 Throughput counts the bytes of the log as it is stored, so after compression.
 """
 
+import contextlib
 import os
 import re
+import statistics
 import tempfile
 import threading
 import time
@@ -159,29 +161,61 @@ def local_latency(cluster, seconds):
     return int(re.findall(r"(\d+) ms 99th", text)[-1])
 
 
-def catch_up():
-    """(MB/s, MB of memory it took, p99 in ms of a local client's writes meanwhile, and before)"""
+@contextlib.contextmanager
+def eager_writes(cluster):
+    """Yields a list that gets the latencies, in ms, of a connected client without a linger. Those
+    of `local_latency` include the start of its JVM, and the time after a short catch-up."""
+    client = Producer({"bootstrap.servers": cluster.bootstrap, "linger.ms": 0, "log_level": 0})
+    client.produce("local", b"first")
+    assert client.flush(30) == 0
+    latencies, done = [], threading.Event()
+
+    def write():
+        while not done.wait(1 / LOCAL_RECORDS_PER_S):
+            client.produce("local", b"x" * 100,
+                           on_delivery=lambda _, record: latencies.append(record.latency() * 1000))
+            client.poll(1 / LOCAL_RECORDS_PER_S)
+    thread = threading.Thread(target=write)
+    thread.start()
+    try:
+        yield latencies
+    finally:
+        done.set()
+        thread.join()
+    assert client.flush(30) == 0
+
+
+def measure_catch_up(report):
     records = int(CATCH_UP_GIGABYTES * 1e9 / 1024)
     with harness.Heliograph(nodes=1) as source, harness.Heliograph(nodes=1) as cluster:
         create(source, "large", CATCH_UP_PARTITIONS)
         perf(source, "large", records, **{"partitioner.ignore.keys": "true"})
         create(cluster, "local", 1)
-        alone = local_latency(cluster, 10)
+        with eager_writes(cluster) as eager_alone:
+            alone = local_latency(cluster, 10)
         cli = cluster.mirrors()
         cli.create("bench", source.bootstrap)
         before = most = cluster.memory()
         meanwhile = []
         client = threading.Thread(target=lambda: meanwhile.append(local_latency(cluster, 10)))
-        began = time.monotonic()
-        client.start()
-        cli.start("bench", "large")
-        while sum(row["destinationOffset"] for row in cli.describe("bench")) < records:
-            most = max(most, cluster.memory())
-            time.sleep(0.1)
-            assert time.monotonic() - began < 300, "it does not catch up"
-        seconds = time.monotonic() - began
+        with eager_writes(cluster) as eager_meanwhile:
+            began = time.monotonic()
+            client.start()
+            cli.start("bench", "large")
+            while sum(row["destinationOffset"] for row in cli.describe("bench")) < records:
+                most = max(most, cluster.memory())
+                time.sleep(0.1)
+                assert time.monotonic() - began < 300, "it does not catch up"
+            seconds = time.monotonic() - began
         client.join()
-    return records * 1024 / 1e6 / seconds, (most - before) / 1e6, meanwhile[0], alone
+    what = f"{CATCH_UP_GIGABYTES} GB in {CATCH_UP_PARTITIONS} partitions"
+    report.line(f"catch-up of {what}", records * 1024 / 1e6 / seconds, "MB/s")
+    report.line("the same: memory it took", (most - before) / 1e6, "MB", None, 200, True)
+    for when, java, eager, target in (("before", alone, eager_alone, None),
+                                      ("meanwhile", meanwhile[0], eager_meanwhile, 3 * alone)):
+        report.line(f"local writes {when}, 99th percentile", java, "ms", None, target, True)
+        report.line("the same, connected and without linger",
+                    statistics.quantiles(eager, n=100)[-1], "ms")
 
 
 def measure_latencies(report):
@@ -211,9 +245,4 @@ def measure(report):
     for new_records in (10_000, 500_000):
         took = fail_back(1_000_000, new_records)
         report.line(f"failback of 1 GB and {new_records // 1000} new MB", took, "s")
-    rate, memory, meanwhile, alone = catch_up()
-    what = f"{CATCH_UP_GIGABYTES} GB in {CATCH_UP_PARTITIONS} partitions"
-    report.line(f"catch-up of {what}", rate, "MB/s")
-    report.line("the same: memory it took", memory, "MB", None, 200, True)
-    report.line("local writes meanwhile, 99th percentile", meanwhile, "ms")
-    report.line("local writes before, 99th percentile", alone, "ms")
+    measure_catch_up(report)

@@ -93,6 +93,9 @@ def measure_partitions(report):
         cluster.stop(timeout=PATIENCE)
         report.line(f"{count} partitions: stop by SIGTERM", time.monotonic() - began, "s")
         start("SIGTERM")
+        began = time.monotonic()
+        cluster.stop(timeout=PATIENCE)
+        report.line(f"{count} idle partitions: stop by SIGTERM", time.monotonic() - began, "s")
 
 
 def measure_connections(report):

@@ -521,6 +521,23 @@ pub(super) struct MemoryLock {
     crashes: u64,
 }
 
+impl MemoryLock {
+    pub(super) fn sync_file_system(&self) -> io::Result<()> {
+        let mut state = self.disk.state.lock();
+        let fails = state.fail_sync_at == Some(state.syncs + 1);
+        let begun = state.begin_sync();
+        for node in state.nodes.values_mut() {
+            match (node, &begun) {
+                (Node::File(file), Ok(true)) => file.sync(),
+                (Node::Dir(names), Ok(true)) => names.durable = names.live.clone(),
+                (Node::File(file), Err(_)) if fails => file.fail_sync(),
+                (_, Ok(false) | Err(_)) => {}
+            }
+        }
+        begun.map(drop)
+    }
+}
+
 impl Drop for MemoryLock {
     fn drop(&mut self) {
         let mut state = self.disk.state.lock();

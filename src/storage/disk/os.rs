@@ -19,6 +19,12 @@ use super::{DirectoryEntry, ReadMode};
 /// Maximum number of buffers per system call on Linux and macOS.
 const IO_VECTORS_MAX: usize = 1_024;
 
+/// Linux's numbers for types of file systems.
+const EXT4: u32 = 0xef53;
+const XFS: u32 = 0x5846_5342;
+const TMPFS: u32 = 0x0102_1994;
+const RAMFS: u32 = 0x8584_58f6;
+
 /// The machine's file system.
 #[derive(Clone, Debug)]
 pub struct OsDisk {
@@ -158,7 +164,7 @@ impl OsDisk {
     pub(super) fn try_lock(&self, path: &Path) -> io::Result<Option<OsLock>> {
         let file = self.create(path)?;
         match file.file.try_lock() {
-            Ok(()) => Ok(Some(OsLock { _file: file })),
+            Ok(()) => Ok(Some(OsLock { file })),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
@@ -174,7 +180,39 @@ fn printed_id(program: &str, arguments: &[&str]) -> Option<Vec<u8>> {
 /// A locked file. The system unlocks it when it is closed or the process ends.
 #[derive(Debug)]
 pub(super) struct OsLock {
-    _file: OsFile,
+    file: OsFile,
+}
+
+impl OsLock {
+    /// Other file systems, such as those of FUSE, may report success without syncing anything.
+    pub(super) fn can_sync_file_system(&self) -> bool {
+        let release = || fs::read_to_string("/proc/sys/kernel/osrelease");
+        self.file.syncs
+            && self.file.is_on(&[EXT4, XFS])
+            && release().is_ok_and(|release| reports_syncfs_errors(&release))
+    }
+
+    pub(super) fn sync_file_system(&self) -> io::Result<()> {
+        self.file.faults.before_update()?;
+        sync_file_system(&self.file.file)?;
+        // Without a journal, ext4 writes some blocks after it has flushed the device's cache.
+        self.file.file.sync_all()
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn sync_file_system(file: &File) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(file)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn sync_file_system(_file: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Linux reports failed writes of files to `syncfs` since 5.8, and of the journal since 5.17.
+fn reports_syncfs_errors(release: &str) -> bool {
+    release.split('.').map_while(|number| number.parse::<u32>().ok()).ge([5, 17])
 }
 
 /// An open file of the machine's file system.
@@ -203,7 +241,7 @@ impl OsFile {
         }
         match self.read_cached(position, buffer) {
             Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                if !self.is_in_memory() {
+                if !self.is_on(&[TMPFS, RAMFS]) {
                     self.cache.is_opaque.store(true, Ordering::Relaxed);
                     return Err(io::ErrorKind::WouldBlock.into());
                 }
@@ -224,16 +262,14 @@ impl OsFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn is_in_memory(&self) -> bool {
-        const TMPFS: u32 = 0x0102_1994;
-        const RAMFS: u32 = 0x8584_58f6;
+    fn is_on(&self, file_systems: &[u32]) -> bool {
         rustix::fs::fstatfs(&*self.file).is_ok_and(|system| {
-            u32::try_from(system.f_type).is_ok_and(|magic| [TMPFS, RAMFS].contains(&magic))
+            u32::try_from(system.f_type).is_ok_and(|magic| file_systems.contains(&magic))
         })
     }
 
     #[cfg(not(target_os = "linux"))]
-    fn is_in_memory(&self) -> bool {
+    fn is_on(&self, _file_systems: &[u32]) -> bool {
         false
     }
 
@@ -287,7 +323,8 @@ impl OsFile {
 
     pub(super) fn set_len(&self, len: u64) -> io::Result<()> {
         self.faults.before_update()?;
-        self.file.set_len(len)
+        // After a truncation to nothing, even of a new file, ext4 writes it out when it is closed.
+        if self.size()? == len { Ok(()) } else { self.file.set_len(len) }
     }
 
     pub(super) fn size(&self) -> io::Result<u64> {
@@ -311,6 +348,12 @@ mod tests {
         assert_eq!(&buffer[..3], b"new");
         let old = file.read_at(0, &mut buffer, ReadMode::CachedOnly);
         assert_eq!(old.unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn syncfs_is_trusted_from_linux_5_17_on() {
+        assert!(["5.17.0", "6.1.0-18-amd64\n", "10.0.1"].into_iter().all(reports_syncfs_errors));
+        assert!(!["5.8.18", "4.19.0-6", "5", "unknown"].into_iter().any(reports_syncfs_errors));
     }
 
     #[test]

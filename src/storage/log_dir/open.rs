@@ -15,7 +15,7 @@ use crate::background::{Background, for_each_on_threads};
 use crate::checkpoint::{PartitionMetadata, read_partition_metadata, take_clean_shutdown};
 use crate::checkpoints::Checkpoints;
 use crate::command::Queue;
-use crate::disk::Disk;
+use crate::disk::{DirectoryEntry, Disk};
 use crate::error::Error;
 use crate::last_use::{self, LastUse};
 use crate::log_id::LogId;
@@ -24,7 +24,7 @@ use crate::open_files::Files;
 use crate::partition_log::{Opening, PartitionLog, Stop};
 use crate::writer::{DELETE_SUFFIX, Writer, WriterParts};
 
-/// Maximum number of threads that open logs. Each log has five small files to read, so with a cold
+/// Maximum number of threads that open logs. Each log has some small files to read, so with a cold
 /// page cache the time depends on how many reads the disk has in flight, not on the cores.
 const OPENING_THREADS_MAX: usize = 64;
 
@@ -44,10 +44,12 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         None if last_use != LastUse::OtherBoot => Stop::Killed,
         None => Stop::Unclean,
     };
-    let deleted = DeletedDirectories::find(&files.disk, path)?;
-    let logs = open_logs(&files, path, &options, &checkpoints, stop, sync_failed)?;
+    let mut dirs = disk.list(path).map_err(|error| Error::io("list", path, &error))?;
+    dirs.retain(|entry| entry.is_dir);
+    let deleted = DeletedDirectories::find(path, &dirs);
+    let logs = open_logs(&files, path, dirs, &options, &checkpoints, stop, sync_failed)?;
     let found: Vec<_> = logs.iter().map(|log| log.id.clone()).collect();
-    let missing = find_missing(path, checkpoints.log_ends(stop), &logs, &deleted);
+    let missing = find_missing(path, checkpoints.ends_of_others(&found, stop), &deleted);
     let incomplete = (0..logs.len()).filter(|at| logs[*at].may_lack_records()).collect();
     let missing_logs = missing.keys().cloned().collect();
     let queue = Arc::new(Queue::default());
@@ -181,10 +183,9 @@ struct DeletedDirectories {
 }
 
 impl DeletedDirectories {
-    fn find(disk: &Disk, path: &Path) -> Result<DeletedDirectories, Error> {
-        let entries = disk.list(path).map_err(|error| Error::io("list", path, &error))?;
+    fn find(path: &Path, dirs: &[DirectoryEntry]) -> DeletedDirectories {
         let mut found = DeletedDirectories::default();
-        for entry in entries.iter().filter(|entry| entry.is_dir) {
+        for entry in dirs {
             let Some(front) = entry.name.strip_suffix(DELETE_SUFFIX) else { continue };
             found.dirs.push(path.join(&entry.name));
             let (name, number) = front.rsplit_once('.').unwrap_or((front, ""));
@@ -192,7 +193,7 @@ impl DeletedDirectories {
             let mark = entry.name.len() - name.len();
             found.names.entry(mark).or_default().insert(name.to_owned());
         }
-        Ok(found)
+        found
     }
 
     fn has(&self, log: &TopicPartition) -> bool {
@@ -209,12 +210,8 @@ impl DeletedDirectories {
 fn find_missing(
     path: &Path,
     mut missing: BTreeMap<TopicPartition, Offset>,
-    logs: &[PartitionLog],
     deleted: &DeletedDirectories,
 ) -> BTreeMap<TopicPartition, Offset> {
-    for log in logs {
-        missing.remove(&log.id.key());
-    }
     missing.retain(|log, _| !deleted.has(log));
     for (name, end) in &missing {
         tracing::warn!(
@@ -229,13 +226,12 @@ fn find_missing(
 fn open_logs(
     files: &Files,
     path: &Path,
+    dirs: Vec<DirectoryEntry>,
     options: &LogDirOptions,
     checkpoints: &Checkpoints,
     stop: Stop,
     sync_failed: bool,
 ) -> Result<Vec<PartitionLog>, Error> {
-    let entries = files.disk.list(path).map_err(|error| Error::io("list", path, &error))?;
-    let dirs: Vec<_> = entries.into_iter().filter(|entry| entry.is_dir).collect();
     let threads = match options.driver {
         Driver::Inline => 1,
         Driver::Thread => (dirs.len() / LOGS_PER_THREAD_MIN).min(OPENING_THREADS_MAX),
@@ -259,7 +255,8 @@ fn open_logs(
         Ok(())
     })?;
     let mut logs = logs.into_inner();
-    logs.sort_unstable_by(|one, other| one.id.cmp(&other.id));
+    // Logs are large: this moves each of them only once.
+    logs.sort_by_cached_key(|log| log.id.clone());
     Ok(logs)
 }
 

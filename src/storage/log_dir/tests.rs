@@ -1,6 +1,7 @@
 //! Tests of a log directory through its public methods: leases, appends, reads, truncations, stops
 //! and failures.
 
+mod catch_up;
 mod compaction;
 mod crash;
 mod damage;
@@ -10,6 +11,7 @@ mod hostile;
 mod recovery;
 mod repair;
 mod retention;
+mod stop;
 mod transaction;
 mod writer;
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use protocol::ids::Offset;
 
 use super::PartitionLog;
+use super::listing::Listing;
 use super::open::remove;
 use crate::aborted::{AbortedTransactions, ENTRY_BYTES};
 use crate::active_segment::set_len;
@@ -64,11 +65,14 @@ impl PartitionLog {
 pub(super) fn read_aborted(
     files: &Files,
     dir: &Path,
+    listing: &Listing,
     base: Offset,
     segment_end: Offset,
 ) -> Result<Option<AbortedTransactions>, Error> {
     let path = SegmentFile::TransactionIndex.path(dir, base);
-    let Some(bytes) = read_file(files, &path)? else {
+    let is_listed = listing.may_have(base, SegmentFile::TransactionIndex);
+    let bytes = if is_listed { read_file(files, &path)? } else { None };
+    let Some(bytes) = bytes else {
         let is_empty = files.disk.size(&SegmentFile::Log.path(dir, base)).is_ok_and(|n| n == 0);
         return Ok(is_empty.then(AbortedTransactions::new));
     };

@@ -9,13 +9,14 @@ use protocol::record::Record;
 use smallvec::SmallVec;
 
 use super::PartitionLog;
-use crate::active_segment::{ActiveSegment, Chunk};
+use crate::active_segment::ActiveSegment;
 use crate::config::TimestampKind;
 use crate::disk::ReadMode;
 use crate::epochs::Epochs;
 use crate::error::Error;
 use crate::lease::{Append, Appended, Reply};
 use crate::origin::Origin;
+use crate::pending_write::Chunk;
 use crate::producers::SequencedBatch;
 use crate::read_view::ReadUpTo;
 

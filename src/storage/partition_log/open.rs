@@ -1,6 +1,7 @@
 //! Creates new logs and opens existing ones. After a clean stop only the end of the last segment
 //! is read; otherwise [`super::recover`] does the rest. Never changes batches.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 use protocol::ids::{Offset, TimestampMs, TopicId};
 
 use super::compaction::CompactionState;
+use super::listing::Listing;
 use super::producer_state::reopen_undecided;
 use super::recover::RecoveredLog;
 use super::{PartitionLog, breaks, record_failed_sync, replace_file};
@@ -20,6 +22,7 @@ use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
 use crate::error::Error;
 use crate::log_id::LogId;
 use crate::log_names;
+use crate::log_sync::COMPACTION_FILE;
 use crate::open_files::Files;
 use crate::read_view::{LogState, Loss, ReadView};
 use crate::sealed_segments::SealedSegment;
@@ -113,20 +116,26 @@ impl Opening {
         if swap::end_all(&files, &dir, &names)? {
             names = list(&files, &dir)?;
         }
-        if let Some(start) = CompactionState::emptied_to(&files, &dir)? {
+        let is_listed = |name: &str| names.iter().any(|entry| entry.name == name);
+        let (has_compaction, has_epochs) =
+            (is_listed(COMPACTION_FILE), is_listed(LEADER_EPOCH_FILE));
+        if has_compaction && let Some(start) = CompactionState::emptied_to(&files, &dir)? {
             remove_all_segments(&files, &dir)?;
             checkpoint.log_start = Some(start);
             names = list(&files, &dir)?;
         }
-        let (mut bases, orphan) = tidy_directory(&files, &dir, names)?;
+        let (mut listing, orphan) = tidy_directory(&files, &dir, names)?;
         if checkpoint.stop != Stop::Unclean
-            && breaks::end_at_first(&files, &dir, &mut bases, orphan)?
+            && breaks::end_at_first(&files, &dir, &mut listing.bases, orphan)?
         {
+            listing.others = None;
             checkpoint.stop = Stop::Killed;
         }
-        let epochs = load_epochs(&files, &dir)?;
+        let epochs = if has_epochs { load_epochs(&files, &dir)? } else { Some(Epochs::new()) };
         let rewrite = self.sync_failed && checkpoint.stop != Stop::Clean;
-        RecoveredLog::of(&files, &dir, &config, &checkpoint, &bases, epochs, rewrite)
+        let recovered =
+            RecoveredLog::of(&files, &dir, &config, &checkpoint, listing, epochs, rewrite)?;
+        Ok(RecoveredLog { has_compaction, ..recovered })
     }
 }
 
@@ -232,7 +241,10 @@ impl PartitionLog {
         let epochs_changed = recovered.epochs_changed;
         let (next_offset, log_start) = (recovered.log_end, recovered.log_start);
         let had_records = next_offset > Offset::ZERO || loss.is_some();
-        let compaction = CompactionState::load(&files, &dir, next_offset)?;
+        let compaction = match recovered.has_compaction {
+            true => CompactionState::load(&files, &dir, next_offset)?,
+            false => CompactionState::default(),
+        };
         let must_write_compaction = compaction.is_lowered();
         view.set_compaction(compaction.reaches());
         view.install(LogState {
@@ -413,27 +425,29 @@ fn check_space(files: &Files, dir: &Path) -> Result<(), Error> {
     written.map_err(|error| Error::io("write", &path, &error))
 }
 
-/// Removes files left over by a crash. Returns the bases of the segments, in order, and the first
-/// base that has only index files.
+/// Removes files left over by a crash. Returns the segments' files, and the first base that has
+/// only index files.
 fn tidy_directory(
     files: &Files,
     dir: &Path,
     names: Vec<DirectoryEntry>,
-) -> Result<(Vec<Offset>, Option<Offset>), Error> {
+) -> Result<(Listing, Option<Offset>), Error> {
     let mut bases = Vec::new();
-    let mut others = Vec::new();
+    let mut others = BTreeSet::new();
     let mut leftovers = Vec::new();
     for DirectoryEntry { name, .. } in names {
         match SegmentFile::parse(&name) {
             Some((base, SegmentFile::Log)) => bases.push(base),
-            Some((base, file)) => others.push((base, file)),
+            Some((base, file)) => {
+                others.insert((base, file));
+            }
             None if is_leftover(&name) => leftovers.push(name),
             None => files.set_aside.on_listed(dir, &name),
         }
     }
     bases.sort_unstable();
     let mut orphan: Option<Offset> = None;
-    for (base, file) in others {
+    for &(base, file) in &others {
         if file != SegmentFile::ProducerSnapshot && bases.binary_search(&base).is_err() {
             remove(files, &file.path(dir, base))?;
             if file != SegmentFile::TransactionIndex {
@@ -442,7 +456,7 @@ fn tidy_directory(
         }
     }
     leftovers.iter().try_for_each(|name| remove(files, &dir.join(name)))?;
-    Ok((bases, orphan))
+    Ok((Listing { bases, others: Some(others) }, orphan))
 }
 
 /// Completes the emptying of a log.

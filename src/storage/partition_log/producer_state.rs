@@ -71,7 +71,7 @@ impl PartitionLog {
     pub(super) fn reload_producers(&mut self) -> Result<(), Error> {
         let segments = self.view.segments();
         let first = segments.first().expect("a log has an active segment").base;
-        let mut states = load_snapshot(&self.files, &self.dir, first, self.next_offset)?;
+        let mut states = load_snapshot(&self.files, &self.dir, None, first, self.next_offset)?;
         replay(&self.files, &segments, self.next_offset, &mut states)?;
         let committed = self.view.high_watermark();
         reopen_undecided(&self.files, &self.dir, &segments, committed, &mut states)?;
@@ -104,13 +104,17 @@ fn snapshots(files: &Files, dir: &Path) -> ProducerSnapshots {
 /// outside. The caller must [`replay`] the batches from its end on.
 ///
 /// That includes deleted records of the first segment: producers outlive their records.
+/// `listed` has the offsets of all snapshots, if the caller knows them.
 pub(super) fn load_snapshot(
     files: &Files,
     dir: &Path,
+    listed: Option<Vec<Offset>>,
     first: Offset,
     log_end: Offset,
 ) -> Result<ProducerStates, Error> {
-    snapshots(files, dir).load(first, log_end, NOW_UNKNOWN, i64::MAX)
+    let snapshots = snapshots(files, dir);
+    let offsets = listed.map_or_else(|| snapshots.offsets(), Ok)?;
+    snapshots.load(offsets, first, log_end, NOW_UNKNOWN, i64::MAX)
 }
 
 /// Finds the transactions whose marker is not committed yet. A snapshot above the high watermark

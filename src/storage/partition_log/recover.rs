@@ -11,10 +11,11 @@ use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
 use super::aborts::{read_aborted, replace_aborted};
+use super::listing::Listing;
 use super::open::{LogCheckpoint, Stop, remove, remove_all_segments};
 use super::producer_state::{load_snapshot, replay, replay_batch, write_snapshot};
 use crate::aborted::AbortedTransactions;
-use crate::active_segment::{ActiveSegment, set_len};
+use crate::active_segment::{ActiveSegment, UNINDEXED_BYTES_MAX, set_len};
 use crate::config::LogConfig;
 use crate::disk::ReadMode;
 use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
@@ -41,27 +42,31 @@ pub(super) struct RecoveredLog {
     pub(super) trusted: bool,
     /// Damage that no kind of stop explains, with its file.
     pub(super) damage: Option<String>,
+    /// False if the log is known to have no compaction checkpoint.
+    pub(super) has_compaction: bool,
 }
 
 impl RecoveredLog {
-    /// Recovers the segments that start at `bases`. `epochs` is `None` if their file is unusable:
+    /// Recovers the segments that are in `listing`. `epochs` is `None` if their file is unusable:
     /// then every batch is checked. `rewrite` writes again what may not be durable.
     pub(super) fn of(
         files: &Files,
         dir: &Arc<Path>,
         config: &LogConfig,
         checkpoint: &LogCheckpoint,
-        bases: &[Offset],
+        listing: Listing,
         epochs: Option<Epochs>,
         rewrite: bool,
     ) -> Result<Self, Error> {
+        let bases = &listing.bases.clone();
         let first = bases.first().copied().unwrap_or(Offset::ZERO);
         let log_start = checkpoint.log_start.unwrap_or(first).max(first);
-        let aborted = read_all_aborted(files, dir, bases)?;
+        let aborted = read_all_aborted(files, dir, &listing)?;
         let mut walk = Walk {
             files,
             dir,
             config,
+            listing,
             log_start,
             segments: Vec::with_capacity(bases.len()),
             epochs_changed: epochs.is_none(),
@@ -95,7 +100,8 @@ impl RecoveredLog {
                     tracing::warn!(dir = %dir_name, %log_start, "ignoring a start above the end");
                     let checkpoint = LogCheckpoint { log_start: None, ..*checkpoint };
                     let epochs = Some(walk.epochs);
-                    return Self::of(files, dir, config, &checkpoint, bases, epochs, rewrite);
+                    let listing = Listing { others: None, ..walk.listing };
+                    return Self::of(files, dir, config, &checkpoint, listing, epochs, rewrite);
                 }
                 Ok(active) => return walk.finish(Some(active), true),
                 // The last segment is not as the clean stop left it.
@@ -123,10 +129,15 @@ impl RecoveredLog {
 fn read_all_aborted(
     files: &Files,
     dir: &Path,
-    bases: &[Offset],
+    listing: &Listing,
 ) -> Result<Vec<Option<AbortedTransactions>>, Error> {
+    let bases = &listing.bases;
     let ends = bases.iter().skip(1).copied().chain([Offset(i64::MAX)]);
-    bases.iter().zip(ends).map(|(base, end)| read_aborted(files, dir, *base, end)).collect()
+    bases
+        .iter()
+        .zip(ends)
+        .map(|(base, end)| read_aborted(files, dir, listing, *base, end))
+        .collect()
 }
 
 /// A walk over a log's segments, from the first to the last.
@@ -134,6 +145,7 @@ struct Walk<'a> {
     files: &'a Files,
     dir: &'a Arc<Path>,
     config: &'a LogConfig,
+    listing: Listing,
     log_start: Offset,
     /// The sealed segments so far.
     segments: Vec<Arc<Segment>>,
@@ -157,6 +169,7 @@ impl Walk<'_> {
     /// shows what is missing.
     fn start_over(&mut self, first: Offset, error: &Error) {
         tracing::warn!(dir = %self.dir.display(), %error, "log changed since its clean stop");
+        self.listing.others = None;
         self.segments.clear();
         self.producers = ProducerStates::new(self.log_start);
         self.next_offset = first;
@@ -194,7 +207,7 @@ impl Walk<'_> {
         }
         active.segment.set_unchecked();
         set_aborted(&active.segment, aborted.next());
-        self.producers = load_snapshot(self.files, self.dir, bases[0], self.next_offset)?;
+        self.producers = self.load_snapshot(bases[0], self.next_offset)?;
         let mut segments = self.segments.clone();
         segments.push(Arc::clone(&active.segment));
         if self.producers.end() < self.next_offset {
@@ -202,6 +215,10 @@ impl Walk<'_> {
             write_snapshot(self.files, self.dir, self.next_offset, &self.producers)?;
         }
         Ok(active)
+    }
+
+    fn load_snapshot(&self, first: Offset, end: Offset) -> Result<ProducerStates, Error> {
+        load_snapshot(self.files, self.dir, self.listing.snapshots(), first, end)
     }
 
     /// Checks every batch of the segments that reach above `recovery_point`.
@@ -244,7 +261,7 @@ impl Walk<'_> {
     fn check_all(&mut self, unchecked: &[Offset]) -> Result<ActiveSegment, Error> {
         let from = unchecked[0];
         let first = self.segments.first().map_or(from, |segment| segment.base);
-        self.producers = load_snapshot(self.files, self.dir, first, from)?;
+        self.producers = self.load_snapshot(first, from)?;
         replay(self.files, &self.segments, from, &mut self.producers)?;
         let (last, earlier) = unchecked.split_last().expect("the last segment is always checked");
         for (at, base) in earlier.iter().enumerate() {
@@ -294,6 +311,7 @@ impl Walk<'_> {
             unsynced,
             trusted,
             damage: self.damage,
+            has_compaction: true,
         })
     }
 
@@ -308,7 +326,9 @@ impl Walk<'_> {
         let indexes = Some(Indexes::new(base));
         let segment = Segment::new(self.dir, base, bytes, TimestampMs::NONE, indexes);
         for file in [SegmentFile::OffsetIndex, SegmentFile::TimeIndex] {
-            remove(self.files, &file.path(self.dir, base))?;
+            if self.listing.may_have(base, file) {
+                remove(self.files, &file.path(self.dir, base))?;
+            }
         }
         self.next_offset = self.next_offset.max(base);
         let mut active = ActiveSegment::over(Arc::clone(&segment));
@@ -354,7 +374,11 @@ impl Walk<'_> {
             set_len(&*segment.file(self.files)?, kept, path)?;
         }
         active.publish();
-        replace_aborted(self.files, self.dir, base, &aborted)?;
+        if !aborted.entries().is_empty()
+            || self.listing.may_have(base, SegmentFile::TransactionIndex)
+        {
+            replace_aborted(self.files, self.dir, base, &aborted)?;
+        }
         set_aborted(&segment, Some(aborted));
         Ok((active, fault.is_none()))
     }
@@ -455,13 +479,18 @@ impl Walk<'_> {
         }
     }
 
-    /// Opens the last segment after a clean stop: its indexes are complete, and its end is the
-    /// log's.
+    /// Opens the last segment after a clean stop: its indexes are complete, if it needs any, and
+    /// its end is the log's.
     fn resume_last(&mut self, base: Offset) -> Result<ActiveSegment, Error> {
         let bytes = self.size_of(base)?;
         self.next_offset = base;
-        let mut active = match Indexes::load(self.files, self.dir, base, bytes)? {
-            None if bytes == 0 => self.rebuild_indexes(base, bytes)?,
+        let is_unindexed = bytes <= UNINDEXED_BYTES_MAX
+            && !self.listing.may_have(base, SegmentFile::OffsetIndex)
+            && !self.listing.may_have(base, SegmentFile::TimeIndex);
+        let indexes =
+            if is_unindexed { None } else { Indexes::load(self.files, self.dir, base, bytes)? };
+        let mut active = match indexes {
+            None if is_unindexed || bytes == 0 => self.rebuild_indexes(base, bytes)?,
             None => {
                 let mut active = self.rebuild_indexes(base, bytes)?;
                 active.create_indexes(self.files, self.dir)?;

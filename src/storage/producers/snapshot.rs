@@ -272,19 +272,20 @@ impl ProducerSnapshots {
 
     /// Loads the newest snapshot between `first` and `end`, without expired producers. Removes
     /// snapshots that are outside these bounds or damaged. The caller must replay the batches from
-    /// [`ProducerStates::end`] on.
+    /// [`ProducerStates::end`] on. `offsets` are those of all snapshots, in order.
     ///
     /// # Errors
     /// [`Error::Io`] if the disk fails.
     pub fn load(
         &self,
+        offsets: Vec<Offset>,
         first: Offset,
         end: Offset,
         now: TimestampMs,
         expiration_ms: i64,
     ) -> Result<ProducerStates, Error> {
         let (usable, outside): (Vec<_>, Vec<_>) =
-            self.offsets()?.into_iter().partition(|offset| (first..=end).contains(offset));
+            offsets.into_iter().partition(|offset| (first..=end).contains(offset));
         outside.into_iter().try_for_each(|offset| self.remove(offset))?;
         self.load_last_of(&usable, first, now, expiration_ms)
     }

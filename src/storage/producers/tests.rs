@@ -403,11 +403,13 @@ fn the_newest_good_snapshot_is_loaded() {
     assert_eq!(offsets(&snapshots), [1, 2, 3, 4]);
     disk.create(&snapshots.path(Offset(3))).unwrap().write_at(9, b"damage").unwrap();
     let now = TimestampMs(1_000);
-    let states = snapshots.load(Offset(2), Offset(3), now, DAY_MS).unwrap();
+    let states =
+        snapshots.load(snapshots.offsets().unwrap(), Offset(2), Offset(3), now, DAY_MS).unwrap();
     assert_eq!(states.end(), Offset(2));
     assert_eq!(states.get(ProducerId(1)).unwrap().last_sequence(), Sequence(1));
     assert_eq!(offsets(&snapshots), [2], "out of bounds and damaged ones go");
-    let none = snapshots.load(Offset(3), Offset(9), now, DAY_MS).unwrap();
+    let none =
+        snapshots.load(snapshots.offsets().unwrap(), Offset(3), Offset(9), now, DAY_MS).unwrap();
     assert_eq!(none, ProducerStates::new(Offset(3)));
     snapshots.take(&log.states, false).unwrap();
     snapshots.remove_below(Offset(9)).unwrap();

@@ -35,7 +35,7 @@ impl ReadView {
         self.high_watermark.store(state.high_watermark.0, Ordering::Release);
         self.log_end.store(state.log_end.0, Ordering::Release);
         self.led_from.fetch_min(state.log_end.0, Ordering::AcqRel);
-        self.segments.store(Arc::new(state.segments));
+        self.set_segments(state.segments);
         *self.epochs.write() = state.epochs;
         *self.producers.lock() = state.producers;
         self.truncations.fetch_add(1, Ordering::AcqRel);
@@ -104,33 +104,33 @@ impl ReadView {
 
     /// The segments, first to last.
     pub(crate) fn segments(&self) -> Arc<Vec<Arc<Segment>>> {
-        self.segments.load_full()
+        Arc::clone(&self.segments.read())
+    }
+
+    fn set_segments(&self, segments: Vec<Arc<Segment>>) {
+        // Dropped after the lock is released: that may close files.
+        let _old = std::mem::replace(&mut *self.segments.write(), Arc::new(segments));
     }
 
     /// Adds a new last segment.
     pub(crate) fn push_segment(&self, segment: &Arc<Segment>) {
-        self.segments.rcu(|segments| {
-            let mut segments = Vec::clone(segments);
-            segments.push(Arc::clone(segment));
-            segments
-        });
+        Arc::make_mut(&mut self.segments.write()).push(Arc::clone(segment));
     }
 
     /// Replaces consecutive segments by one. For compaction, which may run while the writer adds
     /// segments, but not while it removes some.
     pub(crate) fn exchange_segments(&self, old: &[Arc<Segment>], new: &Arc<Segment>) {
-        self.segments.rcu(|segments| {
-            let is_old = |segment: &Arc<Segment>| old.iter().any(|old| Arc::ptr_eq(old, segment));
-            let first = segments.iter().position(is_old).unwrap_or(0);
-            let mut kept: Vec<_> = segments.iter().filter(|one| !is_old(one)).cloned().collect();
-            kept.insert(first, Arc::clone(new));
-            kept
-        });
+        let mut segments = self.segments.write();
+        let is_old = |segment: &Arc<Segment>| old.iter().any(|old| Arc::ptr_eq(old, segment));
+        let first = segments.iter().position(is_old).unwrap_or(0);
+        let mut kept: Vec<_> = segments.iter().filter(|one| !is_old(one)).cloned().collect();
+        kept.insert(first, Arc::clone(new));
+        *segments = Arc::new(kept);
     }
 
     /// Replaces all segments.
     pub(crate) fn replace_segments(&self, segments: Vec<Arc<Segment>>) {
-        self.segments.store(Arc::new(segments));
+        self.set_segments(segments);
         if self.was_damaged.load(Ordering::Acquire) {
             self.has_damage_changed.store(true, Ordering::Release);
         }
@@ -176,7 +176,7 @@ impl ReadView {
         self.truncations.fetch_add(1, Ordering::AcqRel);
         drop(guard);
         // A successor's files will have the same names.
-        self.segments.load().iter().for_each(|segment| segment.set_replaced());
+        self.segments().iter().for_each(|segment| segment.set_replaced());
         self.notify();
     }
 

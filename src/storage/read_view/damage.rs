@@ -36,7 +36,7 @@ impl ReadView {
 
     /// Logs and notifies only the first time, since readers keep retrying.
     fn mark(&self, base: Offset, error: &Error) {
-        let segments = self.segments.load();
+        let segments = self.segments();
         let Some(segment) = segments.iter().find(|segment| segment.base == base) else { return };
         if segment.is_damaged.swap(true, Ordering::AcqRel) {
             return;
@@ -67,7 +67,7 @@ impl ReadView {
         if !self.was_damaged.load(Ordering::Acquire) {
             return None;
         }
-        let segments = self.segments.load();
+        let segments = self.segments();
         let first = segments.iter().find(|segment| segment.is_damaged.load(Ordering::Acquire))?;
         let is_compacted = !self.compaction.read().is_empty();
         Some(if is_compacted { self.log_start() } else { first.base.max(self.log_start()) })

@@ -31,7 +31,7 @@ impl ReadView {
             if offset >= end {
                 return Ok(headers);
             }
-            let segments = self.segments.load();
+            let segments = self.segments();
             let Some((segment, first)) = self.locate(&segments, offset, truncations, mode)? else {
                 return Ok(headers);
             };

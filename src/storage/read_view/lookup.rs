@@ -66,7 +66,7 @@ impl ReadView {
     /// [`Error::Io`] and [`Error::CorruptBatch`] if the disk fails.
     pub fn first_batch_since(&self, timestamp: TimestampMs) -> Result<Option<BatchHeader>, Error> {
         self.retry_on_truncation(|_| {
-            let (mode, segments) = (ReadMode::MayBlock, self.segments.load());
+            let (mode, segments) = (ReadMode::MayBlock, self.segments());
             for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
                 let position = self.position_before(segment, timestamp, mode)?;
                 let mut scan =
@@ -94,7 +94,7 @@ impl ReadView {
     ) -> Result<Option<TimestampedOffset>, Error> {
         self.retry_on_truncation(|_| {
             let bound = self.bound(up_to);
-            let segments = self.segments.load();
+            let segments = self.segments();
             let mut largest = TimestampMs::NONE;
             for (at, segment) in segments.iter().enumerate().filter(|(_, one)| one.base < bound) {
                 let is_whole = segments.get(at + 1).is_some_and(|next| next.base <= bound);
@@ -121,7 +121,7 @@ impl ReadView {
         mode: ReadMode,
     ) -> Result<Option<Offset>, Error> {
         self.retry_on_truncation(|_| {
-            let segments = self.segments.load();
+            let segments = self.segments();
             let below = segments.partition_point(|segment| segment.base < range.end);
             for segment in segments[..below].iter().rev() {
                 let last = self.last_batch_before(segment, range.end, mode)?;
@@ -193,7 +193,7 @@ impl ReadView {
         bound: Offset,
         mode: ReadMode,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        let segments = self.segments.load();
+        let segments = self.segments();
         for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
             if let Some(found) = self.record_at(segment, timestamp, from, mode)? {
                 return Ok(Some(found).filter(|found| found.offset < bound));
@@ -205,7 +205,7 @@ impl ReadView {
     /// The aborted transactions with records in `from..to`.
     #[must_use]
     pub fn aborted_transactions(&self, from: Offset, to: Offset) -> Vec<AbortedTransaction> {
-        aborted_in(&self.segments.load(), from, to)
+        aborted_in(&self.segments(), from, to)
     }
 
     /// Where in `segment` the search for `timestamp` begins.

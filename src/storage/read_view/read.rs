@@ -178,7 +178,7 @@ impl ReadView {
         if request.offset >= bound {
             return Ok(batches);
         }
-        let segments = self.segments.load();
+        let segments = self.segments();
         let Some((segment, found)) =
             self.locate(&segments, request.offset, truncations, request.mode)?
         else {

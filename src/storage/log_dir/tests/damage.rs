@@ -54,8 +54,12 @@ fn files(disk: &Disk) -> Files {
 /// A closed log with several segments and epochs, committed and checkpointed; and its files from
 /// when it had half of its records.
 fn filled(clean: bool) -> (Bench, Files) {
+    filled_with(clean, small())
+}
+
+fn filled_with(clean: bool, config: LogConfig) -> (Bench, Files) {
     let bench = Bench::new();
-    let lease = bench.lease();
+    let lease = bench.lease_with(config);
     let mut older = Files::new();
     for at in 0..BATCHES {
         let epoch = i32::try_from(at / 5).unwrap();
@@ -153,7 +157,10 @@ fn outcome(bench: &Bench, path: &Path) -> Result<&'static str, String> {
 fn no_damage_goes_unreported() {
     let mut silent = Vec::new();
     let mut outcomes: BTreeMap<&str, u32> = BTreeMap::new();
-    for clean in [true, false] {
+    // The last segment of this one is too small for index files.
+    let unindexed = LogConfig { segment_bytes: 3_000, ..LogConfig::default() };
+    for (clean, config) in [(true, small()), (false, small()), (true, unindexed)] {
+        let filled = |clean| filled_with(clean, config.clone());
         let paths: Vec<PathBuf> = files(&Disk::Memory(filled(clean).0.disk)).into_keys().collect();
         for (path, kind) in paths.iter().flat_map(|path| ALL.map(|kind| (path, kind))) {
             let (bench, older) = filled(clean);

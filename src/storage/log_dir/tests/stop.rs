@@ -1,0 +1,82 @@
+//! What a clean stop leaves out, and that a power cut afterwards loses nothing all the same.
+
+use super::writer::partition;
+use super::*;
+use crate::writer::JOINT_SYNC_LOGS_MIN;
+
+fn leases(bench: &Bench) -> impl Iterator<Item = Lease> {
+    let lease = |at| call(&bench.dir, |reply| bench.dir.lease(partition(at), small(), reply));
+    (0..).take(JOINT_SYNC_LOGS_MIN).map(lease).map(Result::unwrap)
+}
+
+fn many_changed_logs() -> Bench {
+    let bench = Bench::new();
+    for lease in leases(&bench) {
+        bench.append(&lease, replica(batch_at(0, 3, 7))).unwrap();
+    }
+    bench
+}
+
+fn assert_whole(bench: &Bench) {
+    assert!(!bench.dir.lost_records());
+    for lease in leases(bench) {
+        assert_eq!(read(&lease, 0).unwrap().bytes, batch_at(0, 3, 7));
+        assert_eq!(lease.view.last_epoch(), LeaderEpoch(7));
+    }
+}
+
+#[test]
+fn many_logs_share_one_sync_and_survive_a_power_cut() {
+    let mut bench = many_changed_logs();
+    let syncs = bench.disk.syncs();
+    bench.stop_and_cut_power();
+    assert!(bench.disk.syncs() - syncs < 20, "{} syncs", bench.disk.syncs() - syncs);
+    assert!(bench.dir.previous_broker_epoch().is_some());
+    assert_whole(&bench);
+}
+
+#[test]
+fn failed_joint_sync_makes_the_next_start_write_the_records_again() {
+    let mut bench = many_changed_logs();
+    bench.disk.fail_sync(1);
+    call(&bench.dir, |reply| bench.dir.close(true, reply)).unwrap_err();
+    bench.dir = open(&bench.disk);
+    assert_eq!(bench.dir.previous_broker_epoch(), None);
+    bench.stop_and_cut_power();
+    assert_whole(&bench);
+}
+
+#[test]
+fn new_leader_epoch_of_an_idle_log_is_written_only_with_its_first_batch() {
+    let mut bench = Bench::new();
+    bench.produce(&bench.lease(), produced(3)).unwrap();
+    bench.stop_and_start();
+    let path = Path::new(DIR).join("t-0").join(crate::epochs::LEADER_EPOCH_FILE);
+    let before = bench.dir.disk().read(&path).unwrap();
+    for (leader_epoch, is_idle) in [(LeaderEpoch(4), true), (LeaderEpoch(5), false)] {
+        let lease = bench.lease();
+        call(&bench.dir, |reply| bench.dir.start_leader_epoch(&lease, leader_epoch, reply))
+            .unwrap();
+        if !is_idle {
+            bench.append(&lease, Append { leader_epoch, ..client(produced(1)) }).unwrap();
+        }
+        bench.stop_and_start();
+        assert_eq!(bench.dir.disk().read(&path).unwrap() == before, is_idle);
+    }
+    bench.cut_power();
+    assert_eq!(bench.lease().view.epoch_start(LeaderEpoch(5)), Some(Offset(3)));
+}
+
+#[test]
+fn segment_gets_index_files_once_it_has_outgrown_one_read() {
+    let mut bench = Bench::new();
+    for (time, count, is_indexed) in [(10, 1, false), (20, 1, false), (30, 200, true)] {
+        let lease = bench.lease_with(LogConfig::default());
+        let appended = bench.produce(&lease, records(count, time).build()).unwrap();
+        bench.stop_and_cut_power();
+        assert_eq!(bench.names().iter().any(|name| name.ends_with(".timeindex")), is_indexed);
+        let (view, time) = (bench.lease().view, TimestampMs(time));
+        let found = view.offset_for_timestamp(time, ReadUpTo::LogEnd, ReadMode::MayBlock);
+        assert_eq!(found.unwrap().unwrap().offset, appended.first_offset);
+    }
+}

@@ -1,0 +1,59 @@
+//! Stages appends and has them written: by the writer, or by the copy thread if a mirror is
+//! catching up. Local writes and replication then wait neither for those megabytes, nor for the
+//! pauses that the kernel imposes on a thread that writes faster than the disk.
+//!
+//! Until its write has ended, such an append stays staged. Whatever needs it written first calls
+//! [`PartitionLog::flush`](crate::partition_log::PartitionLog::flush), as for any other.
+
+use super::{Writer, leased_log};
+use crate::background::Job;
+use crate::lease::{Append, Appended, Lease, Reply};
+use crate::origin::Origin;
+
+/// Smaller appends take less time than handing them to another thread and back.
+const BACKGROUND_BYTES_MIN: usize = 128 << 10;
+
+impl Writer {
+    pub(super) fn on_append(&mut self, lease: &Lease, append: Append, reply: Reply<Appended>) {
+        let log = match leased_log(&mut self.logs, lease) {
+            Ok(log) => log,
+            Err(error) => return reply(Err(error)),
+        };
+        let was_staged = log.has_staged();
+        log.stage(&append, reply);
+        if was_staged || !log.has_staged() {
+            return;
+        }
+        if append.origin != Origin::Mirror || append.batches.len() < BACKGROUND_BYTES_MIN {
+            self.dirty.push(lease.slot);
+        } else if let Some(write) = log.begin_write() {
+            self.copying.insert(lease.slot);
+            self.start(Job::Copy(lease.slot, write));
+        }
+    }
+
+    pub(super) fn on_copied(&mut self, slot: usize) {
+        if self.copying.remove(&slot) {
+            self.flush_log(slot);
+        }
+    }
+
+    /// Writes the staged appends of every log.
+    pub(super) fn write_staged(&mut self) {
+        self.write_dirty();
+        std::mem::take(&mut self.copying).into_iter().for_each(|slot| self.flush_log(slot));
+    }
+
+    /// Writes the staged appends that the copy thread does not have.
+    pub(super) fn write_dirty(&mut self) {
+        std::mem::take(&mut self.dirty).into_iter().for_each(|slot| self.flush_log(slot));
+    }
+
+    fn flush_log(&mut self, slot: usize) {
+        if let Some(log) = self.logs[slot].as_mut() {
+            // If the write fails, the log closes and its appends get the error.
+            let _ = log.flush();
+        }
+        self.sync_sealed(slot);
+    }
+}
