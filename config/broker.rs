@@ -129,7 +129,7 @@ pub struct BrokerConfig {
     /// `replica.fetch.*` and `replica.socket.timeout.ms`.
     pub replica_fetch: FetchConfig,
     /// `mirror.fetch.*`.
-    pub mirror_fetch: FetchConfig,
+    mirror_fetch: FetchConfig,
     /// `offset*` and `group.*`.
     pub groups: GroupConfig,
     /// `transaction*`.

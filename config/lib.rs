@@ -29,7 +29,7 @@ pub use broker::cleaner::CleanerConfig;
 pub use broker::console::ConsoleConfig;
 pub use broker::consumer_groups::{ConsumerGroupConfig, MigrationPolicy};
 pub use broker::dynamic::{DynamicConfig, describe_broker};
-pub use broker::fetch::FetchConfig;
+pub use broker::fetch::{FetchConfig, MirrorFetchConfig};
 pub use broker::groups::GroupConfig;
 pub use broker::listener_prefix::listener_of_store_key;
 pub use broker::listeners::{ListenerConfig, ListenerKind};

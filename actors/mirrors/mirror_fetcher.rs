@@ -17,16 +17,17 @@ mod pacing;
 mod positions;
 mod request;
 mod responses;
+mod sizing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::MirrorFetchConfig;
 use mirror::{MirrorEvent, SourceError, SourceEvent};
 use net::Client;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
-use protocol::messages::FetchResponse;
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -42,8 +43,8 @@ use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::mirror::MirrorInput;
 use crate::partition::mirror::services::SourcePartition;
 use crate::partition::{FollowerPosition, Partitions};
-use crate::replicas::fetch_session::{FetchLimits, FetchSession};
-use crate::runtime::clock::{SharedMoment, millis};
+use crate::replicas::fetch_session::FetchSession;
+use crate::runtime::clock::SharedMoment;
 use crate::runtime::mailbox::respond;
 use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::AbortOnDrop;
@@ -53,10 +54,9 @@ use crate::supervision::worker::{Worker, WorkerActor};
 use contact::{Contact, ContactReports};
 use epoch_check::EpochCheck;
 use history_check::HistoryCheck;
+use request::SourceResponse;
 use responses::Outstanding;
-
-/// The first pause after a failed request; it doubles up to `mirror.fetch.backoff.ms`.
-const LINK_BACKOFF_MIN_MS: i64 = 50;
+use sizing::Sizing;
 
 /// Pauses after failed appends to a partition.
 const APPEND_RETRIES: Retries = Retries::doubling_ms(50, 10_000);
@@ -104,6 +104,8 @@ pub enum FetcherReport {
     LinkFailed(FetcherId, TimestampMs),
     /// The broker responds again.
     Responded(FetcherId),
+    /// Several partitions are behind, and the connection carries no more.
+    Saturated(FetcherId),
 }
 
 /// Messages to a fetcher.
@@ -142,14 +144,6 @@ pub enum MirrorFetcherMsg {
     BackoffTimeout(u64),
     /// A partition's pause is over.
     PartitionTimeout(TopicIdPartition, u64),
-}
-
-/// A Fetch response, and how to read it.
-#[derive(Debug)]
-pub struct SourceResponse {
-    pub body: FetchResponse,
-    /// Whether it names topics by id.
-    pub by_id: bool,
 }
 
 /// A fetcher's start arguments.
@@ -213,6 +207,9 @@ pub struct MirrorFetcherState {
     client: Client,
     id: FetcherId,
     client_id: String,
+    /// The settings as of the last request.
+    config: MirrorFetchConfig,
+    sizing: Sizing,
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
     /// only once per session, and we may have ignored it.
@@ -286,10 +283,11 @@ impl Worker for MirrorFetcherState {
     async fn start(myself: ActorRef<Self::Msg>, args: Self::Args) -> ActorResult<Self> {
         let MirrorFetcherArgs { host, running, node_bytes, rate, shared, mirror, client, id } =
             args;
-        // Quotas on the source are set for this client id (KIP-1279).
+        // Quotas on the source are set for this client id (KIP-1279), so added fetchers share it.
+        let index = usize::from(id.index) % host.config.mirror.num_replica_fetchers;
         let client_id =
-            format!("broker-{}-fetcher-{}-mirror-{}", host.node_id(), id.index, shared.name);
-        let longest_pause_ms = millis(host.config.mirror_fetch.backoff).max(LINK_BACKOFF_MIN_MS);
+            format!("broker-{}-fetcher-{index}-mirror-{}", host.node_id(), shared.name);
+        let config = shared.fetch_config(&host);
         Ok(MirrorFetcherState {
             seats: [shared.bytes.take_seat(), node_bytes.take_seat()],
             rate,
@@ -311,7 +309,9 @@ impl Worker for MirrorFetcherState {
             number: 0,
             second_lane: false,
             short_until: Instant::now(),
-            retries: Retries::doubling_ms(LINK_BACKOFF_MIN_MS, longest_pause_ms),
+            retries: pacing::link_retries(&config),
+            config,
+            sizing: Sizing::default(),
             failing: false,
             was_interrupted: false,
             contacts: ContactReports::default(),
@@ -375,6 +375,7 @@ impl MirrorFetcherState {
     fn on_release(&mut self, id: TopicIdPartition, reply: RpcReplyPort<()>) {
         if self.partitions.remove(&id).is_some() {
             self.unchecked.remove(&id);
+            self.sizing.set_behind(id, false);
             self.session.remove(id);
             self.shared.offsets.release(id, &self.last_response);
         }
@@ -405,23 +406,17 @@ impl MirrorFetcherState {
     fn send_request(&mut self) {
         if self.session.is_idle() {
             self.stage = Stage::Idle;
-            return;
+            return self.release_memory();
         }
         let Some(allowance) = self.allowance() else {
-            return;
+            return self.release_memory();
         };
+        self.reload_config();
         if std::mem::take(&mut self.renew) {
             self.restart_session();
         }
         let short = Instant::now() < self.short_until;
-        let mut limits = FetchLimits::from(&self.host.config.mirror_fetch);
-        let allowed = i32::try_from(allowance).unwrap_or(i32::MAX);
-        limits.response_max_bytes = limits.response_max_bytes.min(allowed);
-        for seat in &self.seats {
-            let share = i32::try_from(seat.share()).unwrap_or(i32::MAX);
-            limits.response_max_bytes = limits.response_max_bytes.min(share);
-            limits.partition_max_bytes = limits.partition_max_bytes.min(share);
-        }
+        let mut limits = self.limits(allowance);
         if short {
             limits.wait_max_ms = limits.wait_max_ms.min(SHORT_WAIT_MS);
         }
@@ -436,7 +431,8 @@ impl MirrorFetcherState {
             client_id: self.client_id.clone(),
             request: self.session.next_request(limits),
             unchecked: self.unchecked_positions(),
-            deadline: wait + self.host.config.mirror_fetch.request_timeout,
+            deadline: wait + self.config.fetch.request_timeout,
+            probe: self.sizing.is_probe_due(Instant::now()),
         };
         let myself = self.myself.clone();
         let task = self.host.runtimes.spawn_data(async move {
@@ -475,7 +471,7 @@ impl MirrorFetcherState {
                 let is_empty = response.body.responses.is_empty();
                 let is_served = response.body.throttle_time_ms <= 0 || !is_empty;
                 self.on_broker_responded(is_served && response.body.error_code == 0);
-                self.count_response(&response.body);
+                self.count_response(&response);
                 if self.outstanding.is_empty() {
                     self.process(response);
                 } else {
@@ -492,8 +488,10 @@ impl MirrorFetcherState {
         match std::mem::replace(&mut self.stage, Stage::Idle) {
             Stage::Holding(response) => self.process(*response),
             Stage::Idle => self.send_request(),
-            other @ (Stage::Fetching { .. } | Stage::BackingOff | Stage::Throttled { .. }) => {
-                self.stage = other;
+            fetching @ Stage::Fetching { .. } => self.stage = fetching,
+            waiting @ (Stage::BackingOff | Stage::Throttled { .. }) => {
+                self.stage = waiting;
+                self.release_memory();
             }
         }
     }

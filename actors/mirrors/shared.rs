@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
+use config::MirrorFetchConfig;
 use parking_lot::Mutex;
 use protocol::ids::TimestampMs;
 use raft::MirrorName;
@@ -12,6 +13,7 @@ use super::shared_budget::{MIRROR_BYTES_MAX, SharedBudget};
 use super::source::survey::TopicListing;
 use super::source_offsets::SourceOffsets;
 use super::sync_status::SyncStatus;
+use crate::host::Host;
 use crate::runtime::clock::{Clock, SharedMoment};
 
 /// The state of a mirror that survives a restart of its actor.
@@ -58,6 +60,11 @@ impl MirrorShared {
             changed: Notify::new(),
             refusal: ArcSwapOption::empty(),
         }
+    }
+
+    /// How the mirror fetches on this node now.
+    pub(crate) fn fetch_config(&self, host: &Host) -> MirrorFetchConfig {
+        host.config.mirror_fetch(host.image().configs.mirror(&self.name).map(Arc::as_ref))
     }
 
     pub(super) fn set_inventory(&self, inventory: Option<TopicListing>) {

@@ -1,8 +1,10 @@
-//! Limits how much source data is in memory: a budget for each node and one for each mirror, both
-//! split evenly among the running fetchers. It never blocks: a fetcher takes its share when it
-//! sends its next request.
+//! Limits how much source data is in memory: a budget for each node and one for each mirror. Every
+//! fetcher is entitled to an equal share, and may use what the others do not want. It never
+//! blocks: shares move whenever a fetcher sends its next request.
 
 use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// Budget for all mirrors on one node, in bytes.
 pub const NODE_BYTES_MAX: usize = 256 << 20;
@@ -19,35 +21,64 @@ const SHARE_MIN: usize = 64 << 10;
 /// A byte budget that fetchers share.
 #[derive(Debug)]
 pub struct SharedBudget {
+    totals: Arc<Mutex<Totals>>,
+}
+
+/// The sums over all seats. Bytes are for one response of each.
+#[derive(Debug, Default)]
+struct Totals {
     bytes: usize,
-    /// Its reference count is the number of seats plus one for this budget.
-    seats: Arc<()>,
+    seats: usize,
+    held: usize,
+    claimed: usize,
 }
 
 impl SharedBudget {
     /// A budget of `bytes` without any fetchers.
     pub(crate) fn new(bytes: usize) -> SharedBudget {
-        SharedBudget { bytes, seats: Arc::new(()) }
+        let totals = Totals { bytes: bytes / RESPONSES_PER_FETCHER, ..Totals::default() };
+        SharedBudget { totals: Arc::new(Mutex::new(totals)) }
     }
 
     /// Adds a fetcher until the seat is dropped.
     pub(crate) fn take_seat(&self) -> Seat {
-        Seat { bytes: self.bytes, seats: Arc::clone(&self.seats) }
+        self.totals.lock().seats += 1;
+        Seat { totals: Arc::clone(&self.totals), held: 0, claimed: 0 }
     }
 }
 
 /// A fetcher's share of a budget.
 #[derive(Debug)]
 pub struct Seat {
-    bytes: usize,
-    seats: Arc<()>,
+    totals: Arc<Mutex<Totals>>,
+    held: usize,
+    /// What it holds, or is entitled to and waits for.
+    claimed: usize,
 }
 
 impl Seat {
-    /// Maximum size of one response at the moment, in bytes.
-    pub fn share(&self) -> usize {
-        let seats = Arc::strong_count(&self.seats).saturating_sub(1).max(1);
-        (self.bytes / (seats * RESPONSES_PER_FETCHER)).max(SHARE_MIN)
+    /// Replaces the reservation, and returns how many of the `wanted` bytes the next response may
+    /// have. `appending` is the size of the previous one, if that is still in memory.
+    pub fn reserve(&mut self, wanted: usize, appending: usize) -> usize {
+        let mut totals = self.totals.lock();
+        totals.held -= self.held;
+        totals.claimed -= self.claimed;
+        let equal = totals.bytes / totals.seats;
+        let share = equal.max(totals.bytes.saturating_sub(totals.claimed));
+        let free = totals.bytes.saturating_sub(totals.held);
+        let granted = wanted.min(share.min(free).max(SHARE_MIN));
+        self.held = granted.max(appending);
+        self.claimed = self.held.max(wanted.min(equal));
+        totals.held += self.held;
+        totals.claimed += self.claimed;
+        granted
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.reserve(0, 0);
+        self.totals.lock().seats -= 1;
     }
 }
 
@@ -55,23 +86,34 @@ impl Seat {
 mod tests {
     use super::*;
 
+    const MIB: usize = 1 << 20;
+
     #[test]
-    fn all_responses_together_fit_the_budget() {
-        let budget = SharedBudget::new(1 << 20);
-        let mut seats = Vec::new();
+    fn busy_fetchers_reach_equal_shares_within_the_budget() {
+        let budget = SharedBudget::new(128 * MIB);
+        let (mut seats, mut sizes) = (Vec::new(), [0; 8]);
         for fetchers in 1..=8 {
             seats.push(budget.take_seat());
-            let together: usize = seats.iter().map(|seat| 2 * seat.share()).sum();
-            assert!(together <= 1 << 20, "{fetchers} fetchers hold {together} bytes");
-            assert!(seats[0].share() >= (1 << 20) / 17, "{fetchers} fetchers waste the budget");
+            for at in (0..fetchers).rev().cycle().take(4 * fetchers) {
+                sizes[at] = seats[at].reserve(usize::MAX, sizes[at]);
+                assert!(sizes.iter().sum::<usize>() <= 64 * MIB + SHARE_MIN, "{sizes:?}");
+            }
+            assert!(sizes[..fetchers].iter().all(|it| *it >= 64 * MIB / fetchers), "{sizes:?}");
         }
         seats.truncate(1);
-        assert_eq!(seats[0].share(), 1 << 19, "a dropped seat returns its share");
+        assert_eq!(seats[0].reserve(usize::MAX, 0), 64 * MIB, "a dropped seat returns its share");
+    }
+
+    #[test]
+    fn busy_fetcher_gets_what_a_quiet_one_does_not_want() {
+        let budget = SharedBudget::new(128 * MIB);
+        let (mut quiet, mut busy) = (budget.take_seat(), budget.take_seat());
+        assert_eq!(quiet.reserve(2 * MIB, 0), 2 * MIB);
+        assert_eq!(busy.reserve(usize::MAX, 0), 62 * MIB);
     }
 
     #[test]
     fn fetch_budget_has_a_minimum() {
-        let budget = SharedBudget::new(1);
-        assert_eq!(budget.take_seat().share(), SHARE_MIN);
+        assert_eq!(SharedBudget::new(1).take_seat().reserve(MIB, 0), SHARE_MIN);
     }
 }

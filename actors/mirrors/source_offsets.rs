@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mirror::describe::{Lag, LagTracker};
 use parking_lot::Mutex;
@@ -40,6 +41,8 @@ struct PartitionOffsets {
     obstacle: Option<Arc<str>>,
     /// When the source last reported or confirmed its end, apart from the current session.
     contact_at: Option<TimestampMs>,
+    /// The round trip to its leader, while it is fetched.
+    round_trip_ms: Option<i32>,
 }
 
 impl PartitionOffsets {
@@ -49,6 +52,7 @@ impl PartitionOffsets {
 
     fn leave_session(&mut self) -> Option<SharedMoment> {
         self.contact_at = self.last_contact();
+        self.round_trip_ms = None;
         self.session.take()
     }
 }
@@ -206,6 +210,24 @@ impl SourceOffsets {
     /// When the source last reported or confirmed the partition's end, in monotonic time.
     pub(crate) fn last_contact(&self, partition: TopicIdPartition) -> Option<TimestampMs> {
         self.seen.lock().get(&partition)?.last_contact()
+    }
+
+    /// Records the round trip to the leader of these partitions.
+    pub(crate) fn set_round_trip(
+        &self,
+        partitions: impl Iterator<Item = TopicIdPartition>,
+        round_trip: Option<Duration>,
+    ) {
+        let round_trip_ms = round_trip.and_then(|it| it.as_millis().try_into().ok());
+        let mut all = self.seen.lock();
+        for partition in partitions {
+            all.entry(partition).and_modify(|seen| seen.round_trip_ms = round_trip_ms);
+        }
+    }
+
+    /// The round trip to the leader of a partition that is fetched, unless it is unreachable.
+    pub(crate) fn round_trip_ms(&self, partition: TopicIdPartition) -> Option<i32> {
+        self.seen.lock().get(&partition).filter(|seen| seen.obstacle.is_none())?.round_trip_ms
     }
 
     /// The lag to show for a partition whose log here ends at `log_end`.

@@ -64,6 +64,8 @@ pub struct FetchSession {
     held: BTreeSet<TopicIdPartition>,
     /// Partitions whose state at the broker may be out of date.
     changed: BTreeSet<TopicIdPartition>,
+    /// The last partition that a response had records of.
+    served: Option<TopicIdPartition>,
 }
 
 impl FetchSession {
@@ -86,6 +88,12 @@ impl FetchSession {
         if differs {
             self.changed.insert(id);
         }
+    }
+
+    /// Notes that a response had records of a partition. A broker lets partitions take turns only
+    /// within a session, so a request without one begins after this partition.
+    pub fn mark_served(&mut self, id: TopicIdPartition) {
+        self.served = Some(id);
     }
 
     /// The position of a partition.
@@ -149,6 +157,10 @@ impl FetchSession {
                     forgotten.extend(known.map(|position| (id, position.topic)));
                 }
             }
+        }
+        if self.session_id == 0 {
+            let had_turn = added.partition_point(|(id, _)| Some(*id) <= self.served);
+            added.rotate_left(had_turn);
         }
         FetchRequest {
             max_wait_ms: limits.wait_max_ms,

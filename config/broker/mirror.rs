@@ -46,7 +46,8 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.fetch.max.bytes",
         Int,
         Some("1048576"),
-        "Bytes requested per partition of a source.",
+        "Bytes requested per partition of a source. Unless it is set, it grows \
+         with the distance.",
     )
     .at_least(1),
     Key::new(
@@ -60,7 +61,8 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.fetch.response.max.bytes",
         Int,
         Some("10485760"),
-        "Bytes requested per response of a source.",
+        "Bytes requested per response of a source. Unless it is set, it adapts \
+         to the distance.",
     )
     .at_least(1),
     Key::new(
@@ -82,7 +84,8 @@ pub(super) const KEYS: &[Key] = &[
         "mirror.num.replica.fetchers",
         Int,
         Some("1"),
-        "Fetchers for each source broker of a mirror.",
+        "Fetchers for each source broker of a mirror. Unless it is set, a distant broker gets \
+         up to 8.",
     )
     .valid(Valid::Between(1, 64)),
     Key::new(

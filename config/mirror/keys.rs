@@ -34,6 +34,8 @@ leader.replication.throttled.replicas,message.timestamp.difference.max.ms,\
 log.message.timestamp.before.max.ms,log.message.timestamp.after.max.ms,message.timestamp.type,\
 unclean.leader.election.enable,min.insync.replicas,mirror.name";
 
+const OVERRIDE: &str = "Replaces the brokers' setting of this name for this mirror.";
+
 /// Every mirror setting: first the general ones, then those of the connections' security.
 pub(crate) const MIRROR: &[Key] = &[
     Key::new("bootstrap.servers", List, None, "Addresses of the source cluster, host:port each.")
@@ -68,6 +70,11 @@ pub(crate) const MIRROR: &[Key] = &[
          and settings that keep less. A pause or a stop within that time keeps the records.",
     )
     .valid(Valid::Between(0, i64::MAX)),
+    Key::new("mirror.fetch.backoff.ms", Int, None, OVERRIDE).at_least(0),
+    Key::new("mirror.fetch.max.bytes", Int, None, OVERRIDE).at_least(1),
+    Key::new("mirror.fetch.min.bytes", Int, None, OVERRIDE).at_least(0),
+    Key::new("mirror.fetch.response.max.bytes", Int, None, OVERRIDE).at_least(1),
+    Key::new("mirror.fetch.wait.max.ms", Int, None, OVERRIDE).at_least(0),
     Key::new(
         "mirror.follow.truncation",
         Boolean,

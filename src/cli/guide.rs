@@ -53,6 +53,8 @@ enum Guide {
     Drill,
     /// Configure producers and consumers to follow a failover without a restart.
     Clients,
+    /// Mirror from another region: socket buffers, fetch sizes and connections.
+    Distance,
     /// Push topics and groups back to Apache Kafka after a failover.
     PushBack,
     /// Move applications with state, such as Flink, Debezium and Kafka Streams.
@@ -104,6 +106,7 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Drill => include_str!("../guides/drill.md"),
         Guide::Clients => include_str!("../guides/clients.md"),
+        Guide::Distance => include_str!("../guides/distance.md"),
         Guide::PushBack => include_str!("../guides/push-back.md"),
         Guide::Applications => include_str!("../guides/applications.md"),
         Guide::Chaos => include_str!("../guides/chaos.md"),

@@ -206,6 +206,14 @@ impl Connection {
         }
     }
 
+    /// Measures the round trip with a request that costs the peer almost nothing. The result
+    /// includes the wait for earlier requests.
+    pub async fn round_trip(&self, deadline: Duration) -> Result<Duration, Error> {
+        let began = Instant::now();
+        self.call(&Request::ApiVersions(crate::versions::request()), deadline).await?;
+        Ok(began.elapsed())
+    }
+
     /// The version in which such a request is sent to this peer.
     pub fn version(&self, key: ApiKey) -> Option<i16> {
         self.inner.versions.pick(key)

@@ -147,7 +147,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         } else if self.whole <= self.trusted + PREFIX_BYTES {
             self.whole
         } else if arrived >= FLOOR_BYTES && arrived == self.buffer.capacity() {
-            self.whole.min(arrived.saturating_mul(GROWTH))
+            // Steps that end exactly at the frame's size: a last small one would copy nearly all.
+            let most = arrived.saturating_mul(GROWTH);
+            let mut step = self.whole;
+            while step > most {
+                step = step.div_ceil(GROWTH);
+            }
+            step
         } else {
             return Ok(());
         };

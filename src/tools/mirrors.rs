@@ -467,6 +467,7 @@ async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result
     let below = [
         client::mirrors::check::lines(&states),
         bootstrap::lines(&description),
+        render::round_trips(&description.rows),
         syncs::lines(&description.syncs),
         syncs::offset_copies(&description.rows),
         problems::all(&description),

@@ -28,12 +28,15 @@ BEHIND = (100, 10_000)
 SETTLE_SECONDS = 3
 
 SETTINGS = {
-    "clusters": "from,to", "from->to.enabled": "true", "tasks.max": 2,
+    "clusters": "from,to", "from->to.enabled": "true",
     "emit.heartbeats.enabled": "false", "sync.topic.acls.enabled": "false",
     "offset.storage.partitions": 1, "status.storage.partitions": 1,
     **{f"{kind}replication.factor": 1 for kind in (
         "", "checkpoints.topic.", "heartbeats.topic.", "offset-syncs.topic.", "offset.storage.",
         "status.storage.", "config.storage.")},
+}
+TUNING = {
+    "tasks.max": 2,
     # Large batches and buffers, and no waiting for them to fill.
     "from.consumer.max.poll.records": 2000, "from.consumer.receive.buffer.bytes": -1,
     "to.producer.batch.size": 524288, "to.producer.send.buffer.bytes": -1,
@@ -47,14 +50,14 @@ SAME_NAMES = {
 
 
 @contextlib.contextmanager
-def mirrormaker(source, target, topics, **settings):
+def mirrormaker(source, target, topics, tuning=TUNING, heap="512m", **settings):
     with tempfile.TemporaryDirectory() as directory:
         file = Path(directory) / "mm2.properties"
-        write_properties(file, {**SETTINGS, **settings, "from->to.topics": topics,
+        write_properties(file, {**SETTINGS, **tuning, "from->to.topics": topics,
                                 "from.bootstrap.servers": source.bootstrap,
-                                "to.bootstrap.servers": target.bootstrap})
+                                "to.bootstrap.servers": target.bootstrap, **settings})
         command = harness.java_command(
-            "org.apache.kafka.connect.mirror.MirrorMaker", file, "--clusters", "to", heap="512m",
+            "org.apache.kafka.connect.mirror.MirrorMaker", file, "--clusters", "to", heap=heap,
             level="INFO", libs=harness.download("mirrormaker"))
         process = harness.Process(command, file.with_suffix(".log"))
         try:

@@ -171,6 +171,8 @@ async fn report(
         described.reason = Some(format!("mirroring had failed before the stop: {cause}"));
         described.attempt = -1;
     }
+    let round_trip = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.round_trip_ms(at));
+    described.round_trip_ms = round_trip.unwrap_or(-1);
     let clock = &broker.host.clock;
     let contact = mirror.as_ref().and_then(|mirror| mirror.shared().offsets.last_contact(at));
     described.source_heard_ms =

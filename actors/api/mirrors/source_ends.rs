@@ -71,6 +71,6 @@ fn is_unknown(
     if topic.mirror.as_ref().is_none_or(|held| held.desired == MirrorDesired::Stopped) {
         return offsets.is_missing(id, now);
     }
-    let wait_ms = i64::from(broker.host.config.mirror_fetch.wait_max_ms);
+    let wait_ms = i64::from(mirror.shared().fetch_config(&broker.host).fetch.wait_max_ms);
     offsets.is_outdated(id, now, (wait_ms + SLACK_MS).min(AGE_MAX_MS))
 }

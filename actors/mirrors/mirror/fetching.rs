@@ -26,6 +26,9 @@ const BROKER_DOWN_AFTER_MS: i64 = 5_000;
 /// How often to check whether another broker leads instead.
 const BROKER_DOWN_PAUSE: Duration = Duration::from_secs(1);
 
+/// The most fetchers for one broker of the source, unless their number is set.
+const FETCHERS_MAX: usize = 8;
+
 /// Everything that this node fetches for one mirror.
 #[derive(Debug, Default)]
 pub(super) struct Fetching {
@@ -33,6 +36,8 @@ pub(super) struct Fetching {
     pub(super) fetchers: BTreeMap<FetcherId, MirrorFetcherHandle>,
     /// Fetchers whose broker does not respond, and since when.
     down: BTreeMap<FetcherId, TimestampMs>,
+    /// The number of fetchers of the brokers for which one was not enough.
+    raised_counts: BTreeMap<i32, usize>,
 }
 
 #[derive(Debug)]
@@ -219,14 +224,34 @@ impl MirrorState {
         }
     }
 
-    /// Moves the partitions that are throttled from now on, or no longer, to the right fetchers.
-    pub(super) fn reassign_throttled(&mut self) {
+    /// The fetcher for a partition that this broker of the source leads.
+    fn fetcher_for(&self, partition: &SourcePartition, broker: i32) -> FetcherId {
+        let throttled = is_throttled(&self.host, &self.shared.name, partition);
+        let raised = self.fetching.raised_counts.get(&broker).copied().filter(|_| !throttled);
+        let count = raised.unwrap_or(self.host.config.mirror.num_replica_fetchers);
+        FetcherId { broker, index: fetcher_index(partition, count), throttled }
+    }
+
+    /// Doubles a broker's fetchers, which leaves half of the partitions where they are. TCP's
+    /// window limits each connection, so more of them can carry more.
+    fn add_fetchers(&mut self, broker: i32) {
+        if self.host.config.is_set("mirror.num.replica.fetchers") {
+            return;
+        }
+        let count = self.fetching.raised_counts.entry(broker).or_insert(1);
+        if *count < FETCHERS_MAX {
+            *count *= 2;
+            let (mirror, connections) = (&self.shared.name, *count);
+            tracing::info!(%mirror, broker, connections, "fetching over more connections");
+            self.reassign_misplaced();
+        }
+    }
+
+    /// Moves partitions to the right fetchers after throttles or the number of fetchers changed.
+    pub(super) fn reassign_misplaced(&mut self) {
         let partitions = self.fetching.partitions.iter();
         let misplaced = partitions.filter_map(|(id, fetched)| match fetched.placement {
-            Placement::At(at, epoch)
-                if at.throttled
-                    != is_throttled(&self.host, &self.shared.name, &fetched.partition) =>
-            {
+            Placement::At(at, epoch) if at != self.fetcher_for(&fetched.partition, at.broker) => {
                 Some((*id, SourceLeader { broker: Some(at.broker), epoch }))
             }
             Placement::At(..) | Placement::Unassigned => None,
@@ -239,16 +264,14 @@ impl MirrorState {
     fn assign(&mut self, id: TopicIdPartition, leader: SourceLeader) {
         let Some(broker) = leader.broker else {
             self.unassign(id);
-            let pause = self.host.config.mirror_fetch.backoff.max(BROKER_DOWN_PAUSE);
+            let pause = self.shared.fetch_config(&self.host).fetch.backoff.max(BROKER_DOWN_PAUSE);
             return self.request_survey_in(pause);
         };
-        let Some(fetched) = self.fetching.partitions.get_mut(&id) else {
+        let fetched = self.fetching.partitions.get(&id);
+        let fetcher = fetched.map(|fetched| self.fetcher_for(&fetched.partition, broker));
+        let Some((fetcher, fetched)) = fetcher.zip(self.fetching.partitions.get_mut(&id)) else {
             return;
         };
-        let count = self.host.config.mirror.num_replica_fetchers;
-        let index = fetcher_index(&fetched.partition, count);
-        let throttled = is_throttled(&self.host, &self.shared.name, &fetched.partition);
-        let fetcher = FetcherId { broker, index, throttled };
         let before =
             std::mem::replace(&mut fetched.placement, Placement::At(fetcher, leader.epoch));
         let leader_epoch = fetched.leader_epoch;
@@ -341,6 +364,7 @@ impl MirrorState {
         self.children.stop_all();
         self.fetching.fetchers.clear();
         self.fetching.down.clear();
+        self.fetching.raised_counts.clear();
         for fetched in self.fetching.partitions.values_mut() {
             fetched.placement = Placement::Unassigned;
         }
@@ -355,6 +379,7 @@ impl MirrorState {
                 self.fetching.down.entry(fetcher).or_insert(since);
                 self.request_survey();
             }
+            FetcherReport::Saturated(fetcher) => self.add_fetchers(fetcher.broker),
             FetcherReport::Responded(fetcher) => {
                 self.fetching.down.remove(&fetcher);
                 self.on_fetch_responded();

@@ -34,7 +34,7 @@ impl MirrorState {
     pub(super) fn on_image_changed(&mut self) {
         self.shared.changed.notify_one();
         self.release_departed();
-        self.reassign_throttled();
+        self.reassign_misplaced();
         let image = self.host.image();
         let topics: BTreeSet<_> =
             image.mirror_topics(&self.shared.name).map(|topic| topic.id).collect();

@@ -12,7 +12,6 @@ use raft::{MirrorEventKind, MirrorHistory};
 
 use super::MirrorFetcherState;
 use crate::mirrors::history;
-use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// How often the fetched partitions are checked, and reported at most.
@@ -129,7 +128,7 @@ impl MirrorFetcherState {
         let (image, settings) = (self.host.image(), self.host.settings());
         let wall_time = self.host.clock.wall_time();
         // Checks can be this far apart without any interruption.
-        let wait_ms = FetchLimits::from(&self.host.config.mirror_fetch).wait_max_ms;
+        let wait_ms = self.config.fetch.wait_max_ms;
         let usual_gap_ms = 2 * CHECK_INTERVAL_MS + i64::from(wait_ms);
         let mut events = Vec::new();
         for (id, assigned) in &mut self.partitions {

@@ -1,34 +1,86 @@
-//! Decides when a fetcher may send its next request: after failures, during the source's quota,
-//! and at this node's own rate. Releasing a partition never waits for any of them.
+//! Decides when a fetcher may send its next request, and for how much: after failures, during the
+//! source's quota, at this node's own rate, and within the memory budgets. Releasing a partition
+//! never waits for any of them.
 
 use std::time::Duration;
 
+use config::MirrorFetchConfig;
 use protocol::ids::TimestampMs;
-use protocol::messages::FetchResponse;
 use tokio::time::Instant;
 
-use super::{MirrorFetcherMsg, MirrorFetcherState, Stage};
+use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse, Stage};
+use crate::replicas::fetch_session::FetchLimits;
 use crate::runtime::clock::millis;
+use crate::runtime::retries::Retries;
 use crate::runtime::runtimes::AbortOnDrop;
 
 /// The longest pause that a source's quota can cause. Kafka's own are at most some seconds.
 const QUOTA_PAUSE_MAX: Duration = Duration::from_secs(60);
 
+/// The first pause after a failed request; it doubles up to `mirror.fetch.backoff.ms`.
+const LINK_BACKOFF_MIN_MS: i64 = 50;
+
+pub(super) fn link_retries(config: &MirrorFetchConfig) -> Retries {
+    let longest_pause_ms = millis(config.fetch.backoff).max(LINK_BACKOFF_MIN_MS);
+    Retries::doubling_ms(LINK_BACKOFF_MIN_MS, longest_pause_ms)
+}
+
 impl MirrorFetcherState {
     /// Counts a response, and records the source's throttle time: until then it reads nothing from
     /// this connection (KIP-219).
-    pub(super) fn count_response(&mut self, response: &FetchResponse) {
-        if let Ok(pause @ 1..) = u64::try_from(response.throttle_time_ms) {
+    pub(super) fn count_response(&mut self, response: &SourceResponse) {
+        if let Some(round_trip) = response.round_trip {
+            self.sizing.on_probe(round_trip, Instant::now());
+            let partitions = self.partitions.keys().copied();
+            self.shared.offsets.set_round_trip(partitions, self.sizing.round_trip());
+        }
+        let partitions = response.body.responses.iter().flat_map(|topic| &topic.partitions);
+        let bytes = partitions.filter_map(|data| Some(data.records.as_ref()?.len())).sum();
+        self.sizing.on_response(bytes, response.took);
+        if let Ok(pause @ 1..) = u64::try_from(response.body.throttle_time_ms) {
+            self.sizing.start_over();
             let pause = Duration::from_millis(pause).min(QUOTA_PAUSE_MAX);
             self.quota_until = Instant::now() + pause;
             let now = self.host.clock.now();
             self.shared.quota_until.set(TimestampMs(now.0 + millis(pause)));
         }
         if self.id.throttled {
-            let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
-            let records = partitions.filter_map(|data| data.records.as_ref());
-            self.rate.spend(records.map(|records| records.len()).sum());
+            self.rate.spend(bytes);
+        } else if self.sizing.take_saturation() {
+            self.report(FetcherReport::Saturated(self.id));
         }
+    }
+
+    /// Applies changes of the mirror's settings.
+    pub(super) fn reload_config(&mut self) {
+        let config = self.shared.fetch_config(&self.host);
+        if config != self.config {
+            // The source's session has the old limit of each partition.
+            self.renew = true;
+            self.retries = link_retries(&config);
+            self.config = config;
+        }
+    }
+
+    /// The limits of the next request, for whose response it reserves memory.
+    pub(super) fn limits(&mut self, allowance: usize) -> FetchLimits {
+        let response = self.reserve(self.sizing.response_bytes(&self.config).min(allowance));
+        let partition = self.sizing.partition_bytes(&self.config, response);
+        FetchLimits {
+            response_max_bytes: i32::try_from(response).unwrap_or(i32::MAX),
+            partition_max_bytes: i32::try_from(partition).unwrap_or(i32::MAX),
+            ..FetchLimits::from(&self.config.fetch)
+        }
+    }
+
+    /// Leaves the budgets to other fetchers while no request is in flight.
+    pub(super) fn release_memory(&mut self) {
+        self.reserve(0);
+    }
+
+    fn reserve(&mut self, wanted: usize) -> usize {
+        let appending = if self.outstanding.is_empty() { 0 } else { self.sizing.last_bytes() };
+        self.seats.iter_mut().fold(wanted, |wanted, seat| seat.reserve(wanted, appending))
     }
 
     /// The size limit for the next request. If it has to wait, it is sent later.
@@ -56,6 +108,8 @@ impl MirrorFetcherState {
     }
 
     pub(super) fn back_off(&mut self) {
+        self.sizing.start_over();
+        self.release_memory();
         let pause = self.host.entropy.jitter(self.retries.next_pause());
         self.back_off_for(pause);
     }

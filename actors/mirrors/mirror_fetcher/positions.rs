@@ -65,6 +65,7 @@ impl MirrorFetcherState {
 
     /// Stops fetching a partition until it is assigned again.
     pub(super) fn park(&mut self, id: TopicIdPartition) {
+        self.sizing.set_behind(id, false);
         self.session.remove(id);
         if let Some(assigned) = self.partitions.get_mut(&id) {
             assigned.parked = true;

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
 use net::{Client, Connection};
 use protocol::api::{ApiKey, Request};
 use protocol::messages::{FetchRequest, FetchResponse, OffsetForLeaderEpochResponse};
+use tokio::time::Instant;
 
-use super::SourceResponse;
 use super::epoch_check::{self, EpochCheck};
 use crate::mirrors::source::CallError;
 
@@ -29,12 +30,26 @@ pub(super) struct Fetch {
     /// that its log continues from there; later ones check that with each fetch.
     pub(super) unchecked: Vec<EpochCheck>,
     pub(super) deadline: Duration,
+    /// Whether to measure the round trip too.
+    pub(super) probe: bool,
+}
+
+/// A Fetch response, and how to read it.
+#[derive(Debug, Default)]
+pub struct SourceResponse {
+    pub body: FetchResponse,
+    /// Whether it names topics by id.
+    pub by_id: bool,
+    /// The time from the request to the response's last byte.
+    pub took: Duration,
+    pub round_trip: Option<Duration>,
 }
 
 impl Fetch {
     /// Sends the request and waits for the response.
     pub(super) async fn run(self) -> Result<SourceResponse, CallError> {
-        let Fetch { client, broker, lane, client_id, mut request, unchecked, deadline } = self;
+        let Fetch { client, broker, lane, client_id, mut request, unchecked, deadline, probe } =
+            self;
         let link = client.reconnecting(broker, lane);
         let connection = link.connection(deadline).await?;
         let version = connection.version(ApiKey::Fetch).ok_or_else(|| {
@@ -44,12 +59,17 @@ impl Fetch {
             if let Some(response) =
                 compare(&connection, &unchecked, deadline).await.map_err(CallError::Link)?
             {
-                return Ok(SourceResponse { body: response, by_id: false });
+                return Ok(SourceResponse { body: response, ..SourceResponse::default() });
             }
             let partitions = request.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
             partitions.for_each(|partition| partition.last_fetched_epoch = -1);
         }
-        let result = connection.call_as(&client_id, &Request::from(request), deadline).await;
+        let (request, began) = (Request::from(request), Instant::now());
+        // The probe goes just ahead of the fetch, so neither waits for the other.
+        let probe =
+            async { if probe { connection.round_trip(deadline).await.ok() } else { None } };
+        let fetch = connection.call_as(&client_id, &request, deadline);
+        let (round_trip, result) = join(probe, fetch).await;
         let response = match result {
             Ok(response) => {
                 FetchResponse::try_from(response).map_err(|e| CallError::Link(e.to_string()))?
@@ -62,7 +82,8 @@ impl Fetch {
                 return Err(CallError::Link(error.to_string()));
             }
         };
-        Ok(SourceResponse { body: response, by_id: version >= TOPIC_IDS_FROM })
+        let by_id = version >= TOPIC_IDS_FROM;
+        Ok(SourceResponse { body: response, by_id, took: began.elapsed(), round_trip })
     }
 }
 

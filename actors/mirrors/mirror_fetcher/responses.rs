@@ -26,6 +26,9 @@ use crate::runtime::runtimes::AbortOnDrop;
 /// Deadline for one append.
 const APPEND_DEADLINE: Duration = Duration::from_secs(30);
 
+/// More than this of a partition is appended in several steps, so that other writes get a turn.
+const APPEND_BYTES_MAX: usize = 1 << 20;
+
 /// Deadline for looking up a log's start.
 const LOG_START_DEADLINE: Duration = Duration::from_secs(10);
 
@@ -56,9 +59,15 @@ struct Append {
 
 impl Append {
     async fn run(self, partition: &PartitionHandle) -> Result<FollowerPosition, Error> {
-        let Append { leader_epoch, fetched_from, batches, source } = self;
-        let deadline = APPEND_DEADLINE;
-        partition.mirror_append(leader_epoch, fetched_from, batches, source, deadline).await
+        let Append { leader_epoch, mut fetched_from, batches: mut rest, source } = self;
+        loop {
+            let (first, next) = batches::take_first(&mut rest, APPEND_BYTES_MAX);
+            let position = partition
+                .mirror_append(leader_epoch, fetched_from, first, source, APPEND_DEADLINE)
+                .await?;
+            let Some(next) = next else { return Ok(position) };
+            fetched_from = next;
+        }
     }
 }
 
@@ -148,7 +157,8 @@ impl MirrorFetcherState {
 
     fn hold_back(&mut self, id: TopicIdPartition) {
         self.session.hold(id, true);
-        let pause = self.host.config.mirror_fetch.backoff;
+        let pause = self.config.fetch.backoff;
+        self.sizing.set_behind(id, false);
         self.retry_after(id, pause);
     }
 
@@ -190,7 +200,10 @@ impl MirrorFetcherState {
         self.note_fetch(id, &records, fetched_from, high_watermark);
         if let Some((offset, last_fetched_epoch)) = seen.next {
             self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
+            self.session.mark_served(id);
         }
+        let reached = seen.next.map_or(fetched_from, |(offset, _)| offset);
+        self.sizing.set_behind(id, reached < high_watermark);
         if seen.halt.is_some() {
             self.park(id);
         }

@@ -5,6 +5,7 @@ use ::mirror::FetchEvent;
 use ::net::ClientOptions;
 use protocol::batch::BatchBuilder;
 use protocol::ids::{MirrorIncarnation, PartitionIndex, TopicId, TopicName};
+use protocol::messages::FetchResponse;
 use protocol::messages::fetch_response::{
     FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
 };
@@ -144,7 +145,7 @@ impl Fetcher {
             throttle_time_ms,
             ..FetchResponse::default()
         };
-        let outcome = Ok(SourceResponse { body: response, by_id: true });
+        let outcome = Ok(SourceResponse { body: response, by_id: true, ..Default::default() });
         self.actor.cast(MirrorFetcherMsg::Responded { number, outcome }).unwrap();
     }
 
@@ -329,4 +330,24 @@ async fn logs_are_compared_again_after_a_lost_connection() {
     fetcher.compared(2, true);
     // Fails if the record was appended first.
     fetcher.event(FetchEvent::Outdated).await;
+}
+
+#[tokio::test]
+async fn large_response_is_appended_in_steps_that_keep_the_gaps_of_compaction() {
+    let mut fetcher = Fetcher::start().await;
+    let batches = [(0, 400_000), (5, 400_000), (9, 2_000_000), (12, 1)].map(|(offset, size)| {
+        let batch = BatchBuilder::new().base_offset(Offset(offset)).leader_epoch(LeaderEpoch(2));
+        batch.record(TimestampMs(1), None, Some(&vec![0; size])).build()
+    });
+    let records = Some(batches.concat().into());
+    fetcher.respond(1, PartitionData { records, ..PartitionData::default() });
+    for (from, expected, end) in [(0, 0..2, 6), (6, 2..3, 10), (10, 3..4, 13)] {
+        let message = next(&mut fetcher.appends).await;
+        let PartitionMsg::MirrorAppend { fetched_from, batches: step, reply, .. } = message else {
+            panic!("another message: {message:?}");
+        };
+        assert!(fetched_from == Offset(from) && step == batches[expected].concat(), "at {from}");
+        reply.send(appended(end)).unwrap();
+    }
+    fetcher.event(FetchEvent::Succeeded).await;
 }

@@ -98,3 +98,13 @@ fn session_reset_closes_the_previous_session() {
     session.on_response(8);
     assert_eq!(session.next_request(LIMITS).session_id, 8);
 }
+
+#[test]
+fn partitions_take_turns_if_the_broker_grants_no_session() {
+    let mut session = FetchSession::default();
+    (0..3).for_each(|partition| session.set(id(1, partition), at(0)));
+    session.next_request(LIMITS);
+    session.on_response(0);
+    session.mark_served(id(1, 1));
+    assert_eq!(requested(&session.next_request(LIMITS)), [(2, 0), (0, 0), (1, 0)]);
+}

@@ -61,6 +61,9 @@ pub struct PartitionRow {
     pub problems: Vec<String>,
     /// The mirror's periodic syncs, repeated in each of its rows.
     pub syncs: Vec<SyncRow>,
+    /// The round trip to its leader at the source, while it is fetched.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub round_trip_ms: Option<u32>,
     /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_deletion: Option<DelayedDeletion>,

@@ -72,6 +72,18 @@ fn lag(row: &PartitionRow) -> String {
     }
 }
 
+/// A line for each mirror that fetches: the longest round trip to a broker of its source.
+pub fn round_trips(rows: &[PartitionRow]) -> Vec<String> {
+    let line = |rows: &[&PartitionRow]| {
+        let time = match rows.iter().filter_map(|row| row.round_trip_ms).max()? {
+            0 => "under 1".to_owned(),
+            longest => longest.to_string(),
+        };
+        Some(format!("Mirror {}, round trip to the source: {time} ms", rows[0].mirror))
+    };
+    sorted(rows).chunk_by(|a, b| a.mirror == b.mirror).filter_map(line).collect()
+}
+
 /// One line of JSON, an array of the rows in the table's order.
 pub fn json(rows: &[PartitionRow]) -> Result<String> {
     Ok(serde_json::to_string(&sorted(rows))? + "\n")

@@ -1,0 +1,231 @@
+//! Sizes fetches to the link. Pure: it sends nothing and keeps no clock.
+//!
+//! A fetch begins where the previous response ended, so the link is idle for one round trip per
+//! response. A fetch from a distant broker therefore asks for as much as has lately arrived in a
+//! few round trips. A near broker gets the default sizes, which need less memory.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+
+use config::MirrorFetchConfig;
+use protocol::ids::TopicIdPartition;
+use tokio::time::Instant;
+
+/// A broker is distant from this round trip on. A busy machine alone can cause shorter ones.
+const DISTANT_FROM: Duration = Duration::from_millis(5);
+
+/// How many round trips a full response should take. More would use the link better, but new
+/// records of other partitions wait that long.
+const ROUND_TRIPS_PER_RESPONSE: u32 = 5;
+
+/// The limit of that time, far below the timeout of a request.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// The default of Kafka's `fetch.max.bytes`: a source would not send more.
+const RESPONSE_BYTES_MAX: usize = 55 << 20;
+
+/// What a quiet fetcher of a distant broker asks for. Busy ones get the rest of the budgets.
+const RESPONSE_BYTES_MIN: usize = 2 << 20;
+
+/// The round trip is the shortest of this many measurements; the others waited in some queue.
+const PROBES: usize = 5;
+
+/// The time between measurements, after the first [`PROBES`].
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a connection has to be the limit before more are opened.
+const SATURATED_AFTER: Duration = Duration::from_secs(1);
+
+/// What one fetcher has measured of its link.
+#[derive(Debug, Default)]
+pub(super) struct Sizing {
+    round_trips: VecDeque<Duration>,
+    probed_at: Option<Instant>,
+    /// The bytes that arrive in the time for one response.
+    capacity: usize,
+    /// The bytes of records in the last response.
+    last_bytes: usize,
+    /// The partitions of which the source has more than it has sent.
+    behind: BTreeSet<TopicIdPartition>,
+    saturated_for: Duration,
+}
+
+impl Sizing {
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        self.round_trips.iter().min().copied()
+    }
+
+    fn distance(&self) -> Option<Duration> {
+        self.round_trip().filter(|round_trip| *round_trip >= DISTANT_FROM)
+    }
+
+    pub(super) fn last_bytes(&self) -> usize {
+        self.last_bytes
+    }
+
+    /// Whether the next request should measure the round trip.
+    pub(super) fn is_probe_due(&self, now: Instant) -> bool {
+        self.round_trips.len() < PROBES
+            || self.probed_at.is_none_or(|at| now >= at + PROBE_INTERVAL)
+    }
+
+    pub(super) fn on_probe(&mut self, round_trip: Duration, now: Instant) {
+        self.round_trips.truncate(PROBES - 1);
+        self.round_trips.push_front(round_trip);
+        self.probed_at = Some(now);
+    }
+
+    /// Counts a response with `bytes` of records, which was complete `took` after its request.
+    pub(super) fn on_response(&mut self, bytes: usize, took: Duration) {
+        self.last_bytes = bytes;
+        let Some(round_trip) = self.distance() else {
+            return self.start_over();
+        };
+        let time = (round_trip * ROUND_TRIPS_PER_RESPONSE).min(RESPONSE_TIME_MAX);
+        let carried = bytes as u128 * time.as_micros() / took.max(round_trip).as_micros();
+        let carried = usize::try_from(carried).unwrap_or(usize::MAX);
+        // One small response, as at the end of a segment, says little about the link.
+        self.capacity = carried.max(self.capacity / 2).min(RESPONSE_BYTES_MAX);
+        // Most of the time went into the transfer, so larger fetches would gain little.
+        let is_full = took > round_trip * 3 && bytes >= RESPONSE_BYTES_MIN / 2;
+        let can_split = is_full && self.behind.len() > 1;
+        self.saturated_for = if can_split { self.saturated_for + took } else { Duration::ZERO };
+    }
+
+    /// Returns to small fetches: a large one may be what timed out, or exceeded a quota.
+    pub(super) fn start_over(&mut self) {
+        (self.capacity, self.saturated_for) = (0, Duration::ZERO);
+    }
+
+    pub(super) fn set_behind(&mut self, id: TopicIdPartition, is_behind: bool) {
+        if is_behind {
+            self.behind.insert(id);
+        } else {
+            self.behind.remove(&id);
+        }
+    }
+
+    /// Whether the connection has held back several partitions since this last returned true.
+    pub(super) fn take_saturation(&mut self) -> bool {
+        let is_saturated = self.saturated_for >= SATURATED_AFTER;
+        if is_saturated {
+            self.saturated_for = Duration::ZERO;
+        }
+        is_saturated
+    }
+
+    /// The size limit for the next response, if throttles and budgets allow it.
+    pub(super) fn response_bytes(&self, config: &MirrorFetchConfig) -> usize {
+        let configured = usize::try_from(config.fetch.response_max_bytes).unwrap_or(0);
+        if config.is_response_size_set || self.distance().is_none() {
+            return configured;
+        }
+        // However slow the source is, a busy fetcher gets the default.
+        let least = self.last_bytes.saturating_mul(4).max(RESPONSE_BYTES_MIN).min(configured);
+        self.capacity.max(least)
+    }
+
+    /// The size limit for each partition in a response. Those that are behind get equal parts, and
+    /// leave an eighth for the new records of the others.
+    pub(super) fn partition_bytes(&self, config: &MirrorFetchConfig, response: usize) -> usize {
+        let configured = usize::try_from(config.fetch.max_bytes).unwrap_or(0);
+        if config.is_partition_size_set {
+            return configured;
+        }
+        configured.max(self.capacity.min(response / 8 * 7) / self.behind.len().max(1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::ids::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn defaults() -> MirrorFetchConfig {
+        let fetch = config::FetchConfig {
+            max_bytes: 1 << 20,
+            min_bytes: 1,
+            response_max_bytes: 10 << 20,
+            wait_max_ms: 1_000,
+            backoff: Duration::ZERO,
+            request_timeout: Duration::ZERO,
+        };
+        MirrorFetchConfig { fetch, is_partition_size_set: false, is_response_size_set: false }
+    }
+
+    fn limits(sizing: &Sizing, config: &MirrorFetchConfig) -> (usize, usize) {
+        let response = sizing.response_bytes(config);
+        (response, sizing.partition_bytes(config, response))
+    }
+
+    /// The state after six fetches of partitions that are far behind.
+    fn catching_up(round_trip_ms: u64, megabytes_per_s: usize, partitions: u8) -> Sizing {
+        let (mut sizing, round_trip) = (Sizing::default(), Duration::from_millis(round_trip_ms));
+        sizing.on_probe(round_trip, Instant::now());
+        for partition in (0..partitions.into()).map(PartitionIndex) {
+            sizing.set_behind(TopicIdPartition { topic_id: TopicId::ZERO, partition }, true);
+        }
+        for _ in 0..6 {
+            let (response, partition) = limits(&sizing, &defaults());
+            let bytes = response.min(partition * usize::from(partitions));
+            let transfer = Duration::from_micros((bytes / megabytes_per_s) as u64);
+            sizing.on_response(bytes, round_trip + transfer);
+        }
+        sizing
+    }
+
+    #[test]
+    fn fetches_grow_with_distance_and_bandwidth() {
+        let mebibytes = |ms, rate| limits(&catching_up(ms, rate, 1), &defaults()).1 / MIB;
+        assert_eq!([1, 10, 100, 1_000].map(|rate| mebibytes(80, rate)), [1, 3, 25, 48]);
+        assert_eq!(limits(&catching_up(1, 1_000, 1), &defaults()), (10 * MIB, MIB));
+    }
+
+    #[test]
+    fn partitions_that_are_behind_leave_room_for_the_others() {
+        for count in [1, 2, 12] {
+            let (response, partition) = limits(&catching_up(80, 1_000, count), &defaults());
+            assert_eq!((response - partition * usize::from(count)) / MIB, 6);
+        }
+    }
+
+    #[test]
+    fn sizes_that_are_set_do_not_grow() {
+        let sizing = catching_up(80, 1_000, 1);
+        let config = MirrorFetchConfig { is_partition_size_set: true, ..defaults() };
+        assert_eq!(limits(&sizing, &config).1, MIB);
+        let config = MirrorFetchConfig { is_response_size_set: true, ..defaults() };
+        assert_eq!(limits(&sizing, &config).0, 10 * MIB);
+    }
+
+    #[test]
+    fn fetches_shrink_after_a_failure_and_while_the_source_is_quiet() {
+        let [mut failed, mut quiet] = [(); 2].map(|()| catching_up(80, 1_000, 1));
+        failed.start_over();
+        assert_eq!(limits(&failed, &defaults()), (10 * MIB, MIB));
+        (0..6).for_each(|_| quiet.on_response(0, Duration::from_secs(1)));
+        assert_eq!(limits(&quiet, &defaults()), (2 * MIB, MIB));
+    }
+
+    #[test]
+    fn only_a_slow_distant_connection_with_several_partitions_is_saturated() {
+        let mut slow = catching_up(80, 20, 2);
+        assert!(slow.take_saturation() && !slow.take_saturation());
+        for (round_trip_ms, rate, partitions) in [(80, 20, 1), (80, 1_000, 12), (1, 20, 12)] {
+            assert!(!catching_up(round_trip_ms, rate, partitions).take_saturation());
+        }
+    }
+
+    #[test]
+    fn round_trip_ignores_outliers_but_follows_a_lasting_change() {
+        let mut sizing = catching_up(80, 1, 1);
+        let seen = [900, 200, 200, 200, 200].map(|ms| {
+            sizing.on_probe(Duration::from_millis(ms), Instant::now());
+            sizing.round_trip().unwrap().as_millis()
+        });
+        assert_eq!(seen, [80, 80, 80, 80, 200]);
+    }
+}

@@ -1,0 +1,96 @@
+"""Mirrors from a Kafka that is 80 ms away, with MirrorMaker 2 in the second column.
+
+The delay comes from a relay that limits no bandwidth and shares the machine. That leaves out TCP's
+own window, so the figures presume large socket buffers. MirrorMaker runs beside its target. Rates
+count from the first copied record, so no start is included.
+"""
+
+import contextlib
+import os
+import time
+
+import harness
+from bench_mirroring import LAG_METER_FLAGS
+from bench_mirrormaker import SAME_NAMES, TUNING, mirrormaker
+from harness.distance import DistantKafka
+from harness.push_back import ends
+from measure import RECORD_BYTES, create, perf
+
+ROUND_TRIP_MS = 80
+RECORDS = int(float(os.environ.get("BENCH_DISTANCE_GB", 2)) * 1e9 / RECORD_BYTES)
+# A slow copy is measured for this long, and not to its end.
+COPY_SECONDS = 12
+# By the number of partitions: how many times as fast as with fixed sizes a copy should be.
+GAINS = {1: 10, 12: 3}
+FIXED_SIZES = {"mirror.fetch.max.bytes": 1 << 20, "mirror.fetch.response.max.bytes": 10 << 20}
+LAG_MB_PER_S = 50
+LAG_SECONDS = 24
+TUNED = {**TUNING, "from.consumer.max.partition.fetch.bytes": 50 << 20}
+
+
+@contextlib.contextmanager
+def ours(source, topic, settings):
+    with harness.Heliograph(nodes=1) as standby:
+        standby.mirrors().create("bench", source.far, **settings)
+        standby.mirrors().start("bench", topic)
+        yield standby
+
+
+@contextlib.contextmanager
+def theirs(source, topic, tuning):
+    with (harness.Kafka() as standby,
+          mirrormaker(source, standby, topic, tuning, "1g", **SAME_NAMES,
+                      **{"from.bootstrap.servers": source.far})):
+        yield standby
+
+
+def catch_up(copier, source, partitions, settings):
+    """MB/s"""
+    topic = f"history-{partitions}"
+    os.sync()
+    with copier(source, topic, settings) as standby:
+        first = copied = harness.eventually(lambda: sum(ends(standby, topic, partitions)), 120)
+        began = time.monotonic()
+        while copied < RECORDS and time.monotonic() < began + COPY_SECONDS:
+            time.sleep(0.05)
+            copied = sum(ends(standby, topic, partitions))
+        return (copied - first) * RECORD_BYTES / 1e6 / (time.monotonic() - began)
+
+
+def lag(copier, source, settings):
+    """The median and the 99th percentile in ms, with one partition."""
+    topic = f"live-{copier.__name__}"
+    create(source, topic, 1)
+    os.sync()
+    with copier(source, topic, settings) as standby:
+        harness.eventually(lambda: ends(standby, topic, 1), 120)
+        text = harness.java(*LAG_METER_FLAGS, "LagMeter", source.bootstrap, standby.bootstrap,
+                            topic, LAG_MB_PER_S, LAG_SECONDS)
+    return [int(number) / 1000 for number in text.split()[:2]]
+
+
+def measure_catch_up(report, source, partitions):
+    create(source, f"history-{partitions}", partitions)
+    perf(source, f"history-{partitions}", RECORDS)
+    fixed, rate, default, tuned = (
+        catch_up(copier, source, partitions, settings)
+        for copier, settings in ((ours, FIXED_SIZES), (ours, {}), (theirs, {}), (theirs, TUNED)))
+    what = "one partition" if partitions == 1 else f"{partitions} partitions"
+    report.line(f"catch-up of {what}, defaults", rate, "MB/s", default, GAINS[partitions] * fixed)
+    report.line("the same, MirrorMaker tuned", rate, "MB/s", tuned)
+    report.line("the same, with fetches of fixed sizes", fixed, "MB/s")
+
+
+def measure_lag(report, source):
+    """With its defaults, MirrorMaker falls ever further behind at this rate."""
+    (median, rare), tuned = lag(ours, source, {}), lag(theirs, source, TUNED)
+    report.line(f"lag at {LAG_MB_PER_S} MB/s, MirrorMaker tuned, median", median, "ms", tuned[0])
+    report.line("the same, 99th percentile", rare, "ms", tuned[1], 2 * ROUND_TRIP_MS, True)
+
+
+def measure(report):
+    print(f"At {ROUND_TRIP_MS} ms without TCP's window, beside Kafka with MirrorMaker 2:")
+    with DistantKafka(ROUND_TRIP_MS / 1000, {"socket.send.buffer.bytes": -1}) as source:
+        for partitions in GAINS:
+            measure_catch_up(report, source, partitions)
+        measure_lag(report, source)
