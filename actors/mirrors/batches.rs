@@ -31,22 +31,6 @@ pub enum Halt {
     Corrupt(String),
 }
 
-/// Splits off the batches that fit into `bytes_max`, at least one. If others remain, also returns
-/// the offset from which a fetch would have got those.
-pub fn take_first(batches: &mut Bytes, bytes_max: usize) -> (Bytes, Option<Offset>) {
-    let (mut at, mut next) = (0, None);
-    while batches.len() > bytes_max
-        && let Some(Ok(header)) = batches.get(at..).map(BatchHeader::parse)
-    {
-        if at > 0 && at + header.size_in_bytes() > bytes_max {
-            return (batches.split_to(at), next);
-        }
-        at += header.size_in_bytes();
-        next = Some(header.next_offset());
-    }
-    (std::mem::take(batches), None)
-}
-
 /// Inspects the records that a fetch at `from` returned. `own` is our leader epoch.
 ///
 /// The source sends raw slices of its segments: the first batches may lie below `from`, and the

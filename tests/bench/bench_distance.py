@@ -49,7 +49,8 @@ def catch_up(copier, source, partitions, settings):
     topic = f"history-{partitions}"
     os.sync()
     with copier(source, topic, settings) as standby:
-        first = copied = harness.eventually(lambda: sum(ends(standby, topic, partitions)), 120)
+        harness.eventually(lambda: sum(ends(standby, topic, partitions)) > 0, 120)
+        first = copied = sum(ends(standby, topic, partitions))
         began = time.monotonic()
         while copied < RECORDS and time.monotonic() < began + COPY_SECONDS:
             time.sleep(0.05)
@@ -63,7 +64,7 @@ def lag(copier, source, settings):
     create(source, topic, 1)
     os.sync()
     with copier(source, topic, settings) as standby:
-        harness.eventually(lambda: ends(standby, topic, 1), 120)
+        harness.eventually(lambda: ends(standby, topic, 1) == [0], 120)
         text = harness.java(*LAG_METER_FLAGS, "LagMeter", source.bootstrap, standby.bootstrap,
                             topic, LAG_MB_PER_S, LAG_SECONDS)
     return [int(number) / 1000 for number in text.split()[:2]]

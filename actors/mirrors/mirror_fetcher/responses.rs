@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mirror::{FetchEvent, MirrorEvent, SourceError, SourceEvent};
+use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
@@ -61,7 +62,7 @@ impl Append {
     async fn run(self, partition: &PartitionHandle) -> Result<FollowerPosition, Error> {
         let Append { leader_epoch, mut fetched_from, batches: mut rest, source } = self;
         loop {
-            let (first, next) = batches::take_first(&mut rest, APPEND_BYTES_MAX);
+            let (first, next) = take_first(&mut rest, APPEND_BYTES_MAX);
             let position = partition
                 .mirror_append(leader_epoch, fetched_from, first, source, APPEND_DEADLINE)
                 .await?;
@@ -69,6 +70,22 @@ impl Append {
             fetched_from = next;
         }
     }
+}
+
+/// Splits off the batches that fit into `bytes_max`, at least one. If others remain, also returns
+/// the offset from which a fetch would have got those.
+fn take_first(batches: &mut Bytes, bytes_max: usize) -> (Bytes, Option<Offset>) {
+    let (mut at, mut next) = (0, None);
+    while batches.len() > bytes_max
+        && let Some(Ok(header)) = batches.get(at..).map(BatchHeader::parse)
+    {
+        if at > 0 && at + header.size_in_bytes() > bytes_max {
+            return (batches.split_to(at), next);
+        }
+        at += header.size_in_bytes();
+        next = Some(header.next_offset());
+    }
+    (std::mem::take(batches), None)
 }
 
 impl MirrorFetcherState {

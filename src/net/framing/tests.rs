@@ -133,10 +133,10 @@ async fn a_frame_that_trickles_in_holds_no_memory_that_others_need() {
     let alone = tokio::time::timeout(Duration::from_secs(600), slow.next()).await;
     assert!(alone.is_err(), "nobody else needs the memory: {alone:?}");
     let mut grants = [budget.clone().grant(), budget.clone().grant()];
-    grants[0].grow(900_000).await;
+    grants[0].grow(1_000_000).await;
     assert!(grants[0].overdraws(), "one reader may overdraw the budget");
     let ends = async move { tokio::time::timeout(Duration::from_secs(600), slow.next()).await };
-    let (ended, ()) = tokio::join!(ends, grants[1].grow(900_000));
+    let (ended, ()) = tokio::join!(ends, grants[1].grow(1_000_000));
     assert!(matches!(ended, Ok(Err(Error::Overdue { .. }))), "the slow frame must be dropped");
     trickle.await.unwrap();
 }
