@@ -31,6 +31,7 @@ use crate::segment::Segment;
 pub(crate) use self::change::LogState;
 pub use self::lookup::TimestampedOffset;
 
+mod buffers;
 mod change;
 mod check;
 mod damage;

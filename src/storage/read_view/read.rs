@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use protocol::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
 use protocol::ids::{LeaderEpoch, Offset};
 
+use super::buffers::BUFFERS;
 use super::lookup::aborted_in;
 use super::{ReadBatches, ReadUpTo, ReadView};
 use crate::disk::ReadMode;
@@ -259,10 +260,9 @@ impl ReadView {
         if bytes < first_bytes || first.header.next_offset() > bound {
             return Ok((Bytes::new(), WholeBatches::default()));
         }
-        let mut buffer = vec![0; bytes];
-        let filled = segment.read_at(&self.files, first.position, &mut buffer, request.mode)?;
-        buffer.truncate(filled);
-        let mut buffer = Bytes::from(buffer);
+        let mut buffer = BUFFERS.fill(bytes, |buffer| {
+            segment.read_at(&self.files, first.position, buffer, request.mode)
+        })?;
         let whole = whole_batches(segment, &buffer, bound)?;
         if whole.next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.

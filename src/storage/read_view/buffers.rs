@@ -1,0 +1,108 @@
+//! Reuses the buffers of large reads. A new buffer must be zeroed before a file can be read into
+//! it, which costs nearly as much as the read itself.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+/// Smaller buffers are cheap to allocate.
+const BUFFER_BYTES_MIN: usize = 64 * 1024;
+/// Sizes are rounded up to a multiple of this, so that similar reads share their buffers.
+const STEP_BYTES: usize = 8 * 1024;
+/// Maximum bytes of unused buffers.
+const FREE_BYTES_MAX: usize = 3 << 20;
+
+/// The pool of this process.
+pub(super) static BUFFERS: BufferPool = BufferPool::new();
+
+/// Unused buffers, the most recently used first: that may still be in the processor's cache.
+pub(super) struct BufferPool(Mutex<VecDeque<Vec<u8>>>);
+
+/// Returns its buffer to the pool when it is dropped.
+struct PooledBuffer {
+    pool: &'static BufferPool,
+    buffer: Vec<u8>,
+}
+
+impl BufferPool {
+    const fn new() -> BufferPool {
+        BufferPool(Mutex::new(VecDeque::new()))
+    }
+
+    /// Passes a buffer of `size` bytes to `read`, which returns how many it has filled. The rest
+    /// may hold records of another log, and is not part of the result.
+    pub(super) fn fill<E>(
+        &'static self,
+        size: usize,
+        read: impl FnOnce(&mut [u8]) -> Result<usize, E>,
+    ) -> Result<Bytes, E> {
+        let is_pooled = (BUFFER_BYTES_MIN..=FREE_BYTES_MAX).contains(&size);
+        let mut buffer =
+            if is_pooled { self.take(size.next_multiple_of(STEP_BYTES)) } else { vec![0; size] };
+        let filled = read(&mut buffer[..size])?;
+        let mut bytes = match is_pooled {
+            true => Bytes::from_owner(PooledBuffer { pool: self, buffer }),
+            false => Bytes::from(buffer),
+        };
+        bytes.truncate(filled);
+        Ok(bytes)
+    }
+
+    fn take(&self, size: usize) -> Vec<u8> {
+        let mut free = self.0.lock();
+        let found = free.iter().position(|it| it.len() == size).and_then(|at| free.remove(at));
+        drop(free);
+        found.unwrap_or_else(|| vec![0; size])
+    }
+}
+
+impl AsRef<[u8]> for PooledBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+impl Drop for PooledBuffer {
+    fn drop(&mut self) {
+        let mut free = self.pool.0.lock();
+        free.push_front(std::mem::take(&mut self.buffer));
+        let mut total = 0;
+        free.retain(|buffer| {
+            total += buffer.len();
+            total <= FREE_BYTES_MAX
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fills `count` bytes with `byte`. Also returns what the buffer began with before.
+    fn fill(pool: &'static BufferPool, count: usize, byte: u8) -> (Bytes, u8) {
+        let mut before = 0;
+        let bytes = pool.fill(BUFFER_BYTES_MIN, |buffer| {
+            before = buffer[0];
+            buffer[..count].fill(byte);
+            Ok::<_, ()>(count)
+        });
+        (bytes.unwrap(), before)
+    }
+
+    #[test]
+    fn buffer_is_reused_after_its_last_slice_and_shows_no_earlier_bytes() {
+        static POOL: BufferPool = BufferPool::new();
+        let slice = fill(&POOL, BUFFER_BYTES_MIN, 1).0.slice(..2);
+        assert_eq!(fill(&POOL, 2, 2).1, 0);
+        drop(slice);
+        assert_eq!(fill(&POOL, 2, 3), (Bytes::from_static(&[3, 3]), 1));
+    }
+
+    #[test]
+    fn unused_buffers_are_bounded() {
+        static POOL: BufferPool = BufferPool::new();
+        drop(Vec::from_iter((0..100).map(|_| fill(&POOL, 1, 1))));
+        assert_eq!(POOL.0.lock().iter().map(Vec::len).sum::<usize>(), FREE_BYTES_MAX);
+    }
+}
