@@ -4,7 +4,7 @@
 //!
 //! A frame is copied at most once after the read: the buffer grows eightfold, so growth moves less
 //! than a seventh of the frame. A peer that has sent large frames before gets its whole buffer
-//! immediately.
+//! immediately, and only the first few bytes are copied.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -28,6 +28,9 @@ pub const TRUST_BYTES_MAX: usize = 2 * 1024 * 1024;
 const GROWTH: usize = 8;
 /// With less free space than this, a buffer is not worth a read.
 const ROOM_BYTES_MIN: usize = FLOOR_BYTES / 8;
+/// The size of a frame's first read if the previous frame was tiny or large. A tiny one fits, and
+/// of a large one, whatever is read along with the length must be copied to its own buffer.
+const PROBE_BYTES: usize = 512;
 /// Up to this many received bytes are moved to a small buffer while the connection waits.
 const KEPT_BYTES_MAX: usize = 4 * 1024;
 /// A peer that stops for this long inside a frame is disconnected.
@@ -58,6 +61,8 @@ pub struct FrameReader<R> {
     trusted: usize,
     /// The size of the frame at the buffer's start, including its prefix, as far as known.
     whole: usize,
+    /// Whether the next frame begins with a read of [`PROBE_BYTES`].
+    probes: bool,
     stall_timeout: Duration,
     received: u64,
 }
@@ -73,6 +78,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             granted_at: (Instant::now(), 0),
             trusted: 0,
             whole: PREFIX_BYTES,
+            probes: true,
             stall_timeout: STALL_TIMEOUT,
             received: 0,
         }
@@ -106,6 +112,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         loop {
             if let Some(bytes) = self.decoder.decode(&mut self.buffer).map_err(Error::Frame)? {
                 self.trusted = self.trusted.max(bytes.len().min(TRUST_BYTES_MAX));
+                self.probes = !(PROBE_BYTES..=FLOOR_BYTES).contains(&(PREFIX_BYTES + bytes.len()));
                 let next = self.grant.account().clone().grant();
                 let grant = std::mem::replace(&mut self.grant, next);
                 // The reserved memory belongs to the frame: the next one starts in its own.
@@ -153,7 +160,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         };
         self.grant.grow(target).await;
         self.granted_at = (Instant::now(), arrived);
-        let mut larger = BytesMut::with_capacity(target);
+        // Saves a read: the last one brings the next frame's length, or ends short and thereby
+        // shows that the socket is empty.
+        let spare = if target == self.whole { PREFIX_BYTES } else { 0 };
+        let mut larger = BytesMut::with_capacity(target + spare);
         larger.extend_from_slice(&self.buffer);
         self.buffer = larger;
         Ok(())
@@ -167,7 +177,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
         let arrived = self.buffer.len();
         let has_grant = !self.grant.is_none();
-        let room = FLOOR_BYTES.saturating_sub(arrived).max(1);
+        let size = if self.probes && arrived == 0 { PROBE_BYTES } else { FLOOR_BYTES };
+        let room = size.saturating_sub(arrived).max(1);
         let wanted = if self.whole <= FLOOR_BYTES {
             (self.whole - arrived).max(ROOM_BYTES_MIN).min(room)
         } else if has_grant {

@@ -192,3 +192,21 @@ async fn an_idle_connection_keeps_no_buffer() {
     assert!(tokio::time::timeout(Duration::from_millis(1), reader.next()).await.is_err());
     assert_eq!(reader.buffer.capacity(), 0);
 }
+
+#[tokio::test]
+async fn consecutive_large_frames_take_one_read_each() {
+    let large = body(2 * FLOOR_BYTES);
+    let (mut near, far) = tokio::io::duplex(LIMIT);
+    let reads = parking_lot::Mutex::new(Vec::new());
+    let far = tokio_util::io::InspectReader::new(far, |bytes| reads.lock().push(bytes.len()));
+    let mut reader = FrameReader::new(far, LIMIT, Account::unlimited());
+    for count in [1, 3] {
+        reads.lock().clear();
+        near.write_all(&framed(&large).repeat(count)).await.unwrap();
+        for _ in 0..count {
+            assert!(reader.next().await.unwrap().unwrap().bytes == large);
+        }
+    }
+    let reads = reads.lock();
+    assert_eq!((reads[0], reads[1..].len()), (PROBE_BYTES, 3), "{reads:?}");
+}
