@@ -255,6 +255,8 @@ impl Cursor<'_> {
 trait Source {
     fn byte(&mut self) -> Result<u8, Fault>;
 
+    // Validation reads six of these per record, and the calls cost as much as the reading.
+    #[inline(always)]
     fn varlong(&mut self, what: &'static str) -> Result<i64, Fault> {
         let mut bits = 0u64;
         for shift in (0..70).step_by(7) {
@@ -267,6 +269,7 @@ trait Source {
         Err(Fault::Impossible(what))
     }
 
+    #[inline(always)]
     fn varint(&mut self, what: &'static str) -> Result<i32, Fault> {
         i32::try_from(self.varlong(what)?).map_err(|_| Fault::Impossible(what))
     }
