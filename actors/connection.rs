@@ -13,10 +13,12 @@ mod pacing;
 mod response_writer;
 pub(crate) mod traffic;
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use net::route::{RouteSlot, RoutedStream};
@@ -28,6 +30,7 @@ use protocol::ids::NodeId;
 use protocol::messages::CreateMirrorRequest;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TryRecvError;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -214,6 +217,7 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection<S> {
             tokio::select! {
                 biased;
                 overdue = login_overdue => Err(overdue),
+                // `next_request` depends on the order of these two.
                 read = reads => read,
                 written = writes => written,
                 held = holding.until_overdue() => {
@@ -241,7 +245,7 @@ async fn write_responses<W: AsyncWrite + Unpin>(
     mut requests: mpsc::Receiver<Box<InFlight>>,
     pacing: &Pacing,
 ) -> Result<(), Error> {
-    while let Some(request) = requests.recv().await {
+    while let Some(request) = next_request(&mut requests).await {
         let key = request.key;
         let finished = request.finish(writer.broker).await;
         let is_refused_link = matches!(
@@ -257,6 +261,18 @@ async fn write_responses<W: AsyncWrite + Unpin>(
         pacing.yield_if_due().await;
     }
     Ok(())
+}
+
+/// Like `recv`, but registers no waker. Only the reading loop fills the queue, and the same task
+/// polls the writing loop right after it. A task that wakes itself is polled once more, and tokio
+/// wakes another thread for that.
+async fn next_request(requests: &mut mpsc::Receiver<Box<InFlight>>) -> Option<Box<InFlight>> {
+    poll_fn(|_| match requests.try_recv() {
+        Ok(request) => Poll::Ready(Some(request)),
+        Err(TryRecvError::Disconnected) => Poll::Ready(None),
+        Err(TryRecvError::Empty) => Poll::Pending,
+    })
+    .await
 }
 
 /// Fails once the connection has been idle for `idle_max`; without a limit, never returns.

@@ -69,8 +69,12 @@ impl Holding {
         loop {
             self.0.more.notified().await;
             let mut short = Duration::ZERO;
-            while !self.0.granted.lock().is_empty() {
+            // Sleep even if the request is already gone, or each one would wake the connection.
+            loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
+                if self.0.granted.lock().is_empty() {
+                    break;
+                }
                 let is_short = self.0.granted.lock().values().any(|(.., it)| it.is_contended());
                 short = if is_short { short + CHECK_INTERVAL } else { Duration::ZERO };
                 if let Some(held) = self.held_too_long(short) {

@@ -2,8 +2,10 @@
 //! Its requests run concurrently, as they do within a process. Clients on the same listener never
 //! send OpenLink, and keep Kafka's order.
 
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use net::keepalive::{self, Silence};
 use net::{LINK_REQUESTS_MAX, Owner};
@@ -12,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::response_writer::ResponseWriter;
 use super::traffic::Traffic;
-use super::{Error, InFlight};
+use super::{Error, InFlight, next_request};
 
 /// A link is closed when no byte was read for this long. Its caller gives up much sooner, but this
 /// side also reads nothing while a request waits for memory.
@@ -30,22 +32,34 @@ pub(super) async fn serve<W: AsyncWrite + Unpin>(
     let (traffic, broker) = (writer.traffic, writer.broker);
     let account = broker.response_budget.account(Owner::Process);
     let responses = async {
-        let (mut running, mut ticks) = (FuturesUnordered::new(), keepalive::ticks());
+        // Most links have one request at a time. It stays out of the set, which would wake its own
+        // task whenever that request waits.
+        let mut first = pin!(Fuse::terminated());
+        let (mut others, mut ticks) = (FuturesUnordered::new(), keepalive::ticks());
         loop {
-            tokio::select! {
+            let has_room = others.len() + usize::from(!first.is_terminated()) < LINK_REQUESTS_MAX;
+            let finished = tokio::select! {
                 biased;
-                _ = ticks.tick() => writer.write(vec![keepalive::frame()], &account).await?,
-                Some(finished) = running.next() => if writer.respond(finished).await?.is_break() {
-                    return Ok(());
-                },
-                request = requests.recv(), if running.len() < LINK_REQUESTS_MAX => match request {
-                    Some(mut request) => {
-                        // It would keep its turn at the threads while it is not polled.
-                        request.charge.is_large = false;
-                        running.push(request.finish(broker));
+                _ = ticks.tick() => {
+                    writer.write(vec![keepalive::frame()], &account).await?;
+                    continue;
+                }
+                finished = &mut first => finished,
+                Some(finished) = others.next() => finished,
+                request = next_request(&mut requests), if has_room => {
+                    let Some(mut request) = request else { return Ok(()) };
+                    // It would keep its turn at the threads while it is not polled.
+                    request.charge.is_large = false;
+                    if first.is_terminated() && others.is_empty() {
+                        first.set(request.finish(broker).fuse());
+                    } else {
+                        others.push(request.finish(broker));
                     }
-                    None => return Ok(()),
-                },
+                    continue;
+                }
+            };
+            if writer.respond(finished).await?.is_break() {
+                return Ok(());
             }
         }
     };

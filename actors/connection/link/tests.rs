@@ -1,7 +1,8 @@
 //! A link and a client on the same listener, over streams in memory.
 
-use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
 
 use net::ConnectionOptions;
 use protocol::api::Request;
@@ -20,6 +21,12 @@ use crate::test_nodes::TestNodes;
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn stream_to(nodes: &TestNodes) -> DuplexStream {
+    let (near, connection) = connection_to(nodes);
+    tokio::spawn(connection.run());
+    near
+}
+
+fn connection_to(nodes: &TestNodes) -> (DuplexStream, Connection<DuplexStream>) {
     let (near, stream) = tokio::io::duplex(64 * 1024);
     let connection = Connection {
         broker: Arc::clone(nodes.node(1)),
@@ -29,8 +36,7 @@ fn stream_to(nodes: &TestNodes) -> DuplexStream {
         peer: ([127, 0, 0, 1], 1).into(),
         closed: Default::default(),
     };
-    tokio::spawn(connection.run());
-    near
+    (near, connection)
 }
 
 async fn connect(
@@ -88,4 +94,34 @@ async fn the_link_of_a_silent_caller_is_closed() {
     let mut received = Vec::new();
     timeout(SILENCE_MAX * 2, stream.read_to_end(&mut received)).await.unwrap().unwrap();
     assert!(received.ends_with(&keepalive::frame().repeat(10)));
+}
+
+#[derive(Default)]
+struct WakeFlag(AtomicBool);
+
+impl Wake for WakeFlag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_starts_requests_without_waking_itself() {
+    let nodes = TestNodes::start(1, "").await;
+    let (mut stream, connection) = connection_to(&nodes);
+    let mut connection = Box::pin(tokio::task::unconstrained(connection.run()));
+    let flag = Arc::<WakeFlag>::default();
+    let waker = Waker::from(Arc::clone(&flag));
+    let describe = Request::from(DescribeClusterRequest::default());
+    let open = OpenLinkRequest { node_id: 1 }.into();
+    let requests = [(&describe, true), (&open, true), (&describe, true), (&long_poll(), false)];
+    for (request, is_immediate) in requests {
+        let version = *request.api_key().versions().end();
+        stream.write_all(&request_frame(request, version, 0, None).unwrap()).await.unwrap();
+        flag.0.store(false, Ordering::Relaxed);
+        assert!(connection.poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+        assert!(!flag.0.load(Ordering::Relaxed), "{request:?}");
+        let response = timeout(Duration::from_millis(1), stream.read(&mut [0; 1024])).await;
+        assert_eq!(response.is_ok(), is_immediate, "{request:?}");
+    }
 }

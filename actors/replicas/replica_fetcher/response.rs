@@ -1,7 +1,10 @@
 //! Applies a leader's response to this node's followers: appends its records, or truncates a log
 //! that diverges.
 
+use std::panic::AssertUnwindSafe;
+
 use bytes::Bytes;
+use futures_util::FutureExt;
 use imbl::OrdMap;
 use mirror::epochs::EpochEnd;
 use protocol::error_code::ErrorCode;
@@ -28,7 +31,8 @@ pub(super) async fn apply(
     if code != ErrorCode::None {
         return RoundOutcome::Refused(code);
     }
-    let mut appends = JoinSet::new();
+    // One append runs here. It is often the only one, and its task would wake another thread.
+    let (mut first, mut appends) = (None, JoinSet::new());
     for topic in response.responses {
         let topic_id = TopicId(topic.topic_id);
         for data in topic.partitions {
@@ -36,12 +40,22 @@ pub(super) async fn apply(
                 TopicIdPartition { topic_id, partition: PartitionIndex(data.partition_index) };
             if let Some(follower) = followers.get(&id) {
                 let (follower, running) = (follower.clone(), partitions.get(&id));
-                appends
-                    .spawn(async move { (id, apply_partition(running, &follower, data).await) });
+                let append = async move { (id, apply_partition(running, &follower, data).await) };
+                if first.is_none() {
+                    first = Some(Box::pin(append));
+                } else {
+                    appends.spawn(append);
+                }
             }
         }
     }
     let mut applied = Vec::new();
+    if let Some(first) = first {
+        match AssertUnwindSafe(first).catch_unwind().await {
+            Ok(result) => applied.push(result),
+            Err(_panic) => tracing::error!("an append panicked"),
+        }
+    }
     while let Some(joined) = appends.join_next().await {
         match joined {
             Ok(result) => applied.push(result),
