@@ -3,7 +3,7 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, attacks, transactions, share, groups, scale, spring.
+replication, mirrormaker, security, attacks, transactions, share, groups, scale, spring.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -173,7 +173,7 @@ def measure_produce(report):
     with harness.Heliograph(nodes=1) as cluster:
         rate, per_cpu = produce(cluster)
     report.line("produce 1 KiB, acks=all, RF 1", rate, "MB/s", kafka_rate)
-    report.line("produce, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 1.5 * kafka_cpu)
+    report.line("produce, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 7 * kafka_cpu)
 
 
 def measure_compaction(report):
@@ -192,6 +192,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "spring": bench_spring.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
+         "replication": bench_processes.measure_replication,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "attacks": bench_attacks.measure,
          "transactions": bench_coordinators.measure_transactions,

@@ -43,13 +43,16 @@ def produce(cluster):
 
 
 def measure(report):
-    # Latencies first: a large load leaves the disk busy for a while.
     rounds = [[fail_over(FAILOVER_TOPICS, three_nodes(together)) for together in ([(1, 2, 3)], [])]
               for _ in range(FAILOVER_ROUNDS)]
     one, three = map(statistics.median, zip(*rounds))
     what = f"failover of {FAILOVER_TOPICS} topics, RF 3"
     report.line(f"{what}, 1 process", one, "ms")
     report.line(f"{what}, 3 processes", three, "ms", None, 1.5 * one, True)
+
+
+def measure_replication(report):
+    # Latencies first: a large load leaves the disk busy for a while.
     with harness.Kafka(nodes=3, overrides=SETTINGS) as kafka:
         kafka_median, kafka_p99 = latency(kafka)
         kafka_rate, kafka_cpu = produce(kafka)
@@ -59,4 +62,4 @@ def measure(report):
     report.line("3 processes: one write in flight, median", median, "µs", kafka_median)
     report.line("the same, 99th percentile", p99, "µs", kafka_p99, kafka_p99 / 2, True)
     report.line("3 processes: produce 1 KiB, acks=all, RF 3", rate, "MB/s", kafka_rate)
-    report.line("the same, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 4 * kafka_cpu)
+    report.line("the same, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 8 * kafka_cpu)
