@@ -202,7 +202,9 @@ fn unite<T, K: Ord>(
     key: impl Fn(&T) -> K,
     combine: impl Fn(&mut T, T),
 ) {
-    let places: BTreeMap<K, usize> = list.iter().map(&key).zip(0..).collect();
+    // `collect` would compile a sort for each caller.
+    let mut places = BTreeMap::<K, usize>::new();
+    places.extend(list.iter().map(&key).zip(0..));
     for entry in more {
         match places.get(&key(&entry)) {
             Some(place) => combine(&mut list[*place], entry),

@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod batch;
 pub mod compression;
 pub mod control;
+mod decode;
 pub mod error;
 pub mod error_code;
 pub mod fetch_response;

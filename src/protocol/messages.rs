@@ -64,25 +64,25 @@ pub use generated::*;
 )]
 mod generated {
     use super::Message;
+    use crate::decode::{Decode, Decoded, skip_tags};
     use crate::error::Error;
     use crate::reader::Reader;
     use crate::writer::{
-        Chunks, TaggedFields, put_array_len, put_bytes, put_null_array, put_null_bytes,
+        Chunks, TaggedFields, put_array_len, put_bytes, put_fixed, put_null_array, put_null_bytes,
         put_null_string, put_records, put_string, put_text,
     };
-    use bytes::{BufMut, Bytes, BytesMut};
+    use bytes::{Bytes, BytesMut};
     use std::ops::RangeInclusive;
     use uuid::Uuid;
 
     /// A struct inside a message, encoded in the message's version.
-    trait Struct: Sized {
+    trait Struct {
         fn write(
             &self,
             out: &mut BytesMut,
             version: i16,
             chunks: &mut Chunks,
         ) -> Result<(), Error>;
-        fn read(input: &mut Reader, version: i16) -> Result<Self, Error>;
     }
 
     fn chunks<M: Message + Struct>(

@@ -268,33 +268,16 @@ impl Reader {
         }
     }
 
-    /// A list.
-    pub fn array<T>(
-        &mut self,
-        flexible: bool,
-        element: impl FnMut(&mut Reader) -> Result<T, Error>,
-    ) -> Result<Vec<T>, Error> {
-        self.nullable_array(flexible, element)?.ok_or(Error::Null { length: -1 })
-    }
-
-    /// A list or null. Its memory is charged and reserved once, for the announced count.
-    pub fn nullable_array<T>(
-        &mut self,
-        flexible: bool,
-        mut element: impl FnMut(&mut Reader) -> Result<T, Error>,
-    ) -> Result<Option<Vec<T>>, Error> {
+    /// The count of a list; `None` for null. Charges the memory of all its elements.
+    pub fn count(&mut self, flexible: bool, element_bytes: usize) -> Result<Option<usize>, Error> {
         let Some(count) = self.length(flexible)? else { return Ok(None) };
         let remaining = self.remaining();
         if count > remaining {
             return Err(Error::CountTooLarge { count, remaining });
         }
         self.count_entries(count)?;
-        self.charge(count.saturating_mul(size_of::<T>()))?;
-        let mut list = Vec::with_capacity(count);
-        for _ in 0..count {
-            list.push(element(self)?);
-        }
-        Ok(Some(list))
+        self.charge(count.saturating_mul(element_bytes))?;
+        Ok(Some(count))
     }
 
     /// The tagged fields at the end of a struct.

@@ -1,5 +1,6 @@
 //! Encodes primitive types: strings, bytes and lists in both encodings, variable-length integers,
-//! tagged fields. It enforces the length limits; fixed-length integers are written with `BufMut`.
+//! tagged fields. It enforces the length limits. The generated code calls it in thousands of
+//! places, where inlining would double that code.
 
 use crate::error::Error;
 use crate::reader::STRING_BYTES_MAX;
@@ -7,6 +8,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 /// The maximum length that can be encoded, in bytes or elements.
 const LENGTH_MAX: usize = 0x7fff_fffe;
+
+/// Appends a value of fixed length, such as a big-endian integer.
+#[inline(never)]
+pub fn put_fixed<const N: usize>(out: &mut BytesMut, bytes: [u8; N]) {
+    out.extend_from_slice(&bytes);
+}
 
 /// Appends an unsigned variable-length integer.
 pub fn put_unsigned_varint(out: &mut BytesMut, value: u32) {
@@ -48,6 +55,7 @@ fn check_length(length: usize, length_max: usize) -> Result<u32, Error> {
 /// # Errors
 ///
 /// If the string is longer than 32,767 bytes.
+#[inline(never)]
 pub fn put_string(out: &mut BytesMut, flexible: bool, text: &str) -> Result<(), Error> {
     let length = check_length(text.len(), STRING_BYTES_MAX)?;
     if flexible {
@@ -65,11 +73,13 @@ pub fn put_string(out: &mut BytesMut, flexible: bool, text: &str) -> Result<(), 
 /// # Errors
 ///
 /// None; the signature is that of [`put_string`].
+#[inline(never)]
 pub fn put_text(out: &mut BytesMut, flexible: bool, text: &str) -> Result<(), Error> {
     put_string(out, flexible, &text[..text.floor_char_boundary(STRING_BYTES_MAX)])
 }
 
 /// Appends a null string.
+#[inline(never)]
 pub fn put_null_string(out: &mut BytesMut, flexible: bool) {
     if flexible { out.put_u8(0) } else { out.put_i16(-1) }
 }
@@ -79,6 +89,7 @@ pub fn put_null_string(out: &mut BytesMut, flexible: bool) {
 /// # Errors
 ///
 /// If the length does not fit into 31 bits.
+#[inline(never)]
 pub fn put_array_len(out: &mut BytesMut, flexible: bool, length: usize) -> Result<(), Error> {
     let length = check_length(length, LENGTH_MAX)?;
     if flexible {
@@ -90,6 +101,7 @@ pub fn put_array_len(out: &mut BytesMut, flexible: bool, length: usize) -> Resul
 }
 
 /// Appends a null list.
+#[inline(never)]
 pub fn put_null_array(out: &mut BytesMut, flexible: bool) {
     if flexible { out.put_u8(0) } else { out.put_i32(-1) }
 }
@@ -99,6 +111,7 @@ pub fn put_null_array(out: &mut BytesMut, flexible: bool) {
 /// # Errors
 ///
 /// If the length does not fit into 31 bits.
+#[inline(never)]
 pub fn put_bytes(out: &mut BytesMut, flexible: bool, bytes: &[u8]) -> Result<(), Error> {
     put_array_len(out, flexible, bytes.len())?;
     out.put_slice(bytes);
@@ -152,10 +165,11 @@ impl TaggedFields {
     /// # Errors
     ///
     /// If writing the field fails.
+    #[inline(never)]
     pub fn put(
         &mut self,
         tag: u32,
-        write: impl FnOnce(&mut BytesMut) -> Result<(), Error>,
+        write: &dyn Fn(&mut BytesMut) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut field = BytesMut::new();
         write(&mut field)?;
@@ -167,6 +181,7 @@ impl TaggedFields {
     }
 
     /// Appends the count and all fields.
+    #[inline(never)]
     pub fn finish(self, out: &mut BytesMut) {
         put_unsigned_varint(out, self.count);
         out.extend_from_slice(&self.body);

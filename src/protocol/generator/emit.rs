@@ -1,5 +1,5 @@
 //! Generates the Rust code of the messages: one module per message with its structs, their
-//! defaults, `write` and `read`. The generated code calls the primitives in the crate's `reader`
+//! defaults, `write` and `read`. The generated code calls the primitives in the crate's `decode`
 //! and `writer`.
 
 use crate::schema::{Field, Kind, Message, Type, Versions};
@@ -175,7 +175,8 @@ fn emit_struct(out: &mut String, message: &Message, each: &Struct<'_>) {
     line(out, "} } }");
     line(out, &format!("impl Struct for {} {{", each.name));
     emit_write(out, message, each);
-    emit_read(out, message, each);
+    line(out, &format!("}}\nimpl Decode for {} {{", each.name));
+    emit_read(out, each);
     line(out, "}");
     if message.kind == Kind::Response {
         emit_refused(out, each);
@@ -271,7 +272,9 @@ fn emit_message(out: &mut String, message: &Message) {
         }
         fn decode(input: &mut Reader, version: i16) -> Result<Self, Error> {
             check_version::<Self>(version)?;
-            Struct::read(input, version)
+            let mut this = Self::default();
+            this.read(input, version, version >= Self::FLEXIBLE_FROM).map_err(|error| *error)?;
+            Ok(this)
         }",
     );
     line(out, "}");
@@ -312,16 +315,16 @@ fn emit_write(out: &mut String, message: &Message, each: &Struct<'_>) {
     let tagged = tagged(each);
     line(out, "if flexible {");
     if tagged.is_empty() {
-        line(out, "out.put_u8(0);");
+        line(out, "put_fixed(out, [0]);");
     } else {
         line(out, "let mut tags = TaggedFields::new();");
-        // A tagged field is preceded by its length, so it is written in one piece.
-        line(out, "let chunks: &mut Chunks = &mut None;");
         for field in tagged {
             let tag = field.tag.expect("filtered by it");
             let write = write_field(field, each.versions, "out");
+            // A tagged field is preceded by its length, so it is written in one piece.
+            let write = format!("let chunks: &mut Chunks = &mut None; {write}");
             let put = format!(
-                "if {} {{ tags.put({tag}, |out| {{ {write} Ok(()) }})?; }}",
+                "if {} {{ tags.put({tag}, &|out| {{ {write} Ok(()) }})?; }}",
                 is_set(field)
             );
             line(out, &guarded(condition(field.versions, each.versions).as_deref(), &put));
@@ -381,12 +384,12 @@ fn write_field(field: &Field, within: Versions, out: &str) -> String {
     let inside = field.versions.intersect(within);
     let present = write("value");
     let some = if form(&field.kind) == Form::Struct {
-        format!("{out}.put_i8(1); {present}")
+        format!("put_fixed({out}, [1]); {present}")
     } else {
         present.clone()
     };
     let null = match form(&field.kind) {
-        Form::Struct => format!("{out}.put_i8({});", null_struct(field)),
+        Form::Struct => format!("put_fixed({out}, i8::to_be_bytes({}));", null_struct(field)),
         Form::String => format!("put_null_string({out}, flexible);"),
         Form::Array => format!("put_null_array({out}, flexible);"),
         Form::Bytes => format!("put_null_bytes({out}, flexible);"),
@@ -407,14 +410,11 @@ fn write_value(kind: &Type, place: &str, out: &str) -> String {
     let copied =
         if place == "value" || place == "item" { format!("*{place}") } else { place.to_owned() };
     match kind {
-        Type::Bool => format!("{out}.put_u8(u8::from({copied}));"),
-        Type::Int8 => format!("{out}.put_i8({copied});"),
-        Type::Int16 => format!("{out}.put_i16({copied});"),
-        Type::Uint16 => format!("{out}.put_u16({copied});"),
-        Type::Int32 => format!("{out}.put_i32({copied});"),
-        Type::Int64 => format!("{out}.put_i64({copied});"),
-        Type::Float64 => format!("{out}.put_f64({copied});"),
-        Type::Uuid => format!("{out}.put_slice({place}.as_bytes());"),
+        Type::Bool => format!("put_fixed({out}, [u8::from({copied})]);"),
+        Type::Int8 | Type::Int16 | Type::Uint16 | Type::Int32 | Type::Int64 | Type::Float64 => {
+            format!("put_fixed({out}, {place}.to_be_bytes());")
+        }
+        Type::Uuid => format!("put_fixed({out}, {place}.into_bytes());"),
         Type::String => format!("put_string({out}, flexible, {place}.as_str())?;"),
         Type::Bytes => format!("put_bytes({out}, flexible, {place}.as_ref())?;"),
         Type::Records => format!("put_records({out}, flexible, &{place}, chunks)?;"),
@@ -429,18 +429,16 @@ fn write_value(kind: &Type, place: &str, out: &str) -> String {
     }
 }
 
-fn emit_read(out: &mut String, message: &Message, each: &Struct<'_>) {
-    line(out, "fn read(input: &mut Reader, version: i16) -> Result<Self, Error> {");
-    flexible_let(out, message, each);
-    line(out, "let mut this = Self::default();");
+fn emit_read(out: &mut String, each: &Struct<'_>) {
+    line(out, "fn read(&mut self, input: &mut Reader, version: i16, flexible: bool) -> Decoded {");
     for field in each.fields.iter().filter(|field| field.tag.is_none()) {
-        let read = format!("this.{} = {};", field_name(field), read_field(field, each.versions));
+        let read = read_field(field, each.versions);
         line(out, &guarded(condition(field.versions, each.versions).as_deref(), &read));
     }
     let tagged = tagged(each);
     line(out, "if flexible {");
     if tagged.is_empty() {
-        line(out, "input.skip_tagged_fields()?;");
+        line(out, "skip_tags(input)?;");
     } else {
         line(out, "let mut tags = input.tagged_fields()?;");
         line(out, "while let Some(tag) = tags.next(input)? { match tag {");
@@ -451,54 +449,29 @@ fn emit_read(out: &mut String, message: &Message, each: &Struct<'_>) {
                 Some(condition) => format!(" if {condition}"),
             };
             let read = read_field(field, each.versions);
-            line(out, &format!("{tag}{guard} => this.{} = {read},", field_name(field)));
+            line(out, &format!("{tag}{guard} => {{ {read} }}"));
         }
         line(out, "_ => tags.skip(input),\n} }");
     }
-    line(out, "}\nOk(this)\n}");
+    line(out, "}\nOk(())\n}");
 }
 
-/// The expression that reads one field in a version where it exists.
+/// The statement that reads one field in a version where it exists.
 fn read_field(field: &Field, within: Versions) -> String {
-    let present = read_value(&field.kind);
+    let place = format!("self.{}", field_name(field));
+    let read = |place: &str| format!("{place}.read(input, version, flexible)?;");
     if field.nullable.is_empty() {
-        return present;
+        return read(&place);
     }
-    let nullable = match form(&field.kind) {
-        Form::String => "input.nullable_string(flexible)?".to_owned(),
-        Form::Array => {
-            let Type::Array(element) = &field.kind else { unreachable!("by its form") };
-            format!("input.nullable_array(flexible, |input| Ok({}))?", read_value(element))
-        }
-        Form::Struct => {
-            let null = null_struct(field);
-            format!("if input.i8()? <= {null} {{ None }} else {{ Some({present}) }}")
-        }
-        Form::Bytes => "input.nullable_bytes(flexible)?".to_owned(),
+    let present = read(&format!("{place}.get_or_insert_default()"));
+    let nullable = if form(&field.kind) == Form::Struct {
+        let null = null_struct(field);
+        format!("if input.i8()? <= {null} {{ {place} = None; }} else {{ {present} }}")
+    } else {
+        read(&place)
     };
     match condition(field.nullable, field.versions.intersect(within)) {
         None => nullable,
-        Some(condition) => {
-            format!("if {condition} {{ {nullable} }} else {{ Some({present}) }}")
-        }
-    }
-}
-
-fn read_value(kind: &Type) -> String {
-    match kind {
-        Type::Bool => "input.bool()?".to_owned(),
-        Type::Int8 => "input.i8()?".to_owned(),
-        Type::Int16 => "input.i16()?".to_owned(),
-        Type::Uint16 => "input.u16()?".to_owned(),
-        Type::Int32 => "input.i32()?".to_owned(),
-        Type::Int64 => "input.i64()?".to_owned(),
-        Type::Float64 => "input.f64()?".to_owned(),
-        Type::Uuid => "input.uuid()?".to_owned(),
-        Type::String => "input.string(flexible)?".to_owned(),
-        Type::Bytes | Type::Records => "input.bytes(flexible)?".to_owned(),
-        Type::Struct(name) => format!("{name}::read(input, version)?"),
-        Type::Array(element) => {
-            format!("input.array(flexible, |input| Ok({}))?", read_value(element))
-        }
+        Some(condition) => format!("if {condition} {{ {nullable} }} else {{ {present} }}"),
     }
 }

@@ -60,7 +60,7 @@ fn message<'a>(api: &Api<'a>, kind: &str) -> &'a Message {
 
 fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
     line(out, &format!("/// A {} of any API.", kind.to_lowercase()));
-    line(out, &format!("#[derive(Debug, Clone, PartialEq)]\npub enum {kind} {{"));
+    line(out, &format!("#[derive(Debug, PartialEq)]\npub enum {kind} {{"));
     arms(out, apis, |api| {
         let Message { name, boxed, .. } = message(api, kind);
         let held =
@@ -100,6 +100,7 @@ fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
         )
     });
     line(out, "} }\n}");
+    emit_clone(out, apis, kind);
     for api in apis {
         emit_conversions(out, kind, api.name, message(api, kind));
     }
@@ -107,6 +108,13 @@ fn emit_enum(out: &mut String, apis: &[Api<'_>], kind: &str) {
 
 /// Generates access to the top-level error code of a response. Some responses have codes only in
 /// their parts.
+/// A derived `clone` is inline, so each crate that used it would compile it for all APIs.
+fn emit_clone(out: &mut String, apis: &[Api<'_>], kind: &str) {
+    line(out, &format!("impl Clone for {kind} {{ fn clone(&self) -> Self {{ match self {{"));
+    arms(out, apis, |api| format!("Self::{0}(message) => Self::{0}(message.clone()),", api.name));
+    line(out, "} } }");
+}
+
 fn emit_error_code(out: &mut String, apis: &[Api<'_>]) {
     line(out, "/// The top-level error code; 0 if only the parts have codes.");
     line(out, "pub fn error_code(&self) -> i16 { match self {");

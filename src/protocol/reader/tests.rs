@@ -86,13 +86,13 @@ fn strings_are_utf8_not_null_and_not_too_long() {
 #[test]
 fn lists_are_bounded_by_the_bytes_that_remain_and_by_the_budget() {
     let mut input = reader(&[0x7f, 0xff, 0xff, 0xff, 0, 0]);
-    let refused = input.array(false, Reader::i8);
+    let refused = input.count(false, 1);
     assert_eq!(refused, Err(Error::CountTooLarge { count: 0x7fff_ffff, remaining: 2 }));
     let mut bytes = vec![0x00, 0x00, 0x03, 0xe8];
     bytes.extend([0; 1000]);
-    let refused = reader(&bytes).array(false, |input| input.i8().map(|_| [0_u64; 4]));
+    let refused = reader(&bytes).count(false, 32);
     assert_eq!(refused, Err(Error::BudgetExceeded { needed: 32_000, left: 8 * 1004 + 4096 }));
-    assert_eq!(reader(&bytes).array(false, Reader::i8).unwrap().len(), 1000);
+    assert_eq!(reader(&bytes).count(false, 1), Ok(Some(1000)));
 }
 
 fn tags(bytes: &[u8]) -> Result<(), Error> {
