@@ -119,13 +119,14 @@ impl Consensus {
     /// [`Error::InUse`] until the previous owner has closed the store, [`Error::Corrupt`],
     /// [`Error::ForeignStore`], [`Error::Outdated`], [`Error::Io`], [`Error::Options`],
     /// [`Error::Stopped`].
-    pub async fn start(
+    pub fn start(
         options: ConsensusOptions,
         transport: Arc<dyn Transport>,
-    ) -> Result<Consensus, Error> {
+    ) -> BoxFuture<'static, Result<Consensus, Error>> {
         let seed = options.seed.unwrap_or_else(|| Uuid::new_v4().as_u64_pair().1);
         // openraft draws its random numbers from the task's seed, and its tasks inherit it.
-        Runtime::scope(seed, Consensus::start_seeded(options, transport)).await
+        // Boxed, or each crate that awaits it would compile openraft.
+        Box::pin(Runtime::scope(seed, Consensus::start_seeded(options, transport)))
     }
 
     async fn start_seeded(

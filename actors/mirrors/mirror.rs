@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Secret;
+use futures_util::FutureExt;
 use mirror::{MirrorEvent, SourceError, SourceFacts};
 use net::Client;
 use protocol::ids::{LeaderEpoch, TopicIdPartition, TopicName};
@@ -293,7 +294,7 @@ impl MirrorState {
     /// Runs a task that ends with this actor.
     fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) -> AbortHandle {
         while self.tasks.try_join_next().is_some() {}
-        self.tasks.spawn(task)
+        self.tasks.spawn(task.boxed())
     }
 
     /// The mirror's own client while it is connected. Otherwise a new one, which finds out at

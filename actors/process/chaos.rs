@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chaos::{ActorInfo, Command, Error, ErrorKind, NodeRef, Report, Status};
+use futures_util::future::BoxFuture;
 use protocol::ids::NodeId;
 use raft::MetadataImage;
 use storage::CleaningKind;
@@ -53,7 +54,12 @@ impl Chaos {
     ///
     /// # Errors
     /// See [`ErrorKind`].
-    pub async fn execute(&self, command: Command) -> Result<Report, Error> {
+    pub fn execute(&self, command: Command) -> BoxFuture<'_, Result<Report, Error>> {
+        // An async function is compiled again by each crate that awaits it.
+        Box::pin(self.carry_out(command))
+    }
+
+    async fn carry_out(&self, command: Command) -> Result<Report, Error> {
         if command.can_break_nodes() {
             self.cluster.expect_failures(true);
         }

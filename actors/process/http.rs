@@ -15,6 +15,7 @@ use axum::middleware::map_response;
 use axum::response::Response;
 use axum::routing::get;
 use config::{BrokerConfig, HostPort};
+use futures_util::future::BoxFuture;
 use net::{AcceptLimits, Accepted, BoundSocket, Stream, TlsContext};
 use protocol::ids::NodeId;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -80,22 +81,25 @@ impl HttpPorts {
     ///
     /// # Errors
     /// A port cannot be bound, or its stores are unusable. The nodes are stopped then.
-    pub async fn open(
+    pub fn open(
         chaos: &Chaos,
         console: Option<BuildConsole>,
-    ) -> Result<HttpPorts, cluster::Error> {
-        let (cluster, mut ports) = (chaos.cluster(), HttpPorts::default());
-        for node in cluster.members().values() {
-            let Some(address) = &node.config.http_listener else { continue };
-            match open_port(chaos.clone(), console.clone(), &node.config, address).await {
-                Ok(port) => ports.0.push(port),
-                Err(error) => {
-                    cluster.stop_nodes(&cluster.node_ids(), StopScope::Cluster).await;
-                    return Err(cluster::Error::Failed(error.to_string()));
+    ) -> BoxFuture<'_, Result<HttpPorts, cluster::Error>> {
+        // Boxed, or each crate that awaits it would compile the HTTP server.
+        Box::pin(async move {
+            let (cluster, mut ports) = (chaos.cluster(), HttpPorts::default());
+            for node in cluster.members().values() {
+                let Some(address) = &node.config.http_listener else { continue };
+                match open_port(chaos.clone(), console.clone(), &node.config, address).await {
+                    Ok(port) => ports.0.push(port),
+                    Err(error) => {
+                        cluster.stop_nodes(&cluster.node_ids(), StopScope::Cluster).await;
+                        return Err(cluster::Error::Failed(error.to_string()));
+                    }
                 }
             }
-        }
-        Ok(ports)
+            Ok(ports)
+        })
     }
 }
 

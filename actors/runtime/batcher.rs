@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use protocol::ids::TopicIdPartition;
 use tokio::sync::oneshot;
 
+use super::runtimes;
+
 /// Maximum items in one batch.
 const ITEMS_MAX: usize = 1_000;
 
@@ -73,11 +75,11 @@ where
         };
         if is_first {
             let batcher = self.clone();
-            tokio::spawn(async move {
+            runtimes::spawn(async move {
                 // Partitions that the same event has woken join the first batch.
                 tokio::task::yield_now().await;
                 while let Some(batch) = batcher.next_batch(&destination) {
-                    let sending = tokio::spawn(send(destination.clone(), batch));
+                    let sending = runtimes::spawn(send(destination.clone(), batch));
                     drop(tokio::time::timeout(LINGER_MAX, sending).await);
                 }
             });

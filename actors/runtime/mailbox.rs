@@ -5,6 +5,8 @@ use std::time::Duration;
 use ractor::rpc::CallResult;
 use ractor::{ActorCell, ActorRef, Message, RpcReplyPort};
 
+use super::runtimes;
+
 /// Why a request got no reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoReply {
@@ -41,13 +43,15 @@ pub fn respond<T: Send + 'static>(reply: RpcReplyPort<T>, value: T) {
 /// long timers do not pile up over restarts.
 pub fn send_after<M: Message>(actor: &ActorRef<M>, delay: Duration, message: M) {
     let actor = actor.clone();
-    tokio::spawn(async move { outlives(&actor, delay).await && actor.cast(message).is_ok() });
+    runtimes::spawn(async move {
+        let _sent = outlives(&actor, delay).await && actor.cast(message).is_ok();
+    });
 }
 
 /// Sends a message every `period`, until the actor ends.
 pub fn send_interval<M: Message>(actor: &ActorRef<M>, period: Duration, message: fn() -> M) {
     let actor = actor.clone();
-    tokio::spawn(async move {
+    runtimes::spawn(async move {
         while outlives(&actor, period).await && actor.cast(message()).is_ok() {}
     });
 }

@@ -6,6 +6,7 @@ use std::future::Future;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use mirror::patterns::SLOW_WORK_HOOK;
 use net::{FairSemaphore, Owner};
 use parking_lot::Mutex;
@@ -88,16 +89,22 @@ impl RuntimeHandles {
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.control.spawn(work)
+        self.control.spawn(work.boxed())
     }
 
-    /// Runs `work` on the data runtime.
+    /// Runs `work` on the data runtime. It is boxed for the same reason as in [`spawn`].
     pub(crate) fn spawn_data<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.data.spawn(work)
+        self.data.spawn(work.boxed())
     }
+}
+
+/// Runs `work` on the current runtime. Generic code uses this instead of `tokio::spawn`, which
+/// compiles to several kilobytes for each type of future.
+pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    tokio::spawn(work.boxed())
 }
 
 /// Runs `work` on a blocking thread. A simulation runs it in place, because the timing of another

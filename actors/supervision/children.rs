@@ -16,6 +16,7 @@ use ractor::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::runtime::runtimes;
 use crate::supervision::tree::supervised::Supervised;
 use crate::supervision::tree::{Branch, Incarnation};
 use crate::supervision::{self, Ending, OFFLINE_PAUSE, RestartHistory, RestartPolicy, Verdict};
@@ -183,7 +184,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
         let (number, spawner) = self.begin(&key, name);
         let start = start(spawner);
         let supervisor = Arc::clone(&self.supervisor);
-        tokio::spawn(async move {
+        runtimes::spawn(async move {
             let event = ChildEvent::Started(start.await);
             supervisor.send(ChildMsg { key, start: number, event });
         });
@@ -317,7 +318,7 @@ impl<K: Ord + Clone + Debug + Send + 'static> Children<K> {
     fn pause(&self, key: K, start: u64, pause: Duration) {
         let supervisor = Arc::clone(&self.supervisor);
         let backoff = self.branch.backoff(pause);
-        tokio::spawn(async move {
+        runtimes::spawn(async move {
             backoff.await;
             supervisor.send(ChildMsg { key, start, event: ChildEvent::PauseEnded });
         });

@@ -5,6 +5,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use config::TlsConfig;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode, Uri, header};
@@ -90,19 +91,22 @@ impl fmt::Display for JsonApi {
 }
 
 /// Sends one request, and reads a response of at most `bytes_max` bytes.
-pub(crate) async fn exchange(
+pub(crate) fn exchange(
     stream: BoxedStream,
     request: Request<Full<Bytes>>,
     bytes_max: usize,
-) -> io::Result<(StatusCode, Bytes)> {
-    let opened = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = opened.map_err(|error| with_cause(&error))?;
-    // It ends with the sender.
-    tokio::spawn(connection);
-    let response = sender.send_request(request).await.map_err(|error| with_cause(&error))?;
-    let status = response.status();
-    let body = Limited::new(response.into_body(), bytes_max).collect().await;
-    Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
+) -> BoxFuture<'static, io::Result<(StatusCode, Bytes)>> {
+    // Boxed, or each crate that awaits it would compile the HTTP client.
+    Box::pin(async move {
+        let opened = http1::handshake(TokioIo::new(stream)).await;
+        let (mut sender, connection) = opened.map_err(|error| with_cause(&error))?;
+        // It ends with the sender.
+        tokio::spawn(connection);
+        let response = sender.send_request(request).await.map_err(|error| with_cause(&error))?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), bytes_max).collect().await;
+        Ok((status, body.map_err(|error| with_cause(&*error))?.to_bytes()))
+    })
 }
 
 /// Adds the cause, which hyper leaves out of its messages.

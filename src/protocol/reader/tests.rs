@@ -105,13 +105,13 @@ fn tags(bytes: &[u8]) -> Result<(), Error> {
 fn unknown_tags_are_skipped() {
     let mut written = Written::new();
     written
-        .put(3, |out| {
+        .put(3, &|out| {
             out.put_i32(7);
             Ok(())
         })
         .unwrap();
     written
-        .put(200, |out| {
+        .put(200, &|out| {
             out.put_i8(7);
             Ok(())
         })
