@@ -8,8 +8,9 @@ use protocol::messages::{MetadataRequest, ProduceRequest};
 use protocol::{Error, Message, Reader};
 use std::fmt::Debug;
 
+/// The budget of the message, and the one error that ends its decoding.
 fn memory_max(input: usize) -> u64 {
-    u64::try_from(8 * input + 4096).unwrap()
+    u64::try_from(8 * input + 4096 + size_of::<Error>()).unwrap()
 }
 
 /// Runs `read` and checks that it allocates no more than its input allows.
