@@ -133,10 +133,10 @@ async fn a_frame_that_trickles_in_holds_no_memory_that_others_need() {
     let alone = tokio::time::timeout(Duration::from_secs(600), slow.next()).await;
     assert!(alone.is_err(), "nobody else needs the memory: {alone:?}");
     let mut grants = [budget.clone().grant(), budget.clone().grant()];
-    grants[0].grow(900_000).await;
+    grants[0].grow(1_000_000).await;
     assert!(grants[0].overdraws(), "one reader may overdraw the budget");
     let ends = async move { tokio::time::timeout(Duration::from_secs(600), slow.next()).await };
-    let (ended, ()) = tokio::join!(ends, grants[1].grow(900_000));
+    let (ended, ()) = tokio::join!(ends, grants[1].grow(1_000_000));
     assert!(matches!(ended, Ok(Err(Error::Overdue { .. }))), "the slow frame must be dropped");
     trickle.await.unwrap();
 }
@@ -191,4 +191,22 @@ async fn an_idle_connection_keeps_no_buffer() {
     reader.next().await.unwrap().unwrap();
     assert!(tokio::time::timeout(Duration::from_millis(1), reader.next()).await.is_err());
     assert_eq!(reader.buffer.capacity(), 0);
+}
+
+#[tokio::test]
+async fn consecutive_large_frames_take_one_read_each() {
+    let large = body(2 * FLOOR_BYTES);
+    let (mut near, far) = tokio::io::duplex(LIMIT);
+    let reads = parking_lot::Mutex::new(Vec::new());
+    let far = tokio_util::io::InspectReader::new(far, |bytes| reads.lock().push(bytes.len()));
+    let mut reader = FrameReader::new(far, LIMIT, Account::unlimited());
+    for count in [1, 3] {
+        reads.lock().clear();
+        near.write_all(&framed(&large).repeat(count)).await.unwrap();
+        for _ in 0..count {
+            assert!(reader.next().await.unwrap().unwrap().bytes == large);
+        }
+    }
+    let reads = reads.lock();
+    assert_eq!((reads[0], reads[1..].len()), (PROBE_BYTES, 3), "{reads:?}");
 }
