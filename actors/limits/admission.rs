@@ -69,14 +69,26 @@ pub struct MirrorPermits {
     /// Counts the records that a truncation would remove.
     pub record_counts: LongWork,
     /// Samples of source logs in memory.
-    pub source_samples: Arc<Semaphore>,
+    pub source_samples: Arc<SamplePermits>,
+}
+
+/// Limits the samples of source logs in memory.
+#[derive(Debug)]
+pub struct SamplePermits {
+    /// For those of any size.
+    pub fetches: Semaphore,
+    /// For further ones of at most [`net::PEEK_BYTES`].
+    pub peeks: Semaphore,
 }
 
 impl Default for MirrorPermits {
     fn default() -> MirrorPermits {
         MirrorPermits {
             record_counts: LongWork::new(RECORD_COUNTS_MAX),
-            source_samples: Arc::new(Semaphore::new(SOURCE_SAMPLES_MAX)),
+            source_samples: Arc::new(SamplePermits {
+                fetches: Semaphore::new(SOURCE_SAMPLES_MAX),
+                peeks: Semaphore::new(net::IN_FLIGHT_MAX),
+            }),
         }
     }
 }

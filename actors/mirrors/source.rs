@@ -9,6 +9,7 @@ pub(crate) mod survey;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use net::{Client, ClientOptions, TcpConnector, TlsConnector};
@@ -45,8 +46,9 @@ const SET_ON_TOPIC: i8 = 1;
 pub(super) const EARLIEST: i64 = -2;
 pub(super) const LATEST: i64 = -1;
 
-/// Maximum topics per DescribeConfigs request.
+/// Maximum topics per DescribeConfigs request, and such requests in flight.
 const CONFIGS_BATCH: usize = 500;
+const CONFIGS_IN_FLIGHT: usize = 4;
 
 /// Size of a sample of a log; a larger first batch is sent whole.
 const SAMPLE_BYTES: i32 = 16 * 1024;
@@ -329,6 +331,13 @@ pub async fn sample(
         .flat_map(|topic| topic.partitions)
         .find(|found| found.partition_index == partition.partition.0)
         .ok_or_else(|| CallError::other("Fetch left the partition out".to_owned()))?;
+    check_sample(partition, found)
+}
+
+fn check_sample(
+    partition: &SourcePartition,
+    found: PartitionData,
+) -> Result<Option<PartitionData>, CallError> {
     match ErrorCode::from_code(found.error_code) {
         ErrorCode::OffsetOutOfRange => Ok(None),
         ErrorCode::TopicAuthorizationFailed => {
@@ -492,18 +501,19 @@ async fn describe_topics(
     deadline: Duration,
 ) -> Result<Vec<DescribeConfigsResult>, CallError> {
     let mut results = Vec::new();
-    for names in topics.chunks(CONFIGS_BATCH) {
-        let resource = |name: &TopicName| DescribeConfigsResource {
-            resource_type: TOPIC,
-            resource_name: name.to_string(),
-            configuration_keys: None,
-        };
-        let request = DescribeConfigsRequest {
-            resources: names.iter().map(resource).collect(),
-            ..DescribeConfigsRequest::default()
-        };
-        let response = client.call_any(request, deadline).await?;
-        results.extend(DescribeConfigsResponse::try_from(response)?.results);
+    for round in topics.chunks(CONFIGS_BATCH * CONFIGS_IN_FLIGHT) {
+        let calls = round.chunks(CONFIGS_BATCH).map(|names| {
+            let resources = names.iter().map(|name| DescribeConfigsResource {
+                resource_type: TOPIC,
+                resource_name: name.to_string(),
+                configuration_keys: None,
+            });
+            let resources = resources.collect();
+            client.call_any(DescribeConfigsRequest { resources, ..Default::default() }, deadline)
+        });
+        for response in try_join_all(calls).await? {
+            results.extend(DescribeConfigsResponse::try_from(response)?.results);
+        }
     }
     Ok(results)
 }

@@ -15,7 +15,7 @@ mod growth;
 mod min_isr;
 pub mod outcome;
 pub mod problems;
-mod push_back;
+pub mod push_back;
 pub mod request;
 pub mod rows;
 pub mod selection;

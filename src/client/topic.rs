@@ -4,12 +4,14 @@
 mod leaders;
 mod markers;
 mod reader;
+mod slots;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use net::Client;
 use protocol::api::{Request, Response};
 use protocol::batch::RecordBatch;
@@ -25,16 +27,17 @@ use protocol::messages::{
     FetchResponse, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
     ProduceRequest, ProduceResponse,
 };
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 use crate::admin::fetch::{self, FetchOptions, Position};
 use crate::admin::offsets::{self, OffsetSpec};
-use crate::admin::topics::TopicDescription;
+use crate::admin::topics::{TopicDescription, find};
 use crate::admin::{Admin, TIMEOUT};
 use crate::producer::ACKS_ALL;
 use crate::{Error, Result, check, only};
 
 pub use self::reader::PartitionReader;
+pub use self::slots::ReadSlot;
 pub use crate::admin::fetch::Isolation;
 
 /// How long a write or a request for metadata may take.
@@ -47,6 +50,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 const READ_DEADLINE: Duration = Duration::from_secs(30);
 /// How long a leader holds a fetch back if it has no records.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// Connections to each broker for topics that were opened together. Kafka serves one request of a
+/// connection at a time, even while that waits for replicas.
+const SHARED_LANES: u8 = 32;
 
 /// A topic. Clones share the client and the known leaders.
 #[derive(Clone, Debug)]
@@ -57,6 +63,8 @@ pub struct Topic {
     /// Also those without a leader.
     listed: Vec<i32>,
     leaders: watch::Sender<BTreeMap<i32, i32>>,
+    /// If it was opened with others: their readers' slots, and the lane of its first partition.
+    shared: Option<(Arc<Semaphore>, u8)>,
 }
 
 impl Topic {
@@ -90,9 +98,35 @@ impl Topic {
     pub async fn open(client: &Client, name: &str) -> Result<Topic> {
         let admin = Admin::new(client.clone(), TIMEOUT);
         let topic = describe(&admin, name).await?;
+        Ok(Topic::new(admin, &topic))
+    }
+
+    /// Opens topics whose partitions are all used at once. They share connections, and a limit on
+    /// their readers' memory.
+    pub async fn open_all(client: &Client, names: &[String]) -> Vec<Result<Topic>> {
+        let (admin, slots) = (&Admin::new(client.clone(), TIMEOUT), &slots::pool());
+        let described = &admin.topics_once(names, false).await.unwrap_or_default();
+        let topics = names.iter().zip((0..SHARED_LANES).cycle()).map(|(name, lane)| async move {
+            let topic = match find(described, name) {
+                Some(topic) => Topic::new(admin.clone(), topic),
+                // One refused topic fails the request for all.
+                None => Topic::open(client, name).await?,
+            };
+            Ok(Topic { shared: Some((Arc::clone(slots), lane)), ..topic })
+        });
+        let topics = futures_util::stream::iter(Vec::from_iter(topics));
+        topics.buffered(net::IN_FLIGHT_MAX).collect().await
+    }
+
+    fn new(admin: Admin, topic: &TopicDescription) -> Topic {
         let listed = topic.partitions.iter().map(|partition| partition.index).collect();
-        let leaders = watch::Sender::new(leaders(&topic).collect());
-        Ok(Topic { admin, name: Arc::from(name), id: topic.id, listed, leaders })
+        let leaders = watch::Sender::new(leaders(topic).collect());
+        Topic { admin, name: Arc::from(&*topic.name), id: topic.id, listed, leaders, shared: None }
+    }
+
+    /// A slot for readers. That of a topic that was opened alone is always free.
+    pub fn read_slot(&self) -> ReadSlot {
+        ReadSlot::new(self.shared.as_ref().map_or_else(slots::pool, |it| Arc::clone(&it.0)))
     }
 
     /// Its name.
@@ -210,6 +244,14 @@ impl Topic {
         self.query_leader(partition, request.into(), result).await
     }
 
+    /// The first batches from an offset on, if they are small and nothing goes wrong.
+    async fn peek(&self, index: i32, offset: i64, isolation: Isolation) -> Option<PartitionData> {
+        let leader = self.leaders.borrow().get(&index).copied()?;
+        let position = Position { partition: self.partition(index), topic_id: self.id, offset };
+        let data = self.admin.client().peek(leader, position, isolation.id(), READ_DEADLINE).await;
+        data.filter(|it| it.error_code == 0 && offset < it.high_watermark)
+    }
+
     async fn fetch(
         &self,
         partition: i32,
@@ -267,7 +309,7 @@ impl Topic {
         self.admin.retry(attempt).await
     }
 
-    /// Sends a request to the partition's leader, on a connection of the partition's own.
+    /// Sends a request to the partition's leader, always on the same lane.
     async fn call_leader(
         &self,
         partition: i32,
@@ -279,7 +321,10 @@ impl Topic {
             let text = format!("{} has no leader", self.partition(partition));
             Error::TopicRefused { code: ErrorCode::LeaderNotAvailable, text }
         })?;
-        let lane = u8::try_from(partition).unwrap_or(u8::MAX);
+        let lane = match &self.shared {
+            Some((_, first)) => first.wrapping_add(partition.to_le_bytes()[0]) % SHARED_LANES,
+            None => u8::try_from(partition).unwrap_or(u8::MAX),
+        };
         Ok(Box::pin(self.admin.client().call_on(leader, lane.into(), request, deadline)).await?)
     }
 }

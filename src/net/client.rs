@@ -1,6 +1,8 @@
 //! A cluster client that discovers brokers from a bootstrap list and keeps one connection per
 //! broker and lane. The caller decides whether to retry a failed call.
 
+pub(crate) mod peek;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -122,6 +124,7 @@ struct Inner {
     bootstrap: Vec<Reconnecting>,
     view: Arc<Mutex<ClusterView>>,
     connections: Mutex<BTreeMap<(i32, u16), Arc<Reconnecting>>>,
+    peeks: Mutex<peek::Peeks>,
     jitter: Mutex<Jitter>,
 }
 
@@ -149,6 +152,7 @@ impl Client {
                 bootstrap,
                 view: Arc::default(),
                 connections: Mutex::default(),
+                peeks: Mutex::default(),
                 jitter: Mutex::new(jitter),
             }),
         }

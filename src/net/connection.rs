@@ -30,6 +30,9 @@ use crate::sasl::{self, Sasl};
 use crate::span::rounded;
 use crate::versions::PeerVersions;
 
+/// The default limit for requests in flight: this many partitions or groups share a round trip.
+pub const IN_FLIGHT_MAX: usize = 1024;
+
 /// Maximum number of requests in one write.
 const WRITE_BATCH: usize = 32;
 
@@ -58,7 +61,7 @@ impl Default for ConnectionOptions {
     fn default() -> ConnectionOptions {
         ConnectionOptions {
             client_id: "heliograph".to_owned(),
-            in_flight_max: 64,
+            in_flight_max: IN_FLIGHT_MAX,
             frame_bytes_max: 256 * 1024 * 1024,
             connect_timeout: Duration::from_secs(10),
             hang_timeout: Duration::from_secs(30),

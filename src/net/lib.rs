@@ -14,6 +14,7 @@ pub mod listener;
 pub mod route;
 pub mod stream;
 
+mod batcher;
 mod chunks;
 mod client;
 mod connection;
@@ -32,10 +33,12 @@ mod tcp_link;
 mod tls;
 mod versions;
 
+pub use batcher::Batcher;
 pub use budget::{Account, Budget, Grant, Owner};
 pub use chunks::write_chunks;
+pub use client::peek::{PEEK_BYTES, Position};
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType};
-pub use connection::{Connection, ConnectionOptions};
+pub use connection::{Connection, ConnectionOptions, IN_FLIGHT_MAX};
 pub use error::Error;
 pub use fair_semaphore::FairSemaphore;
 pub use faulty_link::{Faults, FaultyLink};

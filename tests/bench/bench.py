@@ -3,7 +3,7 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, attacks, transactions, share, groups, scale, spring.
+mirrormaker, security, attacks, transactions, share, groups, scale, spring, round-trips.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -19,6 +19,7 @@ import bench_coordinators
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
+import bench_round_trips
 import bench_scale
 import bench_security
 import bench_spring
@@ -195,7 +196,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "attacks": bench_attacks.measure,
          "transactions": bench_coordinators.measure_transactions,
-         "share": bench_coordinators.measure_share,
+         "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
 
 

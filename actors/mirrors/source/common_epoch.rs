@@ -10,11 +10,13 @@ use mirror::SourceError;
 use mirror::epochs::EpochEnd;
 use mirror::overlap::Overlap;
 use mirror::truncation::CommonPrefix;
-use net::Client;
-use protocol::ids::{LeaderEpoch, Offset};
+use net::{Client, Position};
+use protocol::ids::{LeaderEpoch, Offset, TopicPartition};
+use protocol::messages::fetch_response::PartitionData;
 use storage::ReadView;
-use tokio::sync::Semaphore;
+use tokio::sync::SemaphorePermit;
 
+use crate::limits::admission::SamplePermits;
 use crate::mirrors::source::{self, CallError};
 use crate::partition::mirror::own_log;
 use crate::partition::mirror::services::SourcePartition;
@@ -36,7 +38,7 @@ pub struct SourceLog {
     /// Deadline for each request.
     pub deadline: Duration,
     /// The node's permits for samples in memory.
-    pub samples: Arc<Semaphore>,
+    pub samples: Arc<SamplePermits>,
 }
 
 impl SourceLog {
@@ -68,10 +70,7 @@ impl SourceLog {
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)
         {
-            let _permit = self.samples.acquire().await;
-            let found =
-                source::sample(client, partition, *leader, source_start, *deadline).await?;
-            if found.is_some_and(|found| found.is_copy_start) {
+            if self.sample(source_start).await?.is_some_and(|(found, _)| found.is_copy_start) {
                 return Ok(CommonPrefix {
                     source_start: Offset::ZERO,
                     source_end,
@@ -125,11 +124,11 @@ impl SourceLog {
         // The first probe settles the usual case: two epochs that only share their number.
         let (mut common_end, mut probe) = (None, offsets.start);
         while !offsets.is_empty() {
-            let _permit = self.samples.acquire().await;
             let next = Offset(probe.0 + 1);
             match self.sample(probe).await? {
                 None => offsets.start = next,
-                Some(theirs) => {
+                Some((theirs, _permit)) => {
+                    let theirs = theirs.records.unwrap_or_default();
                     let found = same_epochs::compare(log, theirs, probe..offsets.end).await;
                     match found.map_err(|error| CallError::other(error.to_string()))? {
                         Overlap::Same => (offsets.start, common_end) = (next, Some(next)),
@@ -174,8 +173,8 @@ impl SourceLog {
         let mut distance = 1;
         loop {
             let from = offsets.start.max(Offset(offsets.end.0.saturating_sub(distance)));
-            let _permit = self.samples.acquire().await;
-            let Some(theirs) = self.sample(from).await? else { return Ok(None) };
+            let Some((theirs, _permit)) = self.sample(from).await? else { return Ok(None) };
+            let theirs = theirs.records.unwrap_or_default();
             let found = same_epochs::compare(log, theirs, offsets.clone()).await;
             match found.map_err(|error| CallError::other(error.to_string()))? {
                 Overlap::Same => return Ok(Some(false)),
@@ -186,10 +185,25 @@ impl SourceLog {
         }
     }
 
-    async fn sample(&self, from: Offset) -> Result<Option<bytes::Bytes>, CallError> {
-        let found =
-            source::sample(&self.client, &self.partition, self.leader, from, self.deadline);
-        Ok(found.await?.map(|found| found.records.unwrap_or_default()))
+    /// As [`source::sample`], with the permit for its memory. If many partitions need one at once,
+    /// they share a request.
+    async fn sample(
+        &self,
+        from: Offset,
+    ) -> Result<Option<(PartitionData, SemaphorePermit<'_>)>, CallError> {
+        let SourceLog { client, partition, leader, deadline, samples } = self;
+        if samples.fetches.available_permits() == 0 {
+            let permit = samples.peeks.acquire().await.expect("the semaphore is never closed");
+            let id = TopicPartition::new(partition.topic.as_str(), partition.partition.0);
+            let at = Position { partition: id, topic_id: partition.topic_id, offset: from.0 };
+            if let Some(found) = client.peek(*leader, at, 0, *deadline).await {
+                return Ok(source::check_sample(partition, found)?.map(|it| (it, permit)));
+            }
+        }
+        let permit = samples.fetches.acquire().await.expect("the semaphore is never closed");
+        Ok(source::sample(client, partition, *leader, from, *deadline)
+            .await?
+            .map(|it| (it, permit)))
     }
 
     /// Whether the source has other records than `log` where their leader epochs say that they

@@ -28,8 +28,8 @@ use super::{SOURCE_DEADLINE, expect, share_groups};
 /// Groups per OffsetFetch request.
 const GROUPS_MAX: usize = 100;
 
-/// OffsetFetch requests in flight to one broker.
-const FETCHES_MAX: usize = 16;
+/// Groups whose offsets are requested from one broker at a time.
+pub(super) const GROUPS_IN_FLIGHT: usize = 1_600;
 
 /// First version with several groups in a request.
 const MANY_GROUPS_VERSION: i16 = 8;
@@ -154,7 +154,7 @@ pub(in crate::mirrors) async fn fetch(
     let version = connection.and_then(|connection| connection.version(ApiKey::OffsetFetch));
     let at_once = if version >= Some(MANY_GROUPS_VERSION) { GROUPS_MAX } else { 1 };
     let mut groups = Vec::with_capacity(names.len());
-    for round in names.chunks(at_once * FETCHES_MAX) {
+    for round in names.chunks(GROUPS_IN_FLIGHT) {
         let parts = round.chunks(at_once).map(|part| fetch_part(client, broker, part, at_once));
         groups.extend(try_join_all(parts).await?.into_iter().flatten());
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::{join_all, try_join_all};
 use net::Client;
 use protocol::api::ApiKey;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
@@ -20,6 +21,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
+use super::groups::GROUPS_IN_FLIGHT;
 use super::{SOURCE_DEADLINE, expect};
 use crate::mirrors::source;
 use crate::mirrors::source::survey::{Survey, metadata_request};
@@ -47,23 +49,35 @@ pub(in crate::mirrors) async fn fetch(
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
     let mut groups = Vec::new();
-    for part in names.chunks(GROUPS_MAX) {
-        let describe = || client.call(broker, all_of(part), SOURCE_DEADLINE);
-        let mut response = expect(describe().await)?;
+    for part in names.chunks(GROUPS_IN_FLIGHT) {
+        let mut response = describe(client, broker, part).await?;
         let idle = without_lag(&mut response).into_iter().map(|(partition, _)| partition);
         let idle = Vec::from_iter(idle.filter(|it| is_wanted(&it.topic)));
         if !idle.is_empty() {
             let ends = log_ends(client, broker, &idle).await?;
-            response = expect(describe().await)?;
+            response = describe(client, broker, part).await?;
             for (partition, start) in without_lag(&mut response) {
                 *start = ends.get(&partition.id()).map_or(*start, |end| end.0.max(*start));
             }
         }
-        groups.extend(
-            as_commits(response, is_wanted).into_iter().filter(|it| part.contains(&it.group_id)),
-        );
+        groups.extend(as_commits(response, is_wanted));
     }
     Ok(groups)
+}
+
+async fn describe(
+    client: &Client,
+    broker: i32,
+    names: &[String],
+) -> Result<DescribeShareGroupOffsetsResponse, String> {
+    let calls = names.chunks(GROUPS_MAX).map(|part| async move {
+        let mut response: DescribeShareGroupOffsetsResponse =
+            expect(client.call(broker, all_of(part), SOURCE_DEADLINE).await)?;
+        response.groups.retain(|group| part.contains(&group.group_id));
+        Ok::<_, String>(response.groups)
+    });
+    let groups = try_join_all(calls).await?.into_iter().flatten().collect();
+    Ok(DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
 }
 
 /// The partitions in which a group has no lag, each with its start offset.
@@ -96,11 +110,9 @@ async fn log_ends(
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    for (leader, led) in by_leader {
-        ends.extend(
-            source::log_ends(client, &led, leader, SOURCE_DEADLINE).await.unwrap_or_default(),
-        );
-    }
+    let queries =
+        by_leader.iter().map(|(at, led)| source::log_ends(client, led, *at, SOURCE_DEADLINE));
+    ends.extend(join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten());
     // Otherwise the group would seem to have been rewound.
     if ends.len() < seen.len() {
         return Err("the source did not report the ends of partitions of share groups".to_owned());

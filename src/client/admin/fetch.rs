@@ -15,6 +15,8 @@ use protocol::record::Record;
 use super::Admin;
 use crate::{Error, Result, check};
 
+pub use net::Position;
+
 /// Fetches have connections of their own, because they wait for records.
 const FETCH_LANE: u16 = 1;
 
@@ -35,14 +37,6 @@ impl Isolation {
             Isolation::Committed => 1,
         }
     }
-}
-
-/// Where to read a partition from.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
-    pub partition: TopicPartition,
-    pub topic_id: TopicId,
-    pub offset: i64,
 }
 
 /// How much a fetch returns. A first batch that is larger than a limit is returned all the same.

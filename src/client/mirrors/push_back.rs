@@ -14,7 +14,7 @@ use crate::admin::{Admin, TIMEOUT};
 use crate::error::check_mirror;
 
 /// Partitions in one request.
-const PARTITIONS_MAX: usize = 128;
+pub const PARTITIONS_MAX: usize = 128;
 
 impl MirrorAdmin {
     /// Stores each update whose version follows the stored one, and returns what is then stored

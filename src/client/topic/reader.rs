@@ -7,8 +7,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use protocol::batch::RecordBatch;
+use protocol::messages::fetch_response::PartitionData;
 
-use super::Topic;
+use super::{ReadSlot, Topic};
 use crate::admin::fetch::{Isolation, committed, whole_batches};
 use crate::{Error, Result};
 
@@ -28,6 +29,7 @@ pub struct PartitionReader {
     range: Range<i64>,
     isolation: Isolation,
     fetch_bytes: i32,
+    slot: ReadSlot,
     ready: VecDeque<RecordBatch>,
     bytes_read: u64,
     empty_responses: u32,
@@ -48,6 +50,7 @@ impl PartitionReader {
             range,
             isolation,
             fetch_bytes: FETCH_BYTES,
+            slot: topic.read_slot(),
             ready: VecDeque::new(),
             bytes_read: 0,
             empty_responses: 0,
@@ -60,6 +63,11 @@ impl PartitionReader {
         PartitionReader { fetch_bytes: bytes.min(FETCH_BYTES), ..self }
     }
 
+    /// Uses this slot instead of one of its own.
+    pub fn with_slot(self, slot: &ReadSlot) -> PartitionReader {
+        PartitionReader { slot: slot.clone(), ..self }
+    }
+
     /// Bytes of all batches fetched so far.
     pub fn bytes_read(&self) -> u64 {
         self.bytes_read
@@ -69,15 +77,27 @@ impl PartitionReader {
     /// The code OFFSET_OUT_OF_RANGE means that records were deleted meanwhile.
     pub async fn next(&mut self) -> Result<Option<RecordBatch>> {
         while self.ready.is_empty() && !self.range.is_empty() {
-            self.fetch().await?;
+            if self.slot.try_acquire() || !Box::pin(self.prefetch()).await? {
+                self.slot.acquire().await;
+                let (next, bytes) = (self.range.start, self.slot.share_of(self.fetch_bytes));
+                let data = self.topic.fetch(self.partition, next, self.isolation, bytes).await?;
+                self.add(data)?;
+            }
         }
         Ok(self.ready.pop_front())
     }
 
-    async fn fetch(&mut self) -> Result<()> {
+    /// Fetches the first few batches without a slot, and returns whether that was possible.
+    pub async fn prefetch(&mut self) -> Result<bool> {
+        if !self.ready.is_empty() || self.bytes_read >= u64::from(net::PEEK_BYTES) {
+            return Ok(false);
+        }
+        let data = self.topic.peek(self.partition, self.range.start, self.isolation).await;
+        data.map_or(Ok(false), |data| self.add(data).map(|()| true))
+    }
+
+    fn add(&mut self, data: PartitionData) -> Result<()> {
         let (next, end) = (self.range.start, self.range.end);
-        let data =
-            self.topic.fetch(self.partition, next, self.isolation, self.fetch_bytes).await?;
         let records = data.records.unwrap_or_default();
         let mut batches = whole_batches(records).map_err(|error| self.failure(error))?;
         let sizes = batches.iter().map(|batch| batch.bytes.len());

@@ -29,13 +29,14 @@ use client::admin::topics::{ALTER, WRITE};
 use client::admin::{Admin, RETRY_PAUSE, TIMEOUT};
 use client::mirrors::admin::MirrorAdmin;
 use client::mirrors::problems::some_of;
+use client::mirrors::push_back::PARTITIONS_MAX;
 use client::mirrors::request::TopicSelector;
 use client::text::plural;
 use client::topic::Isolation;
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
-use protocol::batch::BatchHeader;
+use net::Batcher;
 use protocol::ids::TopicPartition;
 
 use self::checkpoint::{Checkpoint, Shift};
@@ -43,9 +44,9 @@ use self::groups::Group;
 use self::meter::Meter;
 use self::partition::Partition;
 use self::store::Store;
+use self::survey::Tail;
 use super::Printout;
 use super::export::file::ExportFile;
-use super::export::lost::LostRecords;
 use super::source::{check_source, source_client};
 use crate::layout::fit;
 use crate::progress::with_spinner;
@@ -53,8 +54,9 @@ use crate::terminal_width;
 
 /// How long `--drain` must see no new record, unless `--quiet-period` is given.
 pub const QUIET_PERIOD: Duration = Duration::from_secs(5);
-/// Partitions or groups that are worked on at once. A partition holds up to 20 MB.
-const CONCURRENCY: usize = 16;
+/// Partitions or groups that are worked on at once. Only the few partitions with a read slot hold
+/// much memory, up to 20 MB each.
+const CONCURRENCY: usize = net::IN_FLIGHT_MAX;
 /// Kafka's default `transaction.timeout.ms`, and time for its coordinator to act on it.
 const TRANSACTION_PATIENCE: Duration = Duration::from_secs(90);
 const OPEN_TRANSACTION_ADVICE: &str = "It has to end or time out first. If it never does, use \
@@ -103,7 +105,8 @@ struct PushBack<'a> {
 /// Pushes the topics back, or says what that would do.
 pub(super) async fn run(admin: &MirrorAdmin, options: &Options) -> Result<Printout> {
     let no_fillers = options.shifts_offsets.then_some(Shift::Requested);
-    let mut run = with_spinner("Connecting", PushBack::open(admin, options, no_fillers)).await?;
+    let store = Store { admin, mirror: &options.mirror, saves: &Batcher::new(PARTITIONS_MAX) };
+    let mut run = with_spinner("Connecting", PushBack::open(store, options, no_fillers)).await?;
     // The applications of finished topics may be running on the source.
     let unfinished = run.partitions.iter().filter(|it| it.phase != PushPhase::Finished);
     let unfinished: BTreeSet<_> = unfinished.map(|it| it.id.topic.clone()).collect();
@@ -124,19 +127,23 @@ pub(super) async fn run(admin: &MirrorAdmin, options: &Options) -> Result<Printo
 /// `--export` alone: saves the records that only the source has, and changes nothing.
 pub(super) async fn export(admin: &MirrorAdmin, options: &Options, to: &Path) -> Result<Printout> {
     let mut file = ExportFile::create(to)?;
+    let store = Store { admin, mirror: &options.mirror, saves: &Batcher::new(PARTITIONS_MAX) };
     let work = async {
-        let mut run = Box::pin(PushBack::open(admin, options, Some(Shift::Requested))).await?;
+        let mut run = Box::pin(PushBack::open(store, options, Some(Shift::Requested))).await?;
         let (ends, open) = run.locate(Duration::ZERO).await?;
-        for it in &run.partitions {
-            let (source, tail) = (&it.topic.source, it.checkpoint.start..ends[&it.id]);
-            let is_own = |_: &LostRecords, batch: &BatchHeader| !it.checkpoint.is_pushed(batch);
-            survey::save_tail(source, it.index(), tail, is_own, Some(&mut file)).await?;
+        for some in run.partitions.chunks(CONCURRENCY) {
+            let tails = some.iter().map(|it| {
+                Tail::open(&it.topic.source, it.index(), it.checkpoint.start..ends[&it.id])
+            });
+            for (it, tail) in some.iter().zip(concurrently(tails).await?) {
+                tail.save(|_, batch| !it.checkpoint.is_pushed(batch), Some(&mut file)).await?;
+            }
         }
         for topic in topics::of(&run.partitions) {
             let source = &topic.source;
             for &added in source.listed_partitions().iter().skip(topic.partition_counts().0) {
                 let all = 0..source.end(added, Isolation::Uncommitted).await?;
-                survey::save_tail(source, added, all, |_, _| true, Some(&mut file)).await?;
+                Tail::open(source, added, all).await?.save(|_, _| true, Some(&mut file)).await?;
             }
         }
         anyhow::Ok(open)
@@ -152,11 +159,11 @@ pub(super) async fn export(admin: &MirrorAdmin, options: &Options, to: &Path) ->
 
 impl<'a> PushBack<'a> {
     async fn open(
-        admin: &'a MirrorAdmin,
+        store: Store<'a>,
         options: &'a Options,
         no_fillers: Option<Shift>,
     ) -> Result<PushBack<'a>> {
-        let store = Store { admin, mirror: &options.mirror };
+        let admin = store.admin;
         let source = Admin::new(source_client(&options.config, "push-back")?, TIMEOUT);
         let source = source.with_notices(|text| say(&format!("The source: {text}")));
         let rows = topics::selected(options, admin.describe(Some(store.mirror)).await?)?;
@@ -305,7 +312,7 @@ impl<'a> PushBack<'a> {
     async fn survey(&mut self, patience: Duration) -> Result<Vec<String>> {
         let (ends, open) = Box::pin(self.locate(patience)).await?;
         let counting = concurrently(self.partitions.iter_mut().map(async |it| {
-            let read = survey::read_source(it, ends[&it.id], None).await;
+            let read = survey::read_source(it, ends[&it.id]).await;
             let (checkpoint, foreign) = read.with_context(|| it.id.to_string())?;
             // An interrupted run has not verified its last batches.
             if it.checkpoint.records > 0 {
@@ -330,11 +337,8 @@ impl<'a> PushBack<'a> {
             )),
             Some(path) if count > 0 && refusals.is_empty() && !self.options.is_dry_run => {
                 let mut file = ExportFile::create_or_confirm(path)?;
-                for it in self.partitions.iter().filter(|it| to_save(it) > 0) {
-                    Box::pin(survey::stranded(it, Some(&mut file))).await?;
-                    let saving = survey::read_source(it, ends[&it.id], Some(&mut file));
-                    with_spinner("Exporting", saving).await?;
-                }
+                let due = Vec::from_iter(self.partitions.iter().filter(|it| to_save(it) > 0));
+                with_spinner("Exporting", export_tails(&due, &ends, &mut file)).await?;
                 let records = file.records();
                 file.finish()?;
                 self.exported = records;
@@ -385,10 +389,12 @@ impl<'a> PushBack<'a> {
             let ends = offsets(&self.source, &ids, OffsetSpec::Latest(Isolation::Uncommitted));
             let ends = ends.await.context("at the source")?;
             let has_moved = |it: &&mut Partition| ends[&it.id] != it.checkpoint.source_end;
-            for it in self.partitions.iter_mut().filter(has_moved) {
-                it.save(self.store).await?;
-                it.reconcile().await.with_context(|| it.id.to_string())?;
-            }
+            let store = self.store;
+            concurrently(self.partitions.iter_mut().filter(has_moved).map(async |it| {
+                it.save(store).await?;
+                it.reconcile().await.with_context(|| it.id.to_string())
+            }))
+            .await?;
         }
         Ok(total > 0)
     }
@@ -396,6 +402,18 @@ impl<'a> PushBack<'a> {
     fn ids(&self) -> Vec<TopicPartition> {
         self.partitions.iter().map(|it| it.id.clone()).collect()
     }
+}
+
+/// Saves the records that only the source has, in the same order in every run.
+async fn export_tails(due: &[&Partition], ends: &Offsets, file: &mut ExportFile) -> Result<()> {
+    for some in due.chunks(CONCURRENCY) {
+        let tails = concurrently(some.iter().map(|it| survey::source_tail(it, ends[&it.id])));
+        for (it, tail) in some.iter().zip(tails.await?) {
+            Box::pin(survey::stranded(it, Some(file))).await?;
+            survey::save_foreign(it, tail, Some(file)).await?;
+        }
+    }
+    Ok(())
 }
 
 /// An offset for every one of the partitions, once they all have leaders.

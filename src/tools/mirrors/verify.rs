@@ -6,12 +6,13 @@ mod partition;
 mod shadowed;
 mod side;
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use client::admin::Admin;
 use client::admin::configs::Resource;
 use client::mirrors::admin::MirrorAdmin;
@@ -21,8 +22,9 @@ use client::mirrors::rows::PartitionRow;
 use client::mirrors::selection::{Scope, select};
 use client::text::plural;
 use client::topic::Topic;
+use futures_util::{StreamExt, stream};
 use mirror::MirroringState;
-use net::Client;
+use net::{Client, IN_FLIGHT_MAX, PEEK_BYTES};
 use serde_json::{Value, json};
 
 use self::difference::Difference;
@@ -66,20 +68,14 @@ pub(super) async fn run(
     failures.extend(unknown.map(|name| format!("Topic {name} is not in mirror {mirror}.")));
 
     let mut progress = Progress::new("compared", LINE_PERIOD, |line| eprint!("{line}"));
-    let mut pairs: BTreeMap<&str, Result<Pair, String>> = BTreeMap::new();
+    let topics = rows.chunk_by(|a, b| a.topic == b.topic);
+    let names = Vec::from_iter(topics.map(|rows| rows[0].topic.clone()));
+    let pairs = Box::pin(pairs(admin, &source, &names, rate_mb)).await;
+    let pairs = BTreeMap::from_iter(names.iter().map(String::as_str).zip(pairs));
+    let partitions = Vec::from_iter(rows.iter().map(|it| (&pairs[&*it.topic], it.partition)));
     let mut verified = Vec::new();
-    let all = i64::try_from(rows.len())?;
-    for (row, done) in rows.iter().zip(0..) {
-        if !pairs.contains_key(row.topic.as_str()) {
-            let pair = pair(admin, &source, &row.topic, Rate(rate_mb)).await;
-            pairs.insert(&row.topic, pair.map_err(|error| format!("{error:#}")));
-        }
-        let name = format!("{}-{}", row.topic, row.partition);
-        let mut reporter = Reporter::new(&mut progress, (done, all), name);
-        let mut findings = match &pairs[row.topic.as_str()] {
-            Ok(pair) => pair.verify(row.partition, &mut reporter).await,
-            Err(error) => Err(anyhow::Error::msg(error.clone())),
-        };
+    for (row, mut findings) in rows.iter().zip(compare(&partitions, rate_mb, &mut progress).await)
+    {
         if complete && let Ok(findings) = &mut findings {
             findings.require_complete();
         }
@@ -101,11 +97,11 @@ pub async fn equal_offsets(
     rate_mb: u32,
     progress: &mut Progress,
 ) -> Result<i64> {
-    let pair = Pair { limits, ..pair(admin, source, topic, Rate(rate_mb)).await? };
-    let (mut equal, all) = (0, i64::try_from(pair.limits.len())?);
-    for (partition, done) in pair.limits.keys().zip(0..) {
-        let mut reporter = Reporter::new(progress, (done, all), format!("{topic}-{partition}"));
-        let findings = Box::pin(pair.verify(*partition, &mut reporter)).await?;
+    let pair = Box::pin(pairs(admin, source, &[topic.to_owned()], rate_mb)).await.remove(0)?;
+    let (pair, mut equal) = (Ok(Pair { limits: limits.clone(), ..pair }), 0);
+    let partitions = Vec::from_iter(limits.keys().map(|partition| (&pair, *partition)));
+    for (partition, findings) in limits.keys().zip(compare(&partitions, rate_mb, progress).await) {
+        let findings = findings?;
         if let Some(Difference { offset, what }) = findings.difference {
             bail!("{topic}-{partition} differs from offset {offset} on: {what}");
         }
@@ -114,15 +110,42 @@ pub async fn equal_offsets(
     Ok(equal)
 }
 
+/// Compares many partitions at once, so that they share their round trips.
+async fn compare(
+    partitions: &[(&Result<Pair>, i32)],
+    rate_mb: u32,
+    progress: &mut Progress,
+) -> Vec<Result<Findings>> {
+    let (progress, done) = (RefCell::new(progress), Cell::new(0));
+    let all = i64::try_from(partitions.len()).unwrap_or(i64::MAX);
+    let show = |text: &str| {
+        let text = format!("{} of {all} partitions; {text}", done.get());
+        progress.borrow_mut().show(done.get(), all, &text);
+    };
+    let tasks = partitions.iter().enumerate().map(async |(place, (pair, index))| {
+        let findings = match pair {
+            Ok(pair) => {
+                let name = format!("{}-{index}", pair.here.name());
+                Box::pin(pair.verify(*index, &mut Reporter::new(&show, name))).await
+            }
+            Err(error) => Err(anyhow!("{error:#}")),
+        };
+        done.update(|done| done + 1);
+        (place, findings)
+    });
+    // Their peeks together take no more than a second of the rate.
+    let at_once = usize::try_from(u64::from(rate_mb) * 1_000_000 / u64::from(PEEK_BYTES));
+    let at_once = at_once.unwrap_or(usize::MAX).clamp(1, IN_FLIGHT_MAX);
+    let found: BTreeMap<_, _> = stream::iter(tasks).buffer_unordered(at_once).collect().await;
+    found.into_values().collect()
+}
+
 fn order(row: &PartitionRow) -> (&str, i32) {
     (&row.topic, row.partition)
 }
 
 /// The partitions that the source has in addition to those in `rows`.
-fn only_there(
-    rows: &[PartitionRow],
-    pairs: &BTreeMap<&str, Result<Pair, String>>,
-) -> Vec<Verified> {
+fn only_there(rows: &[PartitionRow], pairs: &BTreeMap<&str, Result<Pair>>) -> Vec<Verified> {
     let mut missing = Vec::new();
     for topic in rows.chunk_by(|a, b| a.topic == b.topic) {
         let Some(Ok(pair)) = pairs.get(topic[0].topic.as_str()) else { continue };
@@ -140,18 +163,29 @@ fn only_there(
     missing
 }
 
-async fn pair(admin: &MirrorAdmin, source: &Client, topic: &str, rate: Rate) -> Result<Pair> {
-    let here = admin.client();
-    let pair = Pair {
-        source: Topic::open(source, topic).await.context("at the source")?,
-        here: Topic::open(here, topic).await.context("here")?,
-        compacted: is_compacted(source, topic).await.context("at the source")?
-            || is_compacted(here, topic).await.context("here")?,
-        rate,
-        limits: BTreeMap::new(),
-    };
-    check_same_topic(&pair.source, &pair.here)?;
-    Ok(pair)
+/// Opens the topics on both sides.
+async fn pairs(
+    admin: &MirrorAdmin,
+    source: &Client,
+    names: &[String],
+    rate_mb: u32,
+) -> Vec<Result<Pair>> {
+    let (here, rates) = (admin.client(), [rate_mb; 2].map(Rate::new));
+    let theirs = Topic::open_all(source, names).await;
+    let topics = theirs.into_iter().zip(Topic::open_all(here, names).await);
+    let pairs = topics.zip(names).map(async |((theirs, ours), name)| {
+        let pair = Pair {
+            source: theirs.context("at the source")?,
+            here: ours.context("here")?,
+            compacted: is_compacted(source, name).await.context("at the source")?
+                || is_compacted(here, name).await.context("here")?,
+            rates: rates.clone(),
+            limits: BTreeMap::new(),
+        };
+        check_same_topic(&pair.source, &pair.here)?;
+        anyhow::Ok(pair)
+    });
+    stream::iter(pairs).buffered(IN_FLIGHT_MAX).collect().await
 }
 
 /// Whether the cluster compacts the topic.

@@ -95,7 +95,7 @@ impl Partition {
     /// Advances the checkpoint to the source's end, and fails if another writer is there.
     pub async fn reconcile(&mut self) -> Result<()> {
         let end = self.topic.source.end(self.index(), Isolation::Uncommitted).await?;
-        let (checkpoint, foreign) = Box::pin(survey::read_source(self, end, None)).await?;
+        let (checkpoint, foreign) = Box::pin(survey::read_source(self, end)).await?;
         if foreign > 0 {
             bail!(
                 "another writer has added {} at the source. Stop it, and run this again with \
@@ -208,7 +208,7 @@ impl Partition {
     }
 
     pub async fn save(&mut self, store: Store<'_>) -> Result<()> {
-        Box::pin(store.save(std::slice::from_mut(self))).await
+        Box::pin(store.save_one(self)).await
     }
 }
 

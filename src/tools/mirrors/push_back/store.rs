@@ -5,9 +5,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use client::mirrors::admin::MirrorAdmin;
 use mirror::push_back::PushPhase;
+use net::Batcher;
+use protocol::ids::TopicPartition;
 use protocol::messages::stop_mirror_topics_request::PushBackUpdate;
 use protocol::messages::stop_mirror_topics_response::StoredPushBack;
 
+use super::CONCURRENCY;
 use super::partition::Partition;
 
 /// A run writes to the source only this long after it has stored a checkpoint, and one that takes
@@ -15,14 +18,19 @@ use super::partition::Partition;
 /// fenced without writing another; it is the sequences that prevent duplicates.
 pub const LEASE: Duration = Duration::from_secs(1);
 const TAKEOVER_PAUSE: Duration = Duration::from_secs(2);
+/// Added for each partition whose request may still be queued at the source.
+const TAKEOVER_PAUSE_EACH: Duration = Duration::from_millis(5);
 /// A run that is still alive may store its next checkpoint first.
 const TAKEOVER_ATTEMPTS: usize = 100;
+
+type Update = (TopicPartition, PushBackUpdate);
 
 /// The checkpoints of one mirror.
 #[derive(Clone, Copy)]
 pub struct Store<'a> {
     pub admin: &'a MirrorAdmin,
     pub mirror: &'a str,
+    pub saves: &'a Batcher<Update, StoredPushBack>,
 }
 
 impl Store<'_> {
@@ -39,8 +47,10 @@ impl Store<'_> {
             let is_foreign = |it: &&mut Partition| it.version > 0 && it.checkpoint.run != run;
             let mut foreign = Vec::from_iter(partitions.iter_mut().filter(is_foreign));
             if foreign.is_empty() {
-                if partitions.iter().any(|it| !it.checkpoint.planned.is_empty()) {
-                    tokio::time::sleep(TAKEOVER_PAUSE).await;
+                let writing = partitions.iter().filter(|it| !it.checkpoint.planned.is_empty());
+                let writing = u32::try_from(writing.count().min(CONCURRENCY))?;
+                if writing > 0 {
+                    tokio::time::sleep(TAKEOVER_PAUSE + TAKEOVER_PAUSE_EACH * writing).await;
                 }
                 return Ok(());
             }
@@ -56,15 +66,35 @@ impl Store<'_> {
     pub async fn save(self, partitions: &mut [Partition]) -> Result<()> {
         let updates = Vec::from_iter(partitions.iter().map(|it| (it.id.clone(), update(it))));
         let stored = self.admin.update_push_back(self.mirror, &updates).await?;
-        for (partition, (id, sent)) in partitions.iter_mut().zip(&updates) {
-            let found = stored.get(id).map(|it| (it.version, it.phase, &it.checkpoint));
-            if found != Some((sent.version, sent.phase, &sent.checkpoint)) {
-                bail!("another run, or a --stop, has taken over");
-            }
-            (partition.version, partition.saved_at) = (sent.version, Instant::now());
-        }
-        Ok(())
+        let mut all = partitions.iter_mut().zip(&updates);
+        all.try_for_each(|(partition, (id, sent))| confirm(sent, stored.get(id), partition))
     }
+
+    /// Like [`Store::save`]. Concurrent calls share a request, and so a write to the metadata log.
+    pub async fn save_one(self, partition: &mut Partition) -> Result<()> {
+        let send = |updates: Vec<Update>| async move {
+            let mut stored = self.admin.update_push_back(self.mirror, &updates).await?;
+            anyhow::Ok(Vec::from_iter(updates.iter().map(|(id, _)| stored.remove(id))))
+        };
+        let sent = update(partition);
+        match self.saves.call((partition.id.clone(), sent.clone()), send).await? {
+            Some(stored) => confirm(&sent, Some(&stored), partition),
+            None => self.save(std::slice::from_mut(partition)).await,
+        }
+    }
+}
+
+fn confirm(
+    sent: &PushBackUpdate,
+    stored: Option<&StoredPushBack>,
+    partition: &mut Partition,
+) -> Result<()> {
+    let found = stored.map(|it| (it.version, it.phase, &it.checkpoint));
+    if found != Some((sent.version, sent.phase, &sent.checkpoint)) {
+        bail!("another run, or a --stop, has taken over");
+    }
+    (partition.version, partition.saved_at) = (sent.version, Instant::now());
+    Ok(())
 }
 
 fn update(partition: &Partition) -> PushBackUpdate {

@@ -43,20 +43,28 @@ pub async fn common_end(partition: &Partition, source_end: i64) -> Result<i64> {
 
 /// Reads the source from the checkpoint to `end`. Returns the checkpoint that includes the pushed
 /// batches there, and the number of other records.
-pub async fn read_source(
-    partition: &Partition,
-    end: i64,
-    file: Option<&mut ExportFile>,
-) -> Result<(Checkpoint, u64)> {
-    let mut checkpoint = partition.checkpoint.clone();
-    let offsets = checkpoint.source_end..end;
+pub async fn read_source(partition: &Partition, end: i64) -> Result<(Checkpoint, u64)> {
+    save_foreign(partition, source_tail(partition, end).await?, None).await
+}
+
+/// The source's log from the checkpoint to `end`.
+pub async fn source_tail(partition: &Partition, end: i64) -> Result<Tail<'_>> {
+    let offsets = partition.checkpoint.source_end..end;
     if end < offsets.start || !has_verified_records(partition).await? {
         bail!(LOST);
     }
-    let is_foreign = |_: &LostRecords, batch: &BatchHeader| !checkpoint.confirm(batch);
-    let source = &partition.topic.source;
-    let foreign = save_tail(source, partition.index(), offsets, is_foreign, file).await?;
-    Ok((Checkpoint { source_end: end, ..checkpoint }, foreign))
+    Tail::open(&partition.topic.source, partition.index(), offsets).await
+}
+
+/// Like [`read_source`], for a tail from [`source_tail`].
+pub async fn save_foreign(
+    partition: &Partition,
+    tail: Tail<'_>,
+    file: Option<&mut ExportFile>,
+) -> Result<(Checkpoint, u64)> {
+    let (mut checkpoint, source_end) = (partition.checkpoint.clone(), tail.end);
+    let foreign = tail.save(|_, batch| !checkpoint.confirm(batch), file).await?;
+    Ok((Checkpoint { source_end, ..checkpoint }, foreign))
 }
 
 async fn has_verified_records(partition: &Partition) -> Result<bool> {
@@ -95,30 +103,45 @@ pub async fn stranded(partition: &Partition, file: Option<&mut ExportFile>) -> R
         batch.next_offset().0 <= start && tail.is_committed(batch)
     };
     let lost = start..partition.stop.1;
-    save_tail(&partition.topic.here, partition.index(), lost, is_stranded, file).await
+    Tail::open(&partition.topic.here, partition.index(), lost).await?.save(is_stranded, file).await
 }
 
-/// Counts and saves the records at `offsets` that are not aborted, and the earlier ones of
-/// transactions that end there, in the batches that `is_wanted` accepts.
-pub async fn save_tail(
-    topic: &Topic,
-    partition: i32,
-    offsets: Range<i64>,
-    mut is_wanted: impl FnMut(&LostRecords, &BatchHeader) -> bool,
-    mut file: Option<&mut ExportFile>,
-) -> Result<u64> {
-    if offsets.is_empty() {
-        return Ok(0);
+/// The records at some offsets that are not aborted, and the earlier ones of transactions that end
+/// there. An open tail holds no read slot, so many can be opened at once and saved in order.
+pub struct Tail<'a> {
+    name: (&'a str, i32),
+    end: i64,
+    records: Option<(LostRecords, PartitionReader)>,
+}
+
+impl<'a> Tail<'a> {
+    pub async fn open(topic: &'a Topic, partition: i32, offsets: Range<i64>) -> Result<Tail<'a>> {
+        let mut tail = Tail { name: (topic.name(), partition), end: offsets.end, records: None };
+        if !offsets.is_empty() {
+            let lost = Box::pin(LostRecords::find(topic, partition, offsets, |_| {})).await?;
+            let mut reader =
+                PartitionReader::new(topic, partition, lost.range.clone(), Isolation::Uncommitted);
+            if !lost.range.is_empty() {
+                reader.prefetch().await?;
+            }
+            tail.records = Some((lost, reader));
+        }
+        Ok(tail)
     }
-    let tail = Box::pin(LostRecords::find(topic, partition, offsets, |_| {})).await?;
-    let mut reader =
-        PartitionReader::new(topic, partition, tail.range.clone(), Isolation::Uncommitted);
-    let mut count = 0;
-    while let Some(batch) = reader.next().await? {
-        let first = tail.first_in(&batch.header).filter(|_| is_wanted(&tail, &batch.header));
-        let Some(first) = first else { continue };
-        let name = (topic.name(), partition);
-        count += save_batch(file.as_deref_mut(), name, &batch, |offset| offset >= first)?;
+
+    /// Counts and saves the records in the batches that `is_wanted` accepts.
+    pub async fn save(
+        self,
+        mut is_wanted: impl FnMut(&LostRecords, &BatchHeader) -> bool,
+        mut file: Option<&mut ExportFile>,
+    ) -> Result<u64> {
+        let Some((lost, mut reader)) = self.records else { return Ok(0) };
+        let mut count = 0;
+        while let Some(batch) = reader.next().await? {
+            let first = lost.first_in(&batch.header).filter(|_| is_wanted(&lost, &batch.header));
+            let Some(first) = first else { continue };
+            count += save_batch(file.as_deref_mut(), self.name, &batch, |offset| offset >= first)?;
+        }
+        Ok(count)
     }
-    Ok(count)
 }

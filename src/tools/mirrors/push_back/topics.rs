@@ -106,15 +106,17 @@ pub async fn open(
     let ours = here.topic_settings(&names).await?;
     let theirs =
         source.topic_settings(&names).await.context("cannot read the source's settings")?;
-    let opened = concurrently(names.iter().map(async |name| {
+    let (here, source) = tokio::join!(
+        Box::pin(Topic::open_all(here.client(), &names)),
+        Box::pin(Topic::open_all(source.client(), &names))
+    );
+    let mut opened = Vec::new();
+    for ((here, source), name) in here.into_iter().zip(source).zip(&names) {
         let remedy = || format!("topic {name} (leave it out with --topics)");
-        let here = Topic::open(here.client(), name).await?;
-        let source = Topic::open(source.client(), name).await;
-        let source = source.context("at the source").with_context(remedy)?;
+        let (here, source) = (here?, source.context("at the source").with_context(remedy)?);
         check_same_topic(&source, &here).with_context(remedy)?;
-        Ok((here, source))
-    }))
-    .await?;
+        opened.push((here, source));
+    }
     let no_fillers = match (no_fillers, opened.first()) {
         (None, Some((_, source))) if !source.may_write_markers().await? => Some(Shift::NoRight),
         _ => no_fillers,
@@ -156,17 +158,15 @@ pub fn of(partitions: &[Partition]) -> impl Iterator<Item = &TopicPair> {
 
 /// Adds the partitions at the source that were added here.
 pub async fn grow_source(source: &Admin, partitions: &[Partition]) -> Result<()> {
-    for topic in of(partitions) {
-        let (name, (ours, theirs)) = (topic.here.name(), topic.partition_counts());
-        if ours > theirs {
-            let count = i32::try_from(ours)?;
-            let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
-            for result in source.grow_topics(vec![grown]).await? {
-                result.context("cannot add partitions at the source")?;
-            }
-            Topic::find(source.client(), name, count).await?;
-            topic.source.refresh().await;
+    let growing = of(partitions).filter(|it| it.has_grown()).map(async |topic| {
+        let (name, count) = (topic.here.name(), i32::try_from(topic.partition_counts().0)?);
+        let grown = CreatePartitionsTopic { name: name.to_owned(), count, assignments: None };
+        for result in source.grow_topics(vec![grown]).await? {
+            result.context("cannot add partitions at the source")?;
         }
-    }
-    Ok(())
+        Topic::find(source.client(), name, count).await?;
+        topic.source.refresh().await;
+        Ok(())
+    });
+    concurrently(growing).await.map(|_| ())
 }

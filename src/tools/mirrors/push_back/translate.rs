@@ -10,6 +10,7 @@ use client::topic::{Isolation, PartitionReader};
 use protocol::record::Record;
 
 use super::checkpoint::records_between;
+use super::concurrently;
 use super::partition::Partition;
 use super::records::Chunks;
 
@@ -73,21 +74,26 @@ async fn look_up(
             count += 1;
         }
     }
-    for (offset, earlier, record) in unread {
+    // Frees its read slot.
+    drop(chunks);
+    let log_start = topic.source.start(partition.index()).await?;
+    let searches = unread.into_iter().map(async |(offset, earlier, record)| {
         let highest = checkpoint.records - (count - earlier);
         let lowest = match topic.is_compacted {
             true => (checkpoint.equal_records + earlier)
                 .max(checkpoint.records - (checkpoint.next - record.offset.0)),
             false => highest,
         };
-        translated.insert(offset, find(partition, lowest..=highest, &record).await?);
-    }
+        Ok((offset, find(partition, log_start, lowest..=highest, &record).await?))
+    });
+    translated.extend(concurrently(searches).await?);
     Ok(translated)
 }
 
 /// Finds a record at the source, among the pushed ones with these numbers.
 async fn find(
     partition: &Partition,
+    log_start: i64,
     numbers: RangeInclusive<i64>,
     wanted: &Record,
 ) -> Result<Translation> {
@@ -95,7 +101,12 @@ async fn find(
     // Each earlier record takes an offset, and whatever else the source has only moves it up.
     let from = checkpoint.equal_end.max(checkpoint.origin);
     let from = from + (numbers.start() - checkpoint.equal_records);
-    let offsets = from.max(topic.source.start(index).await?)..checkpoint.after_last;
+    // If the source has nothing else among the pushed records, there is no need to search.
+    let is_dense = checkpoint.after_last - from == checkpoint.records - numbers.start();
+    if is_dense && numbers.start() == numbers.end() && from >= log_start {
+        return Ok(Translation { offset: from, is_exact: true });
+    }
+    let offsets = from.max(log_start)..checkpoint.after_last;
     let may_be_gone = offsets.is_empty() || topic.is_compacted;
     let mut reader = PartitionReader::new(&topic.source, index, offsets, Isolation::Committed)
         .with_fetch_bytes(FETCH_BYTES);

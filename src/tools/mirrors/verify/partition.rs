@@ -10,18 +10,19 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use client::topic::{Isolation, PartitionReader, Topic};
+use client::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 use protocol::error_code::ErrorCode;
 
 use super::difference::{self, Difference};
 use super::shadowed::Shadowed;
 use super::side::{Rate, Side};
-use crate::progress::Progress;
 
 /// A difference counts once it has been seen this many times in a row.
 const ATTEMPTS: u32 = 3;
 /// Pause before comparing again.
 const PAUSE: Duration = Duration::from_secs(1);
+/// With more offsets than this, a partition will probably need a read slot.
+const FEW_OFFSETS: i64 = 2_000;
 /// Interval between updates of the progress.
 const PROGRESS_PERIOD: Duration = Duration::from_millis(200);
 
@@ -32,7 +33,8 @@ pub struct Pair {
     pub here: Topic,
     /// Whether one side removes shadowed records.
     pub compacted: bool,
-    pub rate: Rate,
+    /// At the source, and here.
+    pub rates: [Rate; 2],
     /// Where the comparison ends, for partitions whose copy goes on with its own records.
     pub limits: BTreeMap<i32, i64>,
 }
@@ -88,17 +90,23 @@ impl Pair {
     pub async fn verify(&self, partition: i32, progress: &mut Reporter<'_>) -> Result<Findings> {
         let mut findings = Findings::default();
         let mut next: Option<i64> = None;
-        let mut attempts = 0;
+        let (mut attempts, slot) = (0, &self.source.read_slot());
         loop {
             let Bounds { starts, source_end, end_here } = self.bounds(partition).await?;
             let from = starts.0.max(starts.1).max(next.unwrap_or(0));
+            if source_end.min(end_here) - from > FEW_OFFSETS && !slot.try_acquire() {
+                // The bounds are outdated after this wait.
+                slot.acquire().await;
+                continue;
+            }
             let expired = next.unwrap_or(starts.0.min(starts.1))..from;
             findings.add_expired(expired);
             let range = from..source_end.min(end_here).max(from);
-            let mut pass = self.pass(partition, range, (source_end, end_here), progress).await?;
+            let mut pass =
+                self.pass(partition, range, (source_end, end_here), slot, progress).await?;
             let rest = source_end.max(starts.1)..end_here;
             if matches!(pass.ended, PassEnd::Complete)
-                && let Some(difference) = self.only_here(partition, rest).await?
+                && let Some(difference) = self.only_here(partition, rest, slot).await?
             {
                 pass.end = difference.offset;
                 pass.ended = PassEnd::Different(difference);
@@ -135,11 +143,16 @@ impl Pair {
     }
 
     /// Records after the source's end. The control records of a stop do not count.
-    async fn only_here(&self, partition: i32, rest: Range<i64>) -> Result<Option<Difference>> {
+    async fn only_here(
+        &self,
+        partition: i32,
+        rest: Range<i64>,
+        slot: &ReadSlot,
+    ) -> Result<Option<Difference>> {
         let (offset, last) = (rest.start, rest.end - 1);
-        let mut rest = PartitionReader::new(&self.here, partition, rest, Isolation::Committed);
+        let rest = PartitionReader::new(&self.here, partition, rest, Isolation::Committed);
         let what = format!("offsets {offset} to {last} exist only here");
-        Ok(rest.next().await?.map(|_| Difference { offset, what }))
+        Ok(rest.with_slot(slot).next().await?.map(|_| Difference { offset, what }))
     }
 
     fn isolation(&self) -> Isolation {
@@ -152,9 +165,10 @@ impl Pair {
         let isolation = self.isolation();
         let end_here = self.here.end(partition, isolation).await?;
         let end_here = self.limits.get(&partition).map_or(end_here, |end| end_here.min(*end));
-        let source_end = self.source.end(partition, isolation).await?;
         let start_here = self.here.start(partition).await?;
-        let starts = (self.source.start(partition).await?, start_here);
+        let (source_end, source_start) =
+            tokio::try_join!(self.source.end(partition, isolation), self.source.start(partition))?;
+        let starts = (source_start, start_here);
         Ok(Bounds { starts, source_end, end_here })
     }
 
@@ -163,11 +177,13 @@ impl Pair {
         partition: i32,
         range: Range<i64>,
         ends: (i64, i64),
+        slot: &ReadSlot,
         progress: &mut Reporter<'_>,
     ) -> Result<Pass> {
-        let read = |topic, range| Side::new(topic, partition, range, self.isolation(), self.rate);
+        let read = |topic, range| Side::new(topic, partition, range, self.isolation(), slot);
         let side = |topic| read(topic, range.clone());
-        let sides = (side(&self.source), side(&self.here));
+        let (source, here) = ((&self.source, &self.rates[0]), (&self.here, &self.rates[1]));
+        let sides = (side(source), side(here));
         progress.end = range.end;
         let mut at = range.start;
         let mut shadowed = Shadowed::new();
@@ -176,7 +192,7 @@ impl Pair {
             false => compare_batches(sides, &mut at, progress).await,
         };
         if matches!(ended, Ok(None)) {
-            let longer = if ends.0 > ends.1 { &self.source } else { &self.here };
+            let longer = if ends.0 > ends.1 { source } else { here };
             let rest = read(longer, range.end..ends.0.max(ends.1).max(range.end));
             ended = find_later(rest, &mut shadowed).await.map(|()| None);
         }
@@ -307,30 +323,25 @@ fn add(ranges: &mut Vec<Range<i64>>, range: Range<i64>) {
     }
 }
 
-/// Shows how far the current partition is.
+/// Shows how far a partition is.
 pub struct Reporter<'a> {
-    progress: &'a mut Progress,
-    /// Partitions done, and all of them.
-    partitions: (i64, i64),
+    overall: &'a dyn Fn(&str),
     name: String,
     end: i64,
     last: Instant,
 }
 
 impl Reporter<'_> {
-    /// For one partition; `partitions` is the number of those before it and that of all.
-    pub fn new(progress: &mut Progress, partitions: (i64, i64), name: String) -> Reporter<'_> {
-        Reporter { progress, partitions, name, end: 0, last: Instant::now() }
+    /// `overall` shows a text beside the progress of all partitions.
+    pub fn new(overall: &dyn Fn(&str), name: String) -> Reporter<'_> {
+        Reporter { overall, name, end: 0, last: Instant::now() }
     }
 
     fn show(&mut self, offset: i64) {
-        if self.last.elapsed() < PROGRESS_PERIOD {
-            return;
+        if self.last.elapsed() >= PROGRESS_PERIOD {
+            self.last = Instant::now();
+            (self.overall)(&format!("{}: {offset} of {}", self.name, self.end));
         }
-        self.last = Instant::now();
-        let (done, all) = self.partitions;
-        let text = format!("{done} of {all} partitions; {}: {offset} of {}", self.name, self.end);
-        self.progress.show(done, all, &text);
     }
 }
 

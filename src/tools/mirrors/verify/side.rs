@@ -1,26 +1,44 @@
 //! Reads one cluster's copy of a partition at a limited rate.
 
+use std::cell::Cell;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
-use client::topic::{Isolation, PartitionReader, Topic};
+use client::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 use client::{Error, Result};
 use protocol::batch::RecordBatch;
 use protocol::record::{Record, Records};
 use tokio::time::Instant;
 
-/// Read limit in MB/s.
-#[derive(Clone, Copy, Debug)]
-pub struct Rate(pub u32);
+/// How much unused time a rate makes up for, such as that spent on the other cluster.
+const CREDIT: Duration = Duration::from_millis(500);
+
+/// The read limit for one cluster. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Rate {
+    mb_per_second: u32,
+    /// When the bytes read so far are within the limit.
+    due: Rc<Cell<Instant>>,
+}
 
 impl Rate {
-    /// A fetch takes a quarter of a second at most, so that the load is even.
-    fn fetch_bytes(self) -> i32 {
-        i32::try_from(self.0.saturating_mul(250_000)).unwrap_or(i32::MAX)
+    pub fn new(mb_per_second: u32) -> Rate {
+        Rate { mb_per_second: mb_per_second.max(1), due: Rc::new(Instant::now().into()) }
     }
 
-    fn time_for(self, bytes: u64) -> Duration {
-        Duration::from_micros(bytes / u64::from(self.0.max(1)))
+    /// Fetches take a quarter of a second at most, so that the load is even.
+    fn fetch_bytes(&self) -> i32 {
+        i32::try_from(self.mb_per_second.saturating_mul(250_000)).unwrap_or(i32::MAX)
+    }
+
+    async fn throttle(&self, bytes: u64) {
+        if bytes > 0 {
+            let unused = self.due.get().elapsed().saturating_sub(CREDIT);
+            let time = Duration::from_micros(bytes / u64::from(self.mb_per_second));
+            self.due.update(|due| due + unused + time);
+            tokio::time::sleep_until(self.due.get()).await;
+        }
     }
 }
 
@@ -30,7 +48,6 @@ pub struct Side {
     reader: PartitionReader,
     range: Range<i64>,
     rate: Rate,
-    began: Instant,
     batch: Option<RecordBatch>,
     records: Option<Records>,
     record: Option<Record>,
@@ -39,18 +56,17 @@ pub struct Side {
 impl Side {
     /// Reads the offsets in `range`.
     pub fn new(
-        topic: &Topic,
+        (topic, rate): (&Topic, &Rate),
         partition: i32,
         range: Range<i64>,
         isolation: Isolation,
-        rate: Rate,
+        slot: &ReadSlot,
     ) -> Side {
         let reader = PartitionReader::new(topic, partition, range.clone(), isolation);
         Side {
-            reader: reader.with_fetch_bytes(rate.fetch_bytes()),
+            reader: reader.with_fetch_bytes(rate.fetch_bytes()).with_slot(slot),
             range,
-            rate,
-            began: Instant::now(),
+            rate: rate.clone(),
             batch: None,
             records: None,
             record: None,
@@ -60,9 +76,9 @@ impl Side {
     /// The current batch; `None` at the end.
     pub async fn batch(&mut self) -> Result<Option<&RecordBatch>> {
         if self.batch.is_none() {
+            let before = self.reader.bytes_read();
             self.batch = self.reader.next().await?;
-            let due = self.began + self.rate.time_for(self.reader.bytes_read());
-            tokio::time::sleep_until(due).await;
+            self.rate.throttle(self.reader.bytes_read() - before).await;
         }
         Ok(self.batch.as_ref())
     }

@@ -1,0 +1,45 @@
+//! Bounds the memory of many concurrent readers. Only those with a slot fetch by themselves. The
+//! others peek, and wait for a slot if they need more than that.
+
+use std::sync::Arc;
+
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+
+/// Slots of topics that were opened together.
+const SLOTS: usize = 16;
+
+pub(super) fn pool() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(SLOTS))
+}
+
+/// A slot that is acquired when it is first needed, and held until its last clone is dropped.
+/// Readers that wait for each other must share one.
+#[derive(Clone, Debug)]
+pub struct ReadSlot {
+    pool: Arc<Semaphore>,
+    permit: Arc<OnceCell<OwnedSemaphorePermit>>,
+}
+
+impl ReadSlot {
+    pub(super) fn new(pool: Arc<Semaphore>) -> ReadSlot {
+        ReadSlot { pool, permit: Arc::default() }
+    }
+
+    /// Whether the slot is held now.
+    pub fn try_acquire(&self) -> bool {
+        let free = || Arc::clone(&self.pool).try_acquire_owned();
+        self.permit.initialized() || free().is_ok_and(|permit| self.permit.set(permit).is_ok())
+    }
+
+    /// Waits until the slot is held.
+    pub async fn acquire(&self) {
+        let permit = self.permit.get_or_try_init(|| Arc::clone(&self.pool).acquire_owned());
+        permit.await.expect("the semaphore is never closed");
+    }
+
+    /// Divides bytes among the slots in use, so that more readers queue no more on a slow link.
+    pub(super) fn share_of(&self, bytes: i32) -> i32 {
+        let in_use = i32::try_from(SLOTS - self.pool.available_permits()).unwrap_or(1);
+        (bytes / in_use.max(1)).max(1)
+    }
+}

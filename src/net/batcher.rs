@@ -1,0 +1,71 @@
+//! Lets concurrent callers share a request. One of them sends whatever is waiting, and those that
+//! arrive meanwhile share the next request.
+
+use std::collections::VecDeque;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// Items that wait to be sent. Each caller adds one, so their number bounds the queue.
+pub struct Batcher<I, O> {
+    items_max: usize,
+    waiting: Mutex<VecDeque<(I, oneshot::Sender<Option<O>>)>>,
+    sending: tokio::sync::Mutex<()>,
+}
+
+impl<I, O> Batcher<I, O> {
+    /// For requests of at most `items_max` items.
+    pub fn new(items_max: usize) -> Batcher<I, O> {
+        Batcher { items_max, waiting: Mutex::default(), sending: tokio::sync::Mutex::new(()) }
+    }
+
+    /// The result for `item`. `send` returns those of a batch, in its order. `None` if it has none
+    /// for this item, or if the caller that sent the item has failed or was cancelled.
+    pub async fn call<E, F>(&self, item: I, send: impl Fn(Vec<I>) -> F) -> Result<Option<O>, E>
+    where
+        F: Future<Output = Result<Vec<Option<O>>, E>>,
+    {
+        let (reply, mut result) = oneshot::channel();
+        self.waiting.lock().push_back((item, reply));
+        loop {
+            let _sending = tokio::select! {
+                biased;
+                result = &mut result => return Ok(result.ok().flatten()),
+                guard = self.sending.lock() => guard,
+            };
+            // Callers that were woken together get into the same batch.
+            tokio::task::yield_now().await;
+            let (items, replies): (Vec<_>, Vec<_>) = {
+                let mut waiting = self.waiting.lock();
+                waiting.retain(|(_, reply)| !reply.is_closed());
+                let count = waiting.len().min(self.items_max);
+                waiting.drain(..count).unzip()
+            };
+            if !items.is_empty() {
+                for (output, reply) in send(items).await?.into_iter().zip(replies) {
+                    drop(reply.send(output));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn callers_share_requests_and_a_failure_affects_only_its_batch() {
+        let (batcher, requests) = (Batcher::new(2), Mutex::new(Vec::new()));
+        let send = |items: Vec<i32>| {
+            requests.lock().push(items.clone());
+            let outputs = items.iter().map(|it| if *it == 4 { Err(()) } else { Ok(Some(-it)) });
+            std::future::ready(outputs.collect::<Result<Vec<_>, ()>>())
+        };
+        let results = join_all((1..=5).map(|item| batcher.call(item, &send))).await;
+        assert_eq!(results, [Ok(Some(-1)), Ok(Some(-2)), Err(()), Ok(None), Ok(Some(-5))]);
+        assert_eq!(*requests.lock(), [vec![1, 2], vec![3, 4], vec![5]]);
+    }
+}

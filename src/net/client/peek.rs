@@ -1,0 +1,135 @@
+//! Reads a little of many partitions with one Fetch. Separate fetches could be pipelined, but
+//! nothing would bound their memory: each returns at least one batch, however large that is.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::api::Response;
+use protocol::batch;
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use protocol::messages::fetch_response::PartitionData;
+use protocol::messages::{FetchRequest, FetchResponse};
+
+use super::Client;
+use crate::{Batcher, Error, IN_FLIGHT_MAX};
+
+/// The most that a peek returns: the default `batch.size` of Kafka's producer.
+pub const PEEK_BYTES: u16 = 16 * 1024;
+
+/// Where to read a partition from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Position {
+    pub partition: TopicPartition,
+    pub topic_id: TopicId,
+    pub offset: i64,
+}
+
+/// The waiting peeks, by leader and isolation level.
+pub(super) type Peeks = BTreeMap<(i32, i8), Arc<Batcher<Position, PartitionData>>>;
+
+impl Client {
+    /// What a Fetch of [`PEEK_BYTES`] returns for a partition; concurrent calls share a request.
+    /// `None` if the caller has to fetch by itself: the first batch is larger, or the request
+    /// failed.
+    pub async fn peek(
+        &self,
+        leader: i32,
+        position: Position,
+        isolation_level: i8,
+        deadline: Duration,
+    ) -> Option<PartitionData> {
+        let (key, new) = ((leader, isolation_level), || Arc::new(Batcher::new(IN_FLIGHT_MAX)));
+        let batcher = Arc::clone(self.inner.peeks.lock().entry(key).or_insert_with(new));
+        let send = |positions: Vec<Position>| async move {
+            let request = FetchRequest { isolation_level, ..request(&positions) };
+            let response = Box::pin(self.call(leader, request, deadline)).await?;
+            let Response::Fetch(response) = response else { return Ok(Vec::new()) };
+            Ok::<_, Error>(results(&positions, &response))
+        };
+        batcher.call(position, send).await.ok()?
+    }
+}
+
+/// A request can name a partition only once, so only its first position is fetched.
+fn request(positions: &[Position]) -> FetchRequest {
+    let mut topics: BTreeMap<_, BTreeMap<i32, FetchPartition>> = BTreeMap::new();
+    for Position { partition: id, topic_id, offset } in positions {
+        let partitions = topics.entry((id.topic.to_string(), topic_id.0)).or_default();
+        partitions.entry(id.partition.0).or_insert(FetchPartition {
+            partition: id.partition.0,
+            fetch_offset: *offset,
+            partition_max_bytes: PEEK_BYTES.into(),
+            ..FetchPartition::default()
+        });
+    }
+    let topics = topics.into_iter().map(|((topic, topic_id), partitions)| FetchTopic {
+        topic,
+        topic_id,
+        partitions: partitions.into_values().collect(),
+    });
+    let max_bytes = i32::try_from(positions.len() * usize::from(PEEK_BYTES)).unwrap_or(i32::MAX);
+    FetchRequest { max_bytes, topics: topics.collect(), ..FetchRequest::default() }
+}
+
+fn results(positions: &[Position], response: &FetchResponse) -> Vec<Option<PartitionData>> {
+    let mut found = BTreeMap::new();
+    for topic in response.responses.iter().filter(|_| response.error_code == 0) {
+        for it in &topic.partitions {
+            found.insert((topic.topic.as_str(), TopicId(topic.topic_id), it.partition_index), it);
+        }
+    }
+    let results = positions.iter().map(|Position { partition: id, topic_id, offset }| {
+        // A response names its topics either by name or by id.
+        let by_name = found.remove(&(id.topic.as_str(), TopicId::ZERO, id.partition.0));
+        let data = by_name.or_else(|| found.remove(&("", *topic_id, id.partition.0)))?;
+        let records = data.records.clone().unwrap_or_default();
+        let is_complete = data.error_code != 0
+            || *offset == data.high_watermark
+            || batch::split(records.clone()).next().is_some_and(|first| first.is_ok());
+        // A slice would keep the whole response in memory.
+        (is_complete && records.len() <= usize::from(PEEK_BYTES)).then(|| PartitionData {
+            records: Some(Bytes::copy_from_slice(&records)),
+            ..data.clone()
+        })
+    });
+    results.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::batch::BatchBuilder;
+    use protocol::ids::TimestampMs;
+    use protocol::messages::fetch_response::FetchableTopicResponse;
+
+    use super::*;
+
+    #[test]
+    fn large_truncated_withheld_and_repeated_partitions_have_no_result() {
+        let [small, large] = [1, 20_000].map(|size| {
+            let value = vec![0; size];
+            BatchBuilder::new().record(TimestampMs(0), None, Some(&value[..])).build_batch().bytes
+        });
+        let records = [large.clone(), large.slice(..100), Bytes::new(), Bytes::new(), small];
+        let partitions = (0..).zip(records).map(|(partition_index, records)| PartitionData {
+            partition_index,
+            high_watermark: 9,
+            records: Some(records),
+            ..PartitionData::default()
+        });
+        let (topic, partitions) = ("t".to_owned(), partitions.collect());
+        let responses = vec![FetchableTopicResponse { topic, partitions, ..Default::default() }];
+        let positions =
+            [(0, 0), (1, 0), (2, 0), (3, 9), (4, 0), (4, 5)].map(|(index, offset)| Position {
+                partition: TopicPartition::new("t", index),
+                topic_id: TopicId::ZERO,
+                offset,
+            });
+        let request = request(&positions);
+        assert!(request.topics[0].partitions.iter().map(|it| it.fetch_offset).eq([0, 0, 0, 9, 0]));
+        let found = results(&positions, &FetchResponse { responses, ..Default::default() });
+        assert!(found.iter().map(Option::is_some).eq([false, false, false, true, true, false]));
+    }
+}

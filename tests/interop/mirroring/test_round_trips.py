@@ -1,0 +1,91 @@
+"""A mirror's operations take as many round trips to the source for many topics and groups as for
+a few. A relay counts them, so the speed of the machine does not matter.
+"""
+
+import contextlib
+import os
+import socket
+import struct
+import threading
+import time
+from pathlib import Path
+
+import harness
+import pytest
+from harness import many_topics, wire
+from harness.distance import DelayRelay, DistantKafka
+from harness.relay import read_frame
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
+
+ROUND_TRIPS_MAX = {}
+
+
+def are_children_busy():
+    """Whether a thread of the clusters or of the tool wants a processor, or waits for the disk."""
+    with contextlib.suppress(OSError):
+        children = Path(f"/proc/self/task/{os.getpid()}/children").read_text().split()
+        threads = (it for child in children for it in Path(f"/proc/{child}/task").glob("*/stat"))
+        return any(it.read_text().rsplit(")", 1)[1][1] in "RD" for it in threads)
+    return True
+
+
+def is_mirror_fetch(frame):
+    """Whether it is one of the fetches that a mirror sends all the time. Only they may wait."""
+    key, _, _, length = struct.unpack_from(">hhih", frame, 4)
+    return (key == wire.FETCH and frame[14:].startswith(b"broker-")
+            and any(frame[15 + length:23 + length]))
+
+
+class CountingRelay(DelayRelay):
+    """Holds requests until all have been sent that need no further response. Then it lets them
+    through together, which is one round trip."""
+
+    def __init__(self, target):
+        self.held, self.lock, self.trips, self.frames = [], threading.Lock(), 0, 0
+        self.seen, self.held_since = None, 0
+        super().__init__(target, round_trip=0)
+
+    def _carry(self, sender, receiver):
+        receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        with contextlib.suppress(OSError), sender.makefile("rb") as stream:
+            is_client = receiver.getpeername()[1] == self.target
+            while frame := read_frame(stream):
+                with self.lock:
+                    self.frames += 1
+                    if is_client:
+                        self.held_since = self.held_since if self.held else time.monotonic()
+                        self.held.append((receiver, frame))
+                        continue
+                receiver.sendall(frame)
+            receiver.shutdown(socket.SHUT_WR)
+
+    def service_actions(self):
+        """Runs every 50 ms. No request is held for so long that it would time out."""
+        if not self.held:
+            return
+        before, self.seen = self.seen, None if are_children_busy() else self.frames
+        if before == self.seen == self.frames or time.monotonic() - self.held_since > 1.5:
+            with self.lock:
+                held, self.held, self.seen = self.held, [], None
+            self.trips += not all(is_mirror_fetch(frame) for _, frame in held)
+            for broker, frame in held:
+                with contextlib.suppress(OSError):
+                    broker.sendall(frame)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("count", [20, 1000])
+def test_round_trips_do_not_grow_with_topics_and_groups(count):
+    with (DistantKafka(0, many_topics.KAFKA) as kafka, CountingRelay(kafka.relay.target) as relay,
+          harness.Heliograph(nodes=1, overrides=many_topics.STANDBY) as standby):
+        kafka.relay.target = relay.server_address[1]
+
+        @contextlib.contextmanager
+        def counted(name):
+            relay.trips = 0
+            yield
+            print(f"{name}: {relay.trips} round trips")
+            assert 0 < relay.trips <= ROUND_TRIPS_MAX.get(name, 9999), name
+
+        many_topics.there_and_back(kafka, standby, count, counted)
