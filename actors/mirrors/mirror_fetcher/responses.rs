@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mirror::{FetchEvent, MirrorEvent, SourceError, SourceEvent};
+use protocol::batch::BatchHeader;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
@@ -25,6 +26,9 @@ use crate::runtime::runtimes::AbortOnDrop;
 
 /// Deadline for one append.
 const APPEND_DEADLINE: Duration = Duration::from_secs(30);
+
+/// More than this of a partition is appended in several steps, so that other writes get a turn.
+const APPEND_BYTES_MAX: usize = 1 << 20;
 
 /// Deadline for looking up a log's start.
 const LOG_START_DEADLINE: Duration = Duration::from_secs(10);
@@ -56,10 +60,32 @@ struct Append {
 
 impl Append {
     async fn run(self, partition: &PartitionHandle) -> Result<FollowerPosition, Error> {
-        let Append { leader_epoch, fetched_from, batches, source } = self;
-        let deadline = APPEND_DEADLINE;
-        partition.mirror_append(leader_epoch, fetched_from, batches, source, deadline).await
+        let Append { leader_epoch, mut fetched_from, batches: mut rest, source } = self;
+        loop {
+            let (first, next) = take_first(&mut rest, APPEND_BYTES_MAX);
+            let position = partition
+                .mirror_append(leader_epoch, fetched_from, first, source, APPEND_DEADLINE)
+                .await?;
+            let Some(next) = next else { return Ok(position) };
+            fetched_from = next;
+        }
     }
+}
+
+/// Splits off the batches that fit into `bytes_max`, at least one. If others remain, also returns
+/// the offset from which a fetch would have got those.
+fn take_first(batches: &mut Bytes, bytes_max: usize) -> (Bytes, Option<Offset>) {
+    let (mut at, mut next) = (0, None);
+    while batches.len() > bytes_max
+        && let Some(Ok(header)) = batches.get(at..).map(BatchHeader::parse)
+    {
+        if at > 0 && at + header.size_in_bytes() > bytes_max {
+            return (batches.split_to(at), next);
+        }
+        at += header.size_in_bytes();
+        next = Some(header.next_offset());
+    }
+    (std::mem::take(batches), None)
 }
 
 impl MirrorFetcherState {
@@ -148,7 +174,8 @@ impl MirrorFetcherState {
 
     fn hold_back(&mut self, id: TopicIdPartition) {
         self.session.hold(id, true);
-        let pause = self.host.config.mirror_fetch.backoff;
+        let pause = self.config.fetch.backoff;
+        self.sizing.set_behind(id, false);
         self.retry_after(id, pause);
     }
 
@@ -190,7 +217,10 @@ impl MirrorFetcherState {
         self.note_fetch(id, &records, fetched_from, high_watermark);
         if let Some((offset, last_fetched_epoch)) = seen.next {
             self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
+            self.session.mark_served(id);
         }
+        let reached = seen.next.map_or(fetched_from, |(offset, _)| offset);
+        self.sizing.set_behind(id, reached < high_watermark);
         if seen.halt.is_some() {
             self.park(id);
         }
