@@ -44,8 +44,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         None if last_use != LastUse::OtherBoot => Stop::Killed,
         None => Stop::Unclean,
     };
-    let mut dirs = disk.list(path).map_err(|error| Error::io("list", path, &error))?;
-    dirs.retain(|entry| entry.is_dir);
+    let dirs = subdirectories(&disk, path)?;
     let deleted = DeletedDirectories::find(path, &dirs);
     let logs = open_logs(&files, path, dirs, &options, &checkpoints, stop, sync_failed)?;
     let found: Vec<_> = logs.iter().map(|log| log.id.clone()).collect();
@@ -105,6 +104,11 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),
         writer,
     })
+}
+
+fn subdirectories(disk: &Disk, path: &Path) -> Result<Vec<DirectoryEntry>, Error> {
+    let entries = disk.list(path).map_err(|error| Error::io("list", path, &error))?;
+    Ok(entries.into_iter().filter(|entry| entry.is_dir).collect())
 }
 
 /// Creates the directory and any missing parents, durably.

@@ -238,7 +238,6 @@ impl PartitionLog {
         producers.advance_log_start(recovered.log_start);
         segments.iter().rev().for_each(|segment| segment.close_unwritten(&files));
         let loss = loss_of(&dir, &recovered, log_end_min);
-        let epochs_changed = recovered.epochs_changed;
         let (next_offset, log_start) = (recovered.log_end, recovered.log_start);
         let had_records = next_offset > Offset::ZERO || loss.is_some();
         let compaction = match recovered.has_compaction {
@@ -280,7 +279,7 @@ impl PartitionLog {
             compaction,
             sealed: Arc::default(),
             names_durable: false,
-            epochs_written: !epochs_changed,
+            epochs_written: !recovered.epochs_changed,
             epochs_durable: true,
             aborts_durable: false,
             // A log that never had a record has nothing to lose.
