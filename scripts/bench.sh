@@ -2,7 +2,8 @@
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
 # of their target as SHORT, and exits with 1 if one is below half of it. Takes 50 minutes; the
 # arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-# replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring.
+# replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale,
+# spring.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

@@ -2,7 +2,7 @@
 
 The delay comes from a relay that limits no bandwidth and shares the machine. That leaves out TCP's
 own window, so the figures presume large socket buffers. MirrorMaker runs beside its target. Rates
-count from the first copied record, so no start is included.
+count from the first copied record, so no start is included, but the JVMs' warm-up is.
 """
 
 import contextlib
@@ -19,7 +19,7 @@ from measure import RECORD_BYTES, create, perf
 ROUND_TRIP_MS = 80
 RECORDS = int(float(os.environ.get("BENCH_DISTANCE_GB", 2)) * 1e9 / RECORD_BYTES)
 # A slow copy is measured for this long, and not to its end.
-COPY_SECONDS = 12
+COPY_SECONDS = 20
 # By the number of partitions: how many times as fast as with fixed sizes a copy should be.
 GAINS = {1: 10, 12: 3}
 FIXED_SIZES = {"mirror.fetch.max.bytes": 1 << 20, "mirror.fetch.response.max.bytes": 10 << 20}
