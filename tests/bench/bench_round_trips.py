@@ -1,5 +1,5 @@
-"""Times a mirror's operations with many small topics, consumer groups and share groups, 80 ms
-away from Apache Kafka. BENCH_TOPICS sets the number of each.
+"""Times a mirror's operations with many small topics and groups, 80 ms away from Apache Kafka.
+BENCH_TOPICS sets the number of each.
 """
 
 import contextlib

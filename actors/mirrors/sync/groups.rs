@@ -29,7 +29,7 @@ use super::{SOURCE_DEADLINE, expect, share_groups};
 const GROUPS_MAX: usize = 100;
 
 /// Groups whose offsets are requested from one broker at a time.
-pub(super) const GROUPS_IN_FLIGHT: usize = 1_600;
+const GROUPS_IN_FLIGHT: usize = 1_600;
 
 /// First version with several groups in a request.
 const MANY_GROUPS_VERSION: i16 = 8;

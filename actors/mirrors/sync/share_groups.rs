@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::join_all;
 use net::Client;
 use protocol::api::ApiKey;
 use protocol::ids::{Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
@@ -21,14 +21,16 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
-use super::groups::GROUPS_IN_FLIGHT;
 use super::{SOURCE_DEADLINE, expect};
 use crate::mirrors::source;
 use crate::mirrors::source::survey::{Survey, metadata_request};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Groups per request.
-const GROUPS_MAX: usize = 100;
+const GROUPS_MAX: usize = 1_000;
+
+/// Kafka can take seconds to find the groups' lag, and surveys must not wait behind that.
+const LANE: u16 = u16::MAX;
 
 /// Whether it is a share group whose offsets its broker reports, which Kafka 4.0 does not.
 pub(in crate::mirrors) fn has_offsets(client: &Client, broker: i32, group: &ListedGroup) -> bool {
@@ -49,35 +51,23 @@ pub(in crate::mirrors) async fn fetch(
     is_wanted: &(dyn Fn(&str) -> bool + Sync),
 ) -> Result<Vec<OffsetFetchResponseGroup>, String> {
     let mut groups = Vec::new();
-    for part in names.chunks(GROUPS_IN_FLIGHT) {
-        let mut response = describe(client, broker, part).await?;
+    for part in names.chunks(GROUPS_MAX) {
+        let describe = || client.call_on(broker, LANE, all_of(part), SOURCE_DEADLINE);
+        let mut response = expect(describe().await)?;
         let idle = without_lag(&mut response).into_iter().map(|(partition, _)| partition);
         let idle = Vec::from_iter(idle.filter(|it| is_wanted(&it.topic)));
         if !idle.is_empty() {
             let ends = log_ends(client, broker, &idle).await?;
-            response = describe(client, broker, part).await?;
+            response = expect(describe().await)?;
             for (partition, start) in without_lag(&mut response) {
                 *start = ends.get(&partition.id()).map_or(*start, |end| end.0.max(*start));
             }
         }
-        groups.extend(as_commits(response, is_wanted));
+        groups.extend(
+            as_commits(response, is_wanted).into_iter().filter(|it| part.contains(&it.group_id)),
+        );
     }
     Ok(groups)
-}
-
-async fn describe(
-    client: &Client,
-    broker: i32,
-    names: &[String],
-) -> Result<DescribeShareGroupOffsetsResponse, String> {
-    let calls = names.chunks(GROUPS_MAX).map(|part| async move {
-        let mut response: DescribeShareGroupOffsetsResponse =
-            expect(client.call(broker, all_of(part), SOURCE_DEADLINE).await)?;
-        response.groups.retain(|group| part.contains(&group.group_id));
-        Ok::<_, String>(response.groups)
-    });
-    let groups = try_join_all(calls).await?.into_iter().flatten().collect();
-    Ok(DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
 }
 
 /// The partitions in which a group has no lag, each with its start offset.

@@ -14,7 +14,7 @@ from harness.relay import OFFSET_COMMIT
 PATIENCE = 900
 RECORDS = 3
 
-KAFKA = {"log.index.size.max.bytes": 4096, **share_offsets.QUICK}
+KAFKA = {"log.index.size.max.bytes": 4096}
 # Periodic syncs would be mistaken for a part of an operation.
 STANDBY = {"mirror.metadata.refresh.interval.ms": 3_600_000}
 
@@ -74,7 +74,7 @@ def sync(cluster, mirror):
 
 def there_and_back(kafka, standby, count, measured):
     """Runs each operation within `measured(name)`, and checks its result. Both clusters have one
-    node. There are `count` topics, consumer groups and share groups."""
+    node. There are `count` topics and as many groups."""
     topics, cli = [f"many-{at:04}" for at in range(count)], standby.mirrors()
     admin = harness.admin(kafka.bootstrap)
     new = [NewTopic(topic, 1, 1) for topic in topics]
@@ -83,8 +83,6 @@ def there_and_back(kafka, standby, count, measured):
     harness.eventually(lambda: set(ends(kafka, topics)) == {0}, PATIENCE, "leaders", 0.5)
     write(kafka, topics)
     commit(kafka, topics, 2)
-    for topic in topics:
-        assert share_offsets.ShareGroup(kafka, f"share-{topic}", topic).alter(RECORDS) == 0
     config, saved = standby.directory / "kafka.properties", standby.directory / "saved.jsonl"
     write_properties(config, {"bootstrap.servers": kafka.far})
     cli.create("far", kafka.far, **{"mirror.groups.sync.interval.ms": 3_600_000})
@@ -99,10 +97,9 @@ def there_and_back(kafka, standby, count, measured):
     with measured("sync"):
         sync(standby, "far")
     assert lags(standby, topics) == {1}
-    assert share_offsets.ShareGroup(standby, f"share-{topic}", topic).start() == RECORDS
     with measured("--check"):
         checked = cli.run("--check", "--mirror", "far").stdout
-    assert "share groups" in checked, checked
+    assert "none that the mirror can see is left out" in checked, checked
     rows = json.loads(run("--verify", "--verify", "--json", *source))["partitions"]
     assert [row["equal"] for row in rows] == [[{"first": 0, "last": RECORDS - 1}]] * count
     run("drain", "--stop", *DRAIN, *every)

@@ -386,6 +386,18 @@ def test_runs_killed_at_random_points_store_nothing_twice(trip, own):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("size", [10, 5_000], ids=["small", "large"])
+def test_more_partitions_than_read_slots_survive_a_killed_run(trip, size):
+    trip.fail_over(partitions=50)
+    trip.transact(7, size)
+    trip.spawn_until_written(*DRAIN, *SLOWLY).kill()
+    trip.push(*DRAIN)
+    trip.assert_equal()
+    trip.assert_standby_again()
+    trip.must("--verify", "--complete", "--mirror-config", trip.config)
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("wakes", ["before", "during", "after"])
 def test_frozen_run_is_fenced_by_a_new_one(trip, wakes):
     trip.fail_over(partitions=2)

@@ -46,7 +46,7 @@ class CountingRelay(DelayRelay):
         self.seen, self.held_since = None, 0
         super().__init__(target, round_trip=0)
 
-    def _carry(self, sender, receiver):
+    def _carry(self, sender, receiver, *_):
         receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         with contextlib.suppress(OSError), sender.makefile("rb") as stream:
             is_client = receiver.getpeername()[1] == self.target
