@@ -69,15 +69,9 @@ impl SourceLog {
         // Older records can stay only if the truncated log still reaches the source's.
         if (log.log_start().next()..=end).contains(&source_start)
             && (is_proven || is_between_batches(log, source_start).await)
+            && self.sample(source_start).await?.is_some_and(|(found, _)| found.is_copy_start)
         {
-            if self.sample(source_start).await?.is_some_and(|(found, _)| found.is_copy_start) {
-                return Ok(CommonPrefix {
-                    source_start: Offset::ZERO,
-                    source_end,
-                    end,
-                    is_proven,
-                });
-            }
+            return Ok(CommonPrefix { source_start: Offset::ZERO, source_end, end, is_proven });
         }
         Ok(CommonPrefix { source_start, source_end, end, is_proven })
     }

@@ -1,5 +1,5 @@
 """A mirror's operations take as many round trips to the source for many topics and groups as for
-a few. A relay counts them, so the speed of the machine does not matter.
+a few. They are counted, not timed.
 """
 
 import contextlib
@@ -14,11 +14,15 @@ import harness
 import pytest
 from harness import many_topics, wire
 from harness.distance import DelayRelay, DistantKafka
+from harness.metrics import Scrape
 from harness.relay import read_frame
+from harness.share_offsets import QUICK, ShareGroup
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(900)]
 
-ROUND_TRIPS_MAX = {}
+# With room for polls and for the mirror's own periodic requests.
+ROUND_TRIPS_MAX = {"first start": 45, "sync": 20, "--check": 20, "--verify": 25, "drain": 60,
+                   "--push-back": 120, "start after it": 65}
 
 
 def are_children_busy():
@@ -75,8 +79,7 @@ class CountingRelay(DelayRelay):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("count", [20, 1000])
-def test_round_trips_do_not_grow_with_topics_and_groups(count):
+def test_round_trips_do_not_grow_with_topics_and_groups():
     with (DistantKafka(0, many_topics.KAFKA) as kafka, CountingRelay(kafka.relay.target) as relay,
           harness.Heliograph(nodes=1, overrides=many_topics.STANDBY) as standby):
         kafka.relay.target = relay.server_address[1]
@@ -86,6 +89,29 @@ def test_round_trips_do_not_grow_with_topics_and_groups(count):
             relay.trips = 0
             yield
             print(f"{name}: {relay.trips} round trips")
-            assert 0 < relay.trips <= ROUND_TRIPS_MAX.get(name, 9999), name
+            assert 0 < relay.trips <= ROUND_TRIPS_MAX[name], name
 
-        many_topics.there_and_back(kafka, standby, count, counted)
+        many_topics.there_and_back(kafka, standby, 1000, counted)
+
+
+def test_sync_describes_all_share_groups_together():
+    with (harness.Heliograph(nodes=1, overrides=QUICK) as source,
+          harness.Heliograph(nodes=1, overrides=many_topics.STANDBY | QUICK) as standby):
+        many_topics.write(source, [harness.create_topic(source, "jobs", 1)])
+        names, cli = [f"share-{at}" for at in range(150)], standby.mirrors()
+        assert not any(ShareGroup(source, name, "jobs").alter(1) for name in names)
+        cli.create("far", source.bootstrap, **{"mirror.groups.sync.interval.ms": 3_600_000})
+        cli.must("--start", "--wait", "--mirror", "far", "--topics", "jobs")
+
+        def requests():
+            counts = Scrape(source).values("requests_total", request="DescribeShareGroupOffsets")
+            return sum(counts)
+
+        def requests_of_a_sync():
+            before = requests()
+            many_topics.sync(standby, "far")
+            return requests() - before
+
+        # The sync that follows the start may still be running at first.
+        assert min(requests_of_a_sync() for _ in range(3)) == 1
+        assert {ShareGroup(standby, name, "jobs").start() for name in names} == {1}
