@@ -30,6 +30,9 @@ use crate::sasl::{self, Sasl};
 use crate::span::rounded;
 use crate::versions::PeerVersions;
 
+/// The default limit for requests in flight: this many partitions or groups share a round trip.
+pub const IN_FLIGHT_MAX: usize = 1024;
+
 /// Maximum number of requests in one write.
 const WRITE_BATCH: usize = 32;
 
@@ -58,7 +61,7 @@ impl Default for ConnectionOptions {
     fn default() -> ConnectionOptions {
         ConnectionOptions {
             client_id: "heliograph".to_owned(),
-            in_flight_max: 64,
+            in_flight_max: IN_FLIGHT_MAX,
             frame_bytes_max: 256 * 1024 * 1024,
             connect_timeout: Duration::from_secs(10),
             hang_timeout: Duration::from_secs(30),
@@ -204,6 +207,14 @@ impl Connection {
             Ok(result) => result,
             Err(_) => Err(Error::TimedOut { peer: self.peer().to_owned(), after: deadline }),
         }
+    }
+
+    /// Measures the round trip with a request that costs the peer almost nothing. The result
+    /// includes the wait for earlier requests.
+    pub async fn round_trip(&self, deadline: Duration) -> Result<Duration, Error> {
+        let began = Instant::now();
+        self.call(&Request::ApiVersions(crate::versions::request()), deadline).await?;
+        Ok(began.elapsed())
     }
 
     /// The version in which such a request is sent to this peer.

@@ -3,7 +3,8 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, attacks, transactions, share, groups, scale, spring.
+replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
+round-trips.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -16,9 +17,11 @@ from pathlib import Path
 import bench_attacks
 import bench_chaos
 import bench_coordinators
+import bench_distance
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
+import bench_round_trips
 import bench_scale
 import bench_security
 import bench_spring
@@ -173,7 +176,7 @@ def measure_produce(report):
     with harness.Heliograph(nodes=1) as cluster:
         rate, per_cpu = produce(cluster)
     report.line("produce 1 KiB, acks=all, RF 1", rate, "MB/s", kafka_rate)
-    report.line("produce, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 1.5 * kafka_cpu)
+    report.line("produce, per broker CPU second", per_cpu, "MB/CPU s", kafka_cpu, 7 * kafka_cpu)
 
 
 def measure_compaction(report):
@@ -192,10 +195,11 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "chaos": bench_chaos.measure, "spring": bench_spring.measure,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
+         "replication": bench_processes.measure_replication,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
-         "attacks": bench_attacks.measure,
+         "distance": bench_distance.measure, "attacks": bench_attacks.measure,
          "transactions": bench_coordinators.measure_transactions,
-         "share": bench_coordinators.measure_share,
+         "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}
 
 

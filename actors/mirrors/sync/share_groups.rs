@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use net::Client;
 use parking_lot::Mutex;
 use protocol::api::ApiKey;
@@ -29,7 +30,10 @@ use crate::mirrors::source::survey::{Survey, metadata_request};
 use crate::partition::mirror::services::SourcePartition;
 
 /// Groups per request.
-const GROUPS_MAX: usize = 100;
+const GROUPS_MAX: usize = 1_000;
+
+/// Kafka can take seconds to find the groups' lag, and surveys must not wait behind that.
+const LANE: u16 = u16::MAX;
 
 /// How long a floor is remembered for a group that the source no longer shows.
 const FLOOR_MEMORY: Duration = Duration::from_secs(60 * 60);
@@ -100,7 +104,7 @@ pub(in crate::mirrors) async fn fetch(
     let (mut groups, no_floors) = (Vec::new(), Floors::default());
     let floors = floors.unwrap_or(&no_floors);
     for part in names.chunks(GROUPS_MAX) {
-        let describe = || client.call(broker, all_of(part), SOURCE_DEADLINE);
+        let describe = || client.call_on(broker, LANE, all_of(part), SOURCE_DEADLINE);
         let mut response = expect(describe().await)?;
         let idle = select(&starts(&mut response, is_wanted), |it| it.lag == 0);
         let before = log_ends(client, broker, &idle).await?;
@@ -166,11 +170,9 @@ async fn log_ends(
             by_leader.entry(leader).or_default().push(partition);
         }
     }
-    for (leader, led) in by_leader {
-        ends.extend(
-            source::log_ends(client, &led, leader, SOURCE_DEADLINE).await.unwrap_or_default(),
-        );
-    }
+    let queries =
+        by_leader.iter().map(|(at, led)| source::log_ends(client, led, *at, SOURCE_DEADLINE));
+    ends.extend(join_all(Vec::from_iter(queries)).await.into_iter().flatten().flatten());
     // Otherwise the group would seem to have been rewound.
     if ends.len() < seen.len() {
         return Err("the source did not report the ends of partitions of share groups".to_owned());
