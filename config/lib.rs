@@ -54,11 +54,13 @@ pub use describe::{Described, Source, Synonym};
 pub use error::{Error, Fault};
 pub use group::{GroupSettings, check_group_setting, describe_group};
 pub use mirror::client_files::{ignored_keys_note, is_ignored_client_key};
-pub use mirror::keys::{BOOTSTRAP_PORT, CHECK_EXCLUDE, QUOTAS_INCLUDE, mirror_key_name};
+pub use mirror::keys::{
+    BOOTSTRAP_PORT, CHECK_EXCLUDE, MIRROR_WRITES, QUOTAS_INCLUDE, mirror_key_name,
+};
 pub use mirror::start_position::StartPosition;
 pub use mirror::{
     MirrorConfig, bootstrap_port, check_mirror_setting, client_security, defers_pid_reset,
-    deletion_delay_ms, describe_mirror, follows_truncation, groups_sync_interval,
+    deletion_delay_ms, describe_mirror, follows_truncation, forwards_writes, groups_sync_interval,
     has_local_retention, keeps_tombstones, loggable, mirror_keys, needs_reconnect,
     source_protocol, source_servers, standby_keys, throttled_by_mirror,
 };

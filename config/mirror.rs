@@ -59,6 +59,11 @@ impl MirrorConfig {
                 "give the addresses of the source cluster, host:port each",
             ));
         }
+        if forwards_writes(settings) && follows_truncation(settings) {
+            let why = "mirror.follow.truncation=true would discard acknowledged records that the \
+                       source has lost; set it to false";
+            faults.push(Fault::invalid(keys::MIRROR_WRITES, "forward", why));
+        }
         // Settings that are invalid by themselves are reported once.
         let combined = if faults.is_empty() {
             combined_security(settings)
@@ -154,6 +159,11 @@ pub fn defers_pid_reset(settings: &BTreeMap<String, String>) -> bool {
 pub fn follows_truncation(settings: &BTreeMap<String, String>) -> bool {
     let raw = settings.get("mirror.follow.truncation");
     raw.is_some_and(|raw| raw.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Whether `mirror.writes` is `forward` in a mirror's validated settings.
+pub fn forwards_writes(settings: &BTreeMap<String, String>) -> bool {
+    settings.get(keys::MIRROR_WRITES).is_some_and(|raw| raw.trim() == "forward")
 }
 
 /// The settings that `standby.properties` sets.
@@ -281,6 +291,14 @@ mod tests {
         assert!(text.contains("'bootstrap.servers' is required"), "{text}");
         assert!(text.contains("Did you mean 'ssl.truststore.password'?"), "{text}");
         assert!(!text.contains("secret"), "{text}");
+    }
+
+    #[test]
+    fn mirror_that_forwards_writes_cannot_follow_truncations() {
+        let mut all = settings(&[("bootstrap.servers", "a:1"), ("mirror.writes", "forward")]);
+        MirrorConfig::from_settings(&all).unwrap();
+        all.insert("mirror.follow.truncation".to_owned(), "true".to_owned());
+        MirrorConfig::from_settings(&all).unwrap_err();
     }
 
     #[test]

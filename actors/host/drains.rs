@@ -26,6 +26,7 @@ struct DrainLease {
     until: Instant,
     /// The mirror whose bootstrap port refuses connections meanwhile.
     closed_port: Option<MirrorName>,
+    holds_writes: bool,
 }
 
 impl Drains {
@@ -41,17 +42,24 @@ impl Drains {
         running.map(|lease| lease.closed_port.is_some())
     }
 
+    /// Whether writes to the topic wait for its stop, instead of being forwarded.
+    pub(crate) fn holds_writes(&self, topic: TopicId) -> bool {
+        let leases = self.leases.lock();
+        leases.get(&topic).is_some_and(|lease| lease.holds_writes && lease.until > Instant::now())
+    }
+
     /// Replaces the leases of topics, each with the mirror whose port it closes. A duration of
     /// zero ends them.
     pub(crate) fn lease(
         &self,
         topics: impl IntoIterator<Item = (TopicId, Option<MirrorName>)>,
         duration: Duration,
+        holds_writes: bool,
     ) {
         let (mut leases, now) = (self.leases.lock(), Instant::now());
         let until = now + duration.min(LEASE_MAX);
         for (topic, closed_port) in topics {
-            leases.insert(topic, DrainLease { until, closed_port });
+            leases.insert(topic, DrainLease { until, closed_port, holds_writes });
         }
         leases.retain(|_, lease| lease.until > now);
         self.changed.notify_waiters();
@@ -105,9 +113,9 @@ mod tests {
         let topics @ [a, b, c] = [1, 2, 3].map(|id| TopicId(Uuid::from_u128(id)));
         let draining = || topics.map(|topic| drains.is_draining(topic));
         let (port, lease) = (|| Some(MirrorName::from("m")), Duration::from_secs(5));
-        drains.lease([(a, port()), (b, port())], lease);
-        drains.lease([(c, None)], Duration::MAX);
-        drains.lease([(a, port())], Duration::ZERO);
+        drains.lease([(a, port()), (b, port())], lease, false);
+        drains.lease([(c, None)], Duration::MAX, false);
+        drains.lease([(a, port())], Duration::ZERO, false);
         assert_eq!((draining(), drains.closed_until("other")), ([false, true, true], None));
         drains.wait_for("m", || drains.closed_until("m").is_none()).await;
         assert_eq!((draining(), began.elapsed()), ([false, false, true], lease));

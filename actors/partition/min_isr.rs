@@ -27,12 +27,12 @@ impl MinIsr {
         let replicas = if image.has_elr() {
             image.min_isr(topic, partition)
         } else {
-            topic.cap_min_isr(partition, host.settings().topic(&topic.name).min_insync_replicas)
+            let configured = host.settings().topic(&topic.name).min_insync_replicas;
+            image.cap_min_isr(topic, partition, configured)
         };
-        MinIsr {
-            replicas,
-            applies_from: partition.stop.last().map_or(Offset::ZERO, |stop| stop.log_end),
-        }
+        // A start may have replaced the records below an earlier stop.
+        let stop = partition.stop.last().filter(|_| !image.forwards_writes(id.topic_id));
+        MinIsr { replicas, applies_from: stop.map_or(Offset::ZERO, |stop| stop.log_end) }
     }
 }
 

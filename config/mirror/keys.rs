@@ -13,6 +13,9 @@ pub const QUOTAS_INCLUDE: &str = "mirror.quotas.include";
 /// The setting with the names that a check ignores.
 pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
 
+/// The setting that says what happens to writes to mirror topics.
+pub const MIRROR_WRITES: &str = "mirror.writes";
+
 pub(crate) const START_POSITION: &str = "mirror.start.position";
 
 /// Our name for a mirror's setting, which Apache Kafka is adopting under another.
@@ -145,6 +148,14 @@ pub(crate) const MIRROR: &[Key] = &[
          record at a partition's last offset need on-write.",
     )
     .valid(Valid::OneOf(&["always", "on-write"])),
+    Key::new(
+        MIRROR_WRITES,
+        String,
+        Some("refuse"),
+        "What happens to writes to a topic that is not stopped: refuse them, or forward them to \
+         the source. A forwarded write with acks=all is acknowledged once both clusters have it.",
+    )
+    .valid(Valid::OneOf(&["refuse", "forward"])),
     Key::new(
         QUOTAS_INCLUDE,
         List,

@@ -37,6 +37,7 @@ pub(super) async fn everywhere(
         topics: response.topics.iter().map(|topic| topic.name.clone()).collect(),
         lease_ms: request.drain_lease_ms,
         closes_port: request.redirect_clients,
+        hold_writes: request.hold_writes,
         image_version: host.image_version().cast_signed(),
     };
     let brokers = Vec::from_iter(image.cluster.unfenced().map(|broker| broker.id));
@@ -62,7 +63,7 @@ pub async fn here(host: &Host, request: &LeaseMirrorDrainRequest) -> LeaseMirror
             let mirror = &topic.mirror.as_ref()?.mirror;
             Some((topic.id, request.closes_port.then(|| mirror.clone())))
         });
-        host.drains.lease(topics, duration);
+        host.drains.lease(topics, duration, request.hold_writes);
     }
     LeaseMirrorDrainResponse::default()
 }

@@ -1,6 +1,8 @@
 //! The effective minimum ISR, which the controller and the leaders must agree on: a replica is
 //! eligible only for as long as the high watermark stands still.
 
+use protocol::ids::TopicId;
+
 use super::{MetadataImage, PartitionImage, TopicImage};
 use crate::metadata::error::ReplayError;
 use crate::metadata::internal_topics::MIRROR_STATE;
@@ -22,19 +24,33 @@ pub fn default_min_isr_record(replicas: usize) -> MetadataRecord {
     })
 }
 
-impl TopicImage {
+impl MetadataImage {
+    /// Whether writes to a topic go to its mirror's source. That ends when a stop is requested.
+    pub fn forwards_writes(&self, topic: TopicId) -> bool {
+        let membership = self.topics.by_id(topic).and_then(|topic| topic.mirror.as_ref());
+        membership.is_some_and(|it| {
+            it.desired != MirrorDesired::Stopped
+                && config::forwards_writes(self.configs.settings(ResourceKind::Mirror, &it.mirror))
+        })
+    }
+
     /// The `configured` minimum, capped by the number of replicas as in Kafka. A failover must
     /// work with one replica left, so it is 1 for `__mirror_state`, and for a mirror partition
-    /// until it is STOPPED.
-    pub fn cap_min_isr(&self, partition: &PartitionImage, configured: usize) -> usize {
-        if &*self.name == MIRROR_STATE || self.mirror_role(partition).is_read_only() {
+    /// until it is STOPPED, except while it forwards writes.
+    pub fn cap_min_isr(
+        &self,
+        topic: &TopicImage,
+        partition: &PartitionImage,
+        configured: usize,
+    ) -> usize {
+        let only_copies =
+            topic.mirror_role(partition).is_read_only() && !self.forwards_writes(topic.id);
+        if &*topic.name == MIRROR_STATE || only_copies {
             return 1;
         }
         configured.min(partition.replication_factor())
     }
-}
 
-impl MetadataImage {
     /// The cluster-wide default of `min.insync.replicas`, if there is one.
     pub fn default_min_isr(&self) -> Option<usize> {
         self.configs.get(ResourceKind::Broker, "", MIN_ISR)?.trim().parse().ok()
@@ -44,7 +60,7 @@ impl MetadataImage {
     pub fn min_isr(&self, topic: &TopicImage, partition: &PartitionImage) -> usize {
         let own = self.configs.get(ResourceKind::Topic, &topic.name, MIN_ISR);
         let own = own.and_then(|value| value.trim().parse().ok());
-        topic.cap_min_isr(partition, own.or_else(|| self.default_min_isr()).unwrap_or(1))
+        self.cap_min_isr(topic, partition, own.or_else(|| self.default_min_isr()).unwrap_or(1))
     }
 
     /// Whether replicas outside the ISR may miss committed records from now on. Without the
@@ -71,14 +87,19 @@ impl MetadataImage {
     fn may_lower_min_isr(&self, record: &MetadataRecord) -> bool {
         if let MetadataRecord::Config(config) = record {
             let exists = || self.topics.by_name(&config.name).is_some();
-            config.key == MIN_ISR
+            [MIN_ISR, config::MIRROR_WRITES].contains(&config.key.as_str())
                 && self.has_elr()
                 && (config.resource != ResourceKind::Topic || exists())
         } else if let MetadataRecord::MirrorTopicState(state) = record {
             // From its start until it is stopped, a mirror partition commits with one replica.
             let before = self.topics.by_id(state.topic_id).and_then(|it| it.mirror.as_ref());
-            state.desired == MirrorDesired::Active
-                && before.is_none_or(|before| before.desired == MirrorDesired::Stopped)
+            match state.desired {
+                MirrorDesired::Active => {
+                    before.is_none_or(|it| it.desired == MirrorDesired::Stopped)
+                }
+                MirrorDesired::Paused => false,
+                MirrorDesired::Stopped => self.forwards_writes(state.topic_id),
+            }
         } else {
             matches!(record, MetadataRecord::FeatureLevel(feature)
                 if feature.name == ELR_VERSION && feature.level == 0)
