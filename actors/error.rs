@@ -91,6 +91,12 @@ pub enum Refusal {
         state: &'static str,
         mirror: String,
     },
+    /// A transaction's coordinator here could not end it at the source.
+    #[error(
+        "topic {topic} forwards writes to its mirror's source, but no transactions; connect \
+         transactional producers to the source until the topic is stopped"
+    )]
+    NotForwarded { topic: String },
     /// A push-back has made a stopped topic read-only.
     #[error("topic {topic} is read-only: its clients move back to the source of mirror {mirror}")]
     PushedBack { topic: String, mirror: String },
@@ -167,6 +173,7 @@ impl Refusal {
             | Refusal::EarlierBatchRefused => ErrorCode::NotEnoughReplicas,
             Refusal::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Refusal::MirrorTopic { .. }
+            | Refusal::NotForwarded { .. }
             | Refusal::PushedBack { .. }
             | Refusal::NothingDeleted { .. }
             | Refusal::NotMirroring { .. }

@@ -17,6 +17,7 @@ pub(crate) mod waiters;
 
 mod damage;
 mod follower;
+mod forwarding;
 mod leader;
 mod roles;
 
@@ -26,7 +27,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::batch::BatchHeader;
 use protocol::ids::{
-    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicName,
+    BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, ProducerId, TimestampMs, TopicName,
 };
 use protocol::transaction::TransactionGuard;
 use ractor::{ActorRef, RpcReplyPort};
@@ -35,7 +36,8 @@ use storage::{CompactionReach, Lease, LogConfig, Origin};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use self::mirror::services::MirrorServices;
+use self::forwarding::Forwarding;
+use self::mirror::services::{ForwardOutcome, MirrorServices};
 use self::mirror::{MirrorInput, MirrorRunner};
 use crate::error::Error;
 use crate::host::Host;
@@ -83,6 +85,8 @@ pub enum Acks {
 pub struct AppendRequest {
     /// Whole record batches, checked by the connection.
     pub batches: Bytes,
+    /// A client's batch as it was sent, if a mirror may forward it.
+    pub original: Option<Bytes>,
     /// The kind of writer.
     pub origin: Origin,
     /// What the response waits for.
@@ -228,6 +232,13 @@ pub(crate) enum PartitionMsg {
         /// See [`AppendRequest::taken`].
         taken: Option<oneshot::Sender<Instant>>,
     },
+    /// The source has responded to a forwarded write, or failed to.
+    Forwarded {
+        producer: ProducerId,
+        /// The write's number.
+        number: u64,
+        outcome: ForwardOutcome,
+    },
     /// The writer has appended batches of the source cluster.
     LogEndMoved,
     /// Batches from the source cluster, appended by the leader with their offsets and bytes
@@ -358,6 +369,8 @@ pub(crate) struct PartitionState {
     /// `None` for an ordinary partition, and while the runner handles an event: its effects may
     /// call back into this partition.
     mirror: Option<Box<MirrorRunner>>,
+    /// `None` unless this replica leads, and its mirror is set to forward writes.
+    forwarding: Option<Box<Forwarding>>,
     /// When the next tick is due, if one is scheduled.
     tick_at: Option<Instant>,
     myself: ActorRef<PartitionMsg>,
@@ -388,6 +401,7 @@ impl Worker for PartitionState {
             reported_leader: None,
             recheck: None,
             mirror: None,
+            forwarding: None,
             tick_at: None,
             myself,
         };
@@ -413,6 +427,9 @@ impl Worker for PartitionState {
                     // A caller that already has its response no longer listens.
                     let _ = taken.send(Instant::now());
                 }
+            }
+            PartitionMsg::Forwarded { producer, number, outcome } => {
+                self.on_forwarded(producer, number, outcome);
             }
             PartitionMsg::LogEndMoved => self.maybe_advance_high_watermark(),
             PartitionMsg::MirrorAppend { leader_epoch, fetched_from, batches, source, reply } => {
@@ -445,6 +462,7 @@ impl Worker for PartitionState {
             PartitionMsg::Tick => {
                 self.tick_at = None;
                 self.on_tick();
+                self.expire_forwarded();
             }
             PartitionMsg::LogChanged => self.check_log()?,
             PartitionMsg::Rechecked => self.on_rechecked(),
@@ -453,6 +471,7 @@ impl Worker for PartitionState {
             }
             PartitionMsg::Mirror(input) => self.on_mirror(input),
         }
+        self.advance_forwarding();
         self.schedule_tick();
         Ok(())
     }
@@ -462,7 +481,9 @@ impl PartitionState {
     /// Schedules a tick if time alone can give this partition something to do. Idle partitions
     /// need none.
     fn schedule_tick(&mut self) {
-        if !self.leader_needs_tick() {
+        if !self.leader_needs_tick()
+            && !self.forwarding.as_deref().is_some_and(Forwarding::is_busy)
+        {
             return;
         }
         let longest = self.host.config.timing.replica_lag_time_max / 2;

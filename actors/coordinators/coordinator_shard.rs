@@ -410,6 +410,7 @@ impl<M: ShardMachine> CoordinatorShardState<M> {
         let in_flight = self.source.in_flight.begin();
         let append = AppendRequest {
             batches,
+            original: None,
             origin: Origin::Coordinator,
             acks: Acks::AllFailFast,
             expected_epoch: Some(self.source.leader_epoch),

@@ -68,6 +68,8 @@ impl AppendPermit {
 pub struct MirrorPermits {
     /// Counts the records that a truncation would remove.
     pub record_counts: LongWork,
+    /// Compares forwarded batches with copies that the source has rewritten.
+    pub comparisons: LongWork,
     /// Samples of source logs in memory.
     pub source_samples: Arc<Semaphore>,
 }
@@ -76,6 +78,7 @@ impl Default for MirrorPermits {
     fn default() -> MirrorPermits {
         MirrorPermits {
             record_counts: LongWork::new(RECORD_COUNTS_MAX),
+            comparisons: LongWork::default(),
             source_samples: Arc::new(Semaphore::new(SOURCE_SAMPLES_MAX)),
         }
     }

@@ -23,11 +23,13 @@ use net::Client;
 use protocol::ids::{LeaderEpoch, TopicIdPartition, TopicName};
 use ractor::{ActorCell, ActorRef, RpcReplyPort};
 use raft::ExplicitSettings;
+use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::fetching::Fetching;
 pub use self::surveys::EpochQuery;
 use self::surveys::{Query, Surveys};
+use super::forwarder;
 use super::mirror_fetcher::{FetcherId, FetcherReport};
 use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
@@ -38,7 +40,7 @@ use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
-use crate::partition::mirror::services::SourcePartition;
+use crate::partition::mirror::services::{ForwardError, ForwardedBatch, SourcePartition};
 use crate::runtime::mailbox::respond;
 use crate::supervision::RestartPolicy;
 use crate::supervision::children::{ChildMsg, Children, Ended};
@@ -96,6 +98,8 @@ pub enum MirrorMsg {
     },
     /// See [`super::handle::MirrorHandle::probe_soon`].
     ProbeSoon,
+    /// Send a client's batch to the source.
+    Forward(ForwardedBatch),
     /// A survey is over. One that began under other settings is ignored.
     Surveyed {
         /// The number of the survey.
@@ -173,6 +177,8 @@ pub struct MirrorState {
     surveys: Surveys,
     fetching: Fetching,
     children: Children<FetcherId>,
+    /// The tasks that forward writes, by broker of the source and lane.
+    forwarders: BTreeMap<(i32, u16), mpsc::UnboundedSender<ForwardedBatch>>,
     /// Requests to the source in progress.
     tasks: JoinSet<()>,
     /// The source's cluster id that was sent to the controller for recording.
@@ -209,6 +215,7 @@ impl Supervisor for MirrorState {
             surveys: Surveys::default(),
             fetching: Fetching::default(),
             children,
+            forwarders: BTreeMap::new(),
             tasks: JoinSet::new(),
             recorded_cluster_id: None,
             sync: None,
@@ -242,6 +249,7 @@ impl Supervisor for MirrorState {
             MirrorMsg::RefreshEnds { partitions, reply } => {
                 self.on_refresh_ends(partitions, reply);
             }
+            MirrorMsg::Forward(batch) => self.on_forward(batch),
             MirrorMsg::ProbeSoon => self.on_probe_soon(),
             MirrorMsg::Surveyed { number, outcome } => self.on_surveyed(number, outcome),
             MirrorMsg::SurveyTimeout => self.on_survey_timeout(),
@@ -305,6 +313,28 @@ impl MirrorState {
             return self.client.clone();
         }
         new_client(&self.host, &self.shared).unwrap_or_else(|_| self.client.clone())
+    }
+
+    /// A batch goes where its partition is fetched from, so the fetchers find a leader that moves.
+    fn on_forward(&mut self, batch: ForwardedBatch) {
+        let not_written = |why: &str| Err(ForwardError::NotWritten(why.to_owned()));
+        if self.shared.unreachable_since().is_some() {
+            self.on_probe_soon();
+            return batch.finish(not_written("the source does not answer"));
+        }
+        let fetched_from = self.fetching.fetcher_of(batch.partition.id()).map(|it| it.broker);
+        let surveyed = || self.surveys.latest.as_ref()?.leader(&batch.partition).ok()?.broker;
+        let Some(broker) = fetched_from.or_else(surveyed) else {
+            return batch.finish(not_written("the leader at the source is not known"));
+        };
+        let key @ (_, lane) = (broker, forwarder::lane_of(&batch));
+        if self.forwarders.get(&key).is_none_or(mpsc::UnboundedSender::is_closed) {
+            let (sender, arrivals) = mpsc::unbounded_channel();
+            self.spawn(forwarder::run(self.client.reconnecting(broker, lane), arrivals));
+            self.forwarders.insert(key, sender);
+        }
+        // A batch that is dropped reports that itself.
+        drop(self.forwarders[&key].send(batch));
     }
 
     fn on_list_topics(&mut self, names: Option<Vec<TopicName>>, reply: Reply<TopicListing>) {

@@ -20,13 +20,14 @@ use raft::MirrorName;
 use storage::ReadView;
 use uuid::Uuid;
 
+use super::mirror::MirrorMsg;
 use super::{MirrorHandle, RunningMirrors};
 use crate::coordinators::{Shards, mirror_states};
 use crate::error::Error;
 use crate::host::Host;
 use crate::host::controller_client;
 use crate::partition::mirror::services::{
-    MirrorServices, SourcePartition, StopRecord, StoreError,
+    ForwardedBatch, MirrorServices, SourcePartition, StopRecord, StoreError,
 };
 use crate::runtime::batcher::{Batch, Batcher};
 
@@ -143,6 +144,12 @@ impl MirrorServices for NodeMirrorServices {
             let send = move |(), batch| send_truncations(Arc::clone(&host), batch);
             truncations.submit((), id, event, send).await.ok_or(Error::ControllerSilent)?
         })
+    }
+
+    fn forward(&self, mirror: &MirrorName, batch: ForwardedBatch) {
+        if let Some(mirror) = self.mirrors.get(mirror) {
+            mirror.send(MirrorMsg::Forward(batch));
+        }
     }
 
     fn probe_source(&self, mirror: &MirrorName) -> BoxFuture<'static, Result<(), SourceError>> {

@@ -35,7 +35,7 @@ use verifications::FirstBatches;
 /// How long after a refused write a gap in a producer's sequence numbers may come from it.
 const SEQUENCE_SETTLES_MS: i64 = 2_000;
 
-type AppendReply = RpcReplyPort<Result<AppendResult, Error>>;
+pub(super) type AppendReply = RpcReplyPort<Result<AppendResult, Error>>;
 type PositionReply = RpcReplyPort<Result<FollowerPosition, Error>>;
 
 /// The state of one leadership.
@@ -212,7 +212,7 @@ pub(super) fn send(partition: &ActorRef<PartitionMsg>, message: PartitionMsg) {
 }
 
 impl PartitionState {
-    pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
+    pub(super) fn append_here(&mut self, append: AppendRequest, reply: AppendReply) {
         let mut admitted = self.admit(&append);
         if let Some(mirror) = &mut self.mirror
             && let Ok(batch) = BatchHeader::parse(&append.batches)
@@ -222,9 +222,7 @@ impl PartitionState {
         let leader_epoch = match admitted {
             Ok(leader_epoch) => leader_epoch,
             Err(error) => {
-                if let Role::Leader(leader) = &mut self.role {
-                    leader.note_refusal(self.host.clock.now());
-                }
+                self.note_refusal();
                 return respond(reply, Err(error));
             }
         };
@@ -234,8 +232,14 @@ impl PartitionState {
         self.submit(append, leader_epoch, reply);
     }
 
+    pub(super) fn note_refusal(&mut self) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.note_refusal(self.host.clock.now());
+        }
+    }
+
     /// Checks whether this write may go to the log, and returns the epoch to append it in.
-    fn admit(&self, append: &AppendRequest) -> Result<LeaderEpoch, Error> {
+    pub(super) fn admit(&self, append: &AppendRequest) -> Result<LeaderEpoch, Error> {
         let Role::Leader(leader) = &self.role else {
             return Err(Refusal::NotLeader.into());
         };
@@ -249,8 +253,16 @@ impl PartitionState {
             Some(mirror) => mirror.check_writable()?,
             None => {}
         }
+        self.check_acks(append.acks).map(|()| leader.epoch)
+    }
+
+    /// Checks that enough replicas are in sync for such a write.
+    pub(super) fn check_acks(&self, acks: Acks) -> Result<(), Error> {
+        let Role::Leader(leader) = &self.role else {
+            return Err(Refusal::NotLeader.into());
+        };
         let isr = leader.replicas.isr().len();
-        if append.acks != Acks::Leader && isr < leader.min_isr.replicas {
+        if acks != Acks::Leader && isr < leader.min_isr.replicas {
             let refusal = Refusal::TooFewInSync {
                 partition: format!("{}-{}", self.shared.topic, self.shared.partition),
                 in_sync: isr,
@@ -258,12 +270,12 @@ impl PartitionState {
             };
             return Err(refusal.into());
         }
-        Ok(leader.epoch)
+        Ok(())
     }
 
     /// The reset that a stop may have left to the first write. The log decides whether it is due:
     /// only it knows which write is the first to be accepted.
-    fn deferred_reset(&self) -> Option<DeferredReset> {
+    pub(super) fn deferred_reset(&self) -> Option<DeferredReset> {
         let Role::Leader(leader) = &self.role else { return None };
         let stop =
             leader.last_stop.as_ref().filter(|it| it.log_end == self.lease.view.log_end())?;
@@ -271,13 +283,17 @@ impl PartitionState {
         Some(DeferredReset { log_end: stop.log_end, source_cluster_id })
     }
 
-    fn submit(&self, append: AppendRequest, leader_epoch: LeaderEpoch, reply: AppendReply) {
+    pub(super) fn submit(
+        &self,
+        append: AppendRequest,
+        leader_epoch: LeaderEpoch,
+        reply: AppendReply,
+    ) {
         let log_dir = match self.host.log_dir() {
             Ok(log_dir) => log_dir,
             Err(error) => return respond(reply, Err(error)),
         };
-        let AppendRequest { batches, origin, acks, expected_epoch: _, guard, permit, taken } =
-            append;
+        let AppendRequest { batches, origin, acks, guard, permit, taken, .. } = append;
         let now = self.host.clock.wall_time();
         let myself = self.myself.clone();
         let command = storage::Append {
@@ -356,6 +372,10 @@ impl PartitionState {
         let admitted = match &mut self.mirror {
             Some(mirror) => {
                 mirror.on_source_start(source.log_start);
+                let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
+                if let Some(forwarding) = &mut self.forwarding {
+                    forwarding.on_copied(&batches, history_end, self.host.clock.now());
+                }
                 mirror.check_mirroring()
             }
             None => Err(Refusal::NotLeader.into()),

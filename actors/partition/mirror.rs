@@ -29,7 +29,7 @@ use mirror::{
 };
 use protocol::backoff::Backoff;
 use protocol::ids::{LeaderEpoch, MirrorIncarnation, Offset, ProducerId, TimestampMs};
-use protocol::messages::describe_mirrors_response::DelayedDeletion;
+use protocol::messages::describe_mirrors_response::{DelayedDeletion, ForwardingStatus};
 use ractor::{ActorRef, RpcReplyPort};
 use raft::{MirrorDesired, MirrorName, MirrorRole, MirrorStop};
 use storage::Lease;
@@ -71,6 +71,8 @@ pub enum MirrorInput {
         /// The timer's number; replaced timers are ignored.
         timer: u64,
     },
+    /// The source's high watermark in a fetcher's first response.
+    SourceEnd(Offset),
     /// A follower fetched.
     FollowersMoved,
     /// The high watermark may have moved.
@@ -137,6 +139,7 @@ pub struct MirrorReport {
     pub offsets_at_stop: Option<Range<Offset>>,
     /// How far a stopped partition has been pushed back.
     pub push_phase: Option<PushPhase>,
+    pub forwarding: ForwardingStatus,
 }
 
 /// Conditions in its own partition that the machine waits for, checked whenever something moves.
@@ -171,6 +174,8 @@ pub struct MirrorRunner {
     source_start: SourceStart,
     /// The writes that producers will send again.
     pub(super) refused: RefusedBatches,
+    /// Where the source's log ended when this leader began to copy it.
+    pub(super) history_end: Option<Offset>,
     truncation: Option<truncate::PendingTruncation>,
     /// Number of this leadership: outcomes of an earlier one's effects are dropped.
     generation: u64,
@@ -213,6 +218,7 @@ impl MirrorRunner {
             source_start: SourceStart::default(),
             generation: partition.host.entropy.next_u64(),
             refused: RefusedBatches::default(),
+            history_end: None,
             truncation: None,
             timer: 0,
             stopping_since: None,
@@ -221,6 +227,10 @@ impl MirrorRunner {
             fetching: None,
             recording: None,
         }))
+    }
+
+    pub(super) fn write_access(&self) -> WriteAccess {
+        self.machine.write_access()
     }
 
     /// Whether clients may write.
@@ -278,8 +288,9 @@ impl MirrorRunner {
         own_log::facts(&self.lease.view)
     }
 
-    fn report(&self) -> MirrorReport {
+    fn report(&self, partition: &PartitionState) -> MirrorReport {
         MirrorReport {
+            forwarding: partition.forwarding_status(),
             state: self.machine.state(),
             row: self.machine.row().cloned(),
             failure: self.failure.clone(),
@@ -429,8 +440,9 @@ impl MirrorRunner {
                 true => self.feed(partition, MirrorEvent::TimerFired),
                 false => self.feed(partition, LeadershipEvent::DiscardAllowed),
             },
+            MirrorInput::SourceEnd(end) => self.history_end = self.history_end.or(Some(end)),
             MirrorInput::WriteFailed(producer_id) => self.refused.forget(producer_id),
-            MirrorInput::Describe(reply) => respond(reply, self.report()),
+            MirrorInput::Describe(reply) => respond(reply, self.report(partition)),
         }
     }
 
@@ -442,6 +454,7 @@ impl MirrorRunner {
         leader_epoch: LeaderEpoch,
     ) {
         self.push_phase = role.push_phase();
+        self.history_end.take_if(|_| !role.is_read_only());
         if leader_epoch > self.leader_epoch {
             self.leader_epoch = leader_epoch;
             self.feed(partition, LeadershipEvent::LeaderEpochRaised { leader_epoch });

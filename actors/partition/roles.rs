@@ -126,6 +126,7 @@ impl PartitionState {
             self.accept_loss();
         }
         let incarnation = image.mirror_incarnation(id.topic_id);
+        self.configure_forwarding(image);
         self.on_mirror_lead(&mirror_role, incarnation, registration.leader_epoch);
         self.maybe_advance_high_watermark();
         self.complete_deletions();
@@ -179,6 +180,7 @@ impl PartitionState {
             leader.pending.fail_all(&Refusal::NotLeader.into());
             leader.deletions.fail_all(&Refusal::NotLeader.into());
         }
+        self.end_forwarding();
         self.on_mirror_lost();
     }
 

@@ -148,6 +148,9 @@ impl RequestContext {
         &self,
         topics: impl IntoIterator<Item = TopicId>,
     ) -> Option<Demotion<'_>> {
+        // Clients can stay with a topic that forwards their writes.
+        let topics =
+            topics.into_iter().filter(|id| !self.broker.host.image().forwards_writes(*id));
         Some(Demotion {
             arrival: self.arrival.as_ref()?,
             address: self.session.address,

@@ -146,6 +146,12 @@ impl ProducerEpoch {
 }
 
 impl Sequence {
+    /// Whether this comes before `other`. Sequences wrap from 2³¹ − 1 to 0.
+    #[must_use]
+    pub fn precedes(self, other: Sequence) -> bool {
+        (1..1 << 30).contains(&(other.0.wrapping_sub(self.0) & i32::MAX))
+    }
+
     /// The sequence that goes with [`ProducerId::NONE`], and that of a control batch.
     pub const NONE: Sequence = Sequence(-1);
 

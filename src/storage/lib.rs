@@ -54,6 +54,7 @@ pub use log_dir::{Driver, LogDir, LogDirOptions};
 pub use log_id::LogId;
 pub use open_files::OpenFiles;
 pub use origin::Origin;
+pub use partition_log::append::has_records_of;
 pub use read_view::{
     LogListener, Loss, ReadBatches, ReadUpTo, ReadView, Serving, ServingRole, TimestampedOffset,
 };

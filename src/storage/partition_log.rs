@@ -45,7 +45,7 @@ use crate::read_view::ReadView;
 use crate::sealed_segments::{SealedSegment, SyncJob, SyncOutcome};
 
 mod aborts;
-mod append;
+pub(crate) mod append;
 mod breaks;
 mod compaction;
 mod comparisons;

@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::{EndTransactionMarker, TransactionEnd};
-use protocol::ids::{Offset, ProducerEpoch, ProducerId, TimestampMs};
+use protocol::ids::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use smallvec::SmallVec;
 
 use crate::aborted::AbortedTransaction;
@@ -75,6 +75,25 @@ pub struct LastTransaction {
     pub is_committed: bool,
     /// The timestamp of its marker, if it has one.
     pub time: TimestampMs,
+}
+
+/// What a log knows about the sequences of a batch's producer, also from before a reset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SequenceState {
+    /// Whether the producer has written since the last reset, so that its sequences are checked.
+    pub is_known: bool,
+    /// The sequence that continues the log in the batch's epoch.
+    pub next: Option<Sequence>,
+    /// The remembered batch with the same sequences.
+    pub duplicate: Option<SequencedBatch>,
+}
+
+impl SequenceState {
+    /// Whether the log is beyond the batch's first sequence.
+    #[must_use]
+    pub fn has_passed(&self, header: &BatchHeader) -> bool {
+        self.next.is_some_and(|next| header.base_sequence.precedes(next))
+    }
 }
 
 /// The producers of a log, up to [`Self::end`].
@@ -157,6 +176,19 @@ impl ProducerStates {
     #[must_use]
     pub fn retired_duplicate(&self, header: &BatchHeader) -> Option<SequencedBatch> {
         self.retired.get(&header.producer_id)?.duplicate(header)
+    }
+
+    /// Where a client's batch stands among those of its producer.
+    #[must_use]
+    pub fn sequence_state(&self, header: &BatchHeader) -> SequenceState {
+        let current = self.entries.get(&header.producer_id);
+        let latest = current.or_else(|| self.retired.get(&header.producer_id));
+        let latest = latest.filter(|entry| entry.epoch == header.producer_epoch);
+        SequenceState {
+            is_known: current.is_some(),
+            next: latest.map(|entry| entry.last_sequence().plus(1)),
+            duplicate: self.duplicate(header).or_else(|| self.retired_duplicate(header)),
+        }
     }
 
     /// The latest transaction of a producer, also of a retired one.

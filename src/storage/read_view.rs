@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
+use protocol::batch::BatchHeader;
 use protocol::control::EndTransactionMarker;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use protocol::transaction::TransactionGuard;
@@ -25,7 +26,9 @@ use crate::compaction::reach::CompactionReach;
 use crate::epochs::{EpochStart, Epochs};
 use crate::log_id::LogId;
 use crate::open_files::Files;
-use crate::producers::{LastTransaction, OpenTransaction, ProducerEntry, ProducerStates};
+use crate::producers::{
+    LastTransaction, OpenTransaction, ProducerEntry, ProducerStates, SequenceState,
+};
 use crate::segment::Segment;
 
 pub(crate) use self::change::LogState;
@@ -428,6 +431,12 @@ impl ReadView {
         // Not the published end: the state also has the batches that are being written.
         let log_end = producers.end();
         (producers.get(producer_id).cloned(), TransactionGuard::Verified { log_end, truncations })
+    }
+
+    /// Where a client's batch stands among those of its producer.
+    #[must_use]
+    pub fn sequence_state(&self, header: &BatchHeader) -> SequenceState {
+        self.producers.lock().sequence_state(header)
     }
 
     /// A producer's latest transaction here, until the producer expires.

@@ -162,6 +162,7 @@ async fn report(
     let MirrorReport { state, row, high_watermark, failure, delayed_deletion, .. } = report;
     let mut described = row_of(at.partition, &role, state, row.as_ref(), lag);
     described.push_back_phase = report.push_phase.map_or(0, |phase| phase.code());
+    described.forwarding = report.forwarding;
     described.high_watermark = high_watermark.0;
     described.delayed_deletion = delayed_deletion;
     described.log_start_offset = partition.shared().view().map_or(-1, |view| view.log_start().0);

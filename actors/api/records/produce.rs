@@ -8,6 +8,7 @@ pub(crate) mod validation;
 use std::pin::Pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use protocol::batch::{ProduceRules, RecordBatch, RefusedBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
@@ -205,7 +206,7 @@ async fn begin_partition(
         return refused(id.partition, &Error::from_code(ErrorCode::NotLeaderOrFollower));
     };
     let records = data.records.unwrap_or_default();
-    let produced = match validation.check(records, rules).await {
+    let produced = match validation.check(records.clone(), rules).await {
         Some(Ok(produced)) => produced,
         Some(Err(refusal)) => return refused_records(id.partition, &refusal),
         None => return refused(id.partition, &Error::from_code(ErrorCode::UnknownServerError)),
@@ -214,7 +215,7 @@ async fn begin_partition(
         let batch = TransactionalBatch { partition: handle, batch: produced.batch };
         return Pending::Unverified(Box::new(batch));
     }
-    append(context, &handle, produced.batch, acks, TransactionGuard::None).await
+    append(context, &handle, produced.batch, Some(records), acks, TransactionGuard::None).await
 }
 
 /// Verifies the request's transactional batches, and hands them to their partitions.
@@ -238,7 +239,7 @@ async fn append_transactional(
             {
                 *pending = match guard {
                     Ok(guard) => {
-                        append(context, &it.partition, it.batch.clone(), acks, guard).await
+                        append(context, &it.partition, it.batch.clone(), None, acks, guard).await
                     }
                     Err(error) => Pending::Failed(it.batch.header.producer_id, Box::new(error)),
                 };
@@ -251,6 +252,7 @@ async fn append(
     context: &RequestContext,
     handle: &PartitionHandle,
     batch: RecordBatch,
+    original: Option<Bytes>,
     acks: Acks,
     guard: TransactionGuard,
 ) -> Pending {
@@ -259,6 +261,7 @@ async fn append(
     let (sender, taken) = oneshot::channel();
     let append = AppendRequest {
         batches: batch.bytes,
+        original,
         origin: Origin::Client,
         acks,
         expected_epoch: None,
@@ -339,7 +342,8 @@ async fn failed(
     producer_id: ProducerId,
     error: Error,
 ) -> PartitionProduceResponse {
-    if matches!(error, Error::Refused(Refusal::MirrorTopic { .. })) {
+    if matches!(error, Error::Refused(Refusal::MirrorTopic { .. } | Refusal::NotForwarded { .. }))
+    {
         return error_response(id.partition, &early.error(context, id, producer_id, error).await);
     }
     let code = error.code();

@@ -68,7 +68,7 @@ impl Fetching {
         self.partitions.keys().copied().collect()
     }
 
-    fn fetcher_of(&self, id: TopicIdPartition) -> Option<FetcherId> {
+    pub(super) fn fetcher_of(&self, id: TopicIdPartition) -> Option<FetcherId> {
         match self.partitions.get(&id)?.placement {
             Placement::At(fetcher, _) => Some(fetcher),
             Placement::Unassigned => None,

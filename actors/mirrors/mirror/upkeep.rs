@@ -67,6 +67,7 @@ impl MirrorState {
                 self.client.disconnect();
                 self.client = client;
                 self.drop_fetchers();
+                self.forwarders.clear();
                 self.surveys.forget();
                 self.shared.set_refusal(None);
                 self.request_survey();

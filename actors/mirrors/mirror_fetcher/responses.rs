@@ -18,6 +18,7 @@ use crate::error::{Error, Refusal};
 use crate::mirrors::batches::{self, Halt};
 use crate::mirrors::source::survey::SourceLeader;
 use crate::mirrors::source::{self, CallError};
+use crate::partition::mirror::MirrorInput;
 use crate::partition::{FollowerPosition, PartitionHandle, SourceBounds, same_epochs};
 use crate::replicas::fetch_session::FetchPosition;
 use crate::runtime::mailbox::respond;
@@ -287,6 +288,9 @@ impl MirrorFetcherState {
         assigned.reported_epoch = assigned.reported_epoch.max(epoch);
         if first {
             self.notify(id, leader_epoch, FetchEvent::Succeeded);
+            if let Some(partition) = self.running.get(&id) {
+                partition.mirror(MirrorInput::SourceEnd(high_watermark));
+            }
         }
         if news {
             self.notify(id, leader_epoch, FetchEvent::EpochSeen { epoch });

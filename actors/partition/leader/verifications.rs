@@ -92,7 +92,14 @@ impl PartitionState {
             return Err(Refusal::NotLeader.into());
         };
         if let Some(mirror) = &mut self.mirror {
-            let writable = mirror.check_takes_records();
+            let writable = match mirror.check_takes_records() {
+                Err(Error::Refused(Refusal::MirrorTopic { topic, .. }))
+                    if self.forwarding.is_some() =>
+                {
+                    Err(Refusal::NotForwarded { topic }.into())
+                }
+                checked => checked,
+            };
             mirror.refused.keep_order(batch, writable, self.host.clock.now())?;
         }
         let (known, _) = self.lease.view.producer(batch.producer_id);

@@ -49,8 +49,8 @@ impl RefusedBatches {
         }
         let known = known.filter(|it| it.epoch == epoch);
         let end = batch.last_sequence();
-        let last = known.map(|it| it.last).filter(|last| precedes(end, *last)).unwrap_or(end);
-        if let Some(earlier) = known.filter(|it| precedes(it.next, first)) {
+        let last = known.map(|it| it.last).filter(|last| end.precedes(*last)).unwrap_or(end);
+        if let Some(earlier) = known.filter(|it| it.next.precedes(first)) {
             self.by_producer.insert(id, Awaited { last, ..earlier });
             return admitted.and(Err(Refusal::EarlierBatchRefused.into()));
         }
@@ -72,11 +72,6 @@ impl RefusedBatches {
     pub fn forget(&mut self, producer_id: ProducerId) {
         self.by_producer.remove(&producer_id);
     }
-}
-
-/// Sequences wrap from 2³¹ − 1 to 0.
-fn precedes(one: Sequence, other: Sequence) -> bool {
-    (1..1 << 30).contains(&(other.0.wrapping_sub(one.0) & i32::MAX))
 }
 
 #[cfg(test)]

@@ -3,17 +3,21 @@
 //! a deadline that the implementation sets.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
+use protocol::batch::BatchHeader;
+use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorName;
 use storage::ReadView;
 
 use crate::error::Error;
+use crate::partition::{Acks, AppendResult};
 
 /// A mirrored partition, with what the source's APIs need to identify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,6 +61,61 @@ pub enum StoreError {
     Unavailable,
 }
 
+/// A client's batch on its way to the source. If it is dropped, its outcome is in doubt.
+pub struct ForwardedBatch {
+    pub partition: SourcePartition,
+    pub header: BatchHeader,
+    /// Gone once the write has failed.
+    pub records: Weak<Bytes>,
+    pub acks: Acks,
+    /// Taken when it is called.
+    pub reply: Option<Box<dyn FnOnce(ForwardOutcome) + Send + Sync>>,
+}
+
+/// Where the source has put a forwarded batch.
+pub type ForwardOutcome = Result<AppendResult, ForwardError>;
+
+/// Why a forwarded batch has no offset.
+#[derive(Debug)]
+pub enum ForwardError {
+    /// The source's verdict on the batch or its producer.
+    Refused(ErrorCode, String),
+    /// A fault of the source or the mirror, which a retry may outlast.
+    NotWritten(String),
+    /// The same, but the source may have the batch.
+    InDoubt(String),
+}
+
+impl ForwardError {
+    /// Whether the source is known not to have appended the batch.
+    pub fn had_no_effect(&self) -> bool {
+        !matches!(self, ForwardError::InDoubt(_))
+    }
+}
+
+impl ForwardedBatch {
+    /// Reports the outcome to the partition.
+    pub fn finish(mut self, outcome: ForwardOutcome) {
+        if let Some(reply) = self.reply.take() {
+            reply(outcome);
+        }
+    }
+}
+
+impl Drop for ForwardedBatch {
+    fn drop(&mut self) {
+        if let Some(reply) = self.reply.take() {
+            reply(Err(ForwardError::InDoubt("no response came from the source".to_owned())));
+        }
+    }
+}
+
+impl fmt::Debug for ForwardedBatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ForwardedBatch").field("header", &self.header).finish_non_exhaustive()
+    }
+}
+
 /// The services that partitions of mirror topics use.
 pub trait MirrorServices: fmt::Debug + Send + Sync {
     /// The stored state of a partition; `None` if there is none.
@@ -97,6 +156,9 @@ pub trait MirrorServices: fmt::Debug + Send + Sync {
         id: TopicIdPartition,
         event: PartitionEvent,
     ) -> BoxFuture<'static, Result<(), Error>>;
+
+    /// Sends a batch to the partition's leader at the source, after its producer's earlier ones.
+    fn forward(&self, mirror: &MirrorName, batch: ForwardedBatch);
 
     /// Whether the source responds at all.
     fn probe_source(&self, mirror: &MirrorName) -> BoxFuture<'static, Result<(), SourceError>>;

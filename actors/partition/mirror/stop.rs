@@ -97,6 +97,7 @@ fn append_control(partition: &mut PartitionState, batches: bytes::Bytes) -> Pend
     let (sender, pending) = tokio::sync::oneshot::channel();
     let append = AppendRequest {
         batches,
+        original: None,
         origin: Origin::Coordinator,
         acks: Acks::All,
         expected_epoch: None,

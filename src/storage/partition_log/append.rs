@@ -320,7 +320,8 @@ pub(super) fn check_source_offset(offset: Offset) -> Result<(), Error> {
 
 /// Whether a stored batch can have come from this one, if a broker has recompressed it, set its
 /// time or compacted it.
-fn has_records_of(stored: &RecordBatch, sent: &RecordBatch) -> bool {
+#[must_use]
+pub fn has_records_of(stored: &RecordBatch, sent: &RecordBatch) -> bool {
     let keeps_times =
         [stored, sent].iter().all(|it| it.header.timestamp_type() == TimestampType::CreateTime);
     let content = |batch: &RecordBatch, it: Record| {

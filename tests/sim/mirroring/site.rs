@@ -31,7 +31,8 @@ pub struct Site {
     pub cluster: Simulation,
     /// The addresses of all nodes.
     pub bootstrap: Vec<String>,
-    client: Client,
+    /// Sends the requests.
+    pub client: Client,
 }
 
 impl Site {

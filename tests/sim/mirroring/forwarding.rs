@@ -1,0 +1,206 @@
+//! Producers write through the standby while a seed breaks both clusters and the links, fails
+//! over, and does the same in the other direction.
+
+mod cases;
+mod producers;
+
+use std::panic::catch_unwind;
+use std::time::Duration;
+
+use chaos::Command;
+use protocol::messages::stop_mirror_topics_request::StopMirrorTopic;
+use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
+use tokio::time::sleep;
+
+use self::producers::{Producers, batch, check};
+use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
+use super::pair::{self, Pair, restart};
+use super::site::{Site, TOPIC, retry};
+use crate::harness::simulation::{Crash, seeds};
+
+const FETCHERS: &str = "node/*/mirror-fetcher/*";
+
+async fn forward_writes(pair: &Pair) {
+    pair.source.set(TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2").await;
+    for site in [&pair.source, &pair.standby] {
+        site.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "forward").await;
+    }
+}
+
+async fn start(site: &Site) {
+    site.start(Start::Discard).await;
+    site.wait_for("MIRRORING", |row| row.state == "MIRRORING" && row.lag == 0).await;
+}
+
+async fn stop(site: &Site) {
+    site.stop().await;
+    site.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+}
+
+/// Holds the forwarded writes for this long, as the end of a drain does.
+async fn hold(site: &Site, drain_lease_ms: i32) {
+    let request = StopMirrorTopicsRequest {
+        mirror_name: MIRROR.to_owned(),
+        topics: vec![StopMirrorTopic { topic_name: TOPIC.to_owned(), ..Default::default() }],
+        validate_only: true,
+        drain_lease_ms,
+        hold_writes: true,
+        ..Default::default()
+    };
+    let _: StopMirrorTopicsResponse =
+        retry("a lease", async || site.call_any(request.clone()).await).await;
+}
+
+async fn pause(site: &Site, max_ms: u64) {
+    sleep(Duration::from_millis(site.cluster.random.next_u64() % max_ms)).await;
+}
+
+/// Returns at a moment when writes are under way.
+async fn amid_writes(pair: &Pair, producers: &Producers) {
+    producers.wake.notify_waiters();
+    pause(&pair.standby, 70).await;
+}
+
+/// Kills the partition's leader or some of its actors, shuts it down, or cuts it off for a while.
+async fn break_leader(site: &mut Site) {
+    let leader = site.leader(0).await.0;
+    let cluster = &mut site.cluster;
+    match cluster.random.next_u64() % 5 {
+        0 | 1 => cluster.crash(&[leader], Crash::Kill).await,
+        2 => cluster.stop(leader).await,
+        3 => {
+            let part =
+                if cluster.random.next_u64().is_multiple_of(2) { "replicas" } else { "mirrors" };
+            // It may be restarting already.
+            _ = cluster
+                .chaos()
+                .execute(Command::Kill { actors: format!("node/{leader}/{part}") })
+                .await;
+            return;
+        }
+        _ => {
+            let links = cluster.pairs().into_iter().filter(|it| it.0 == leader || it.1 == leader);
+            links.for_each(|(from, to)| cluster.faults(from, to).cut());
+        }
+    }
+    pause(site, if site.cluster.nodes().len() > 1 { 3_000 } else { 300 }).await;
+    site.cluster.heal().await;
+}
+
+async fn cause_fault(pair: &mut Pair, producers: &Producers) {
+    amid_writes(pair, producers).await;
+    let fault = pair.below(8);
+    pair.standby.cluster.trace.note(&format!("fault {fault}"));
+    match fault {
+        0 | 1 => break_leader(&mut pair.source).await,
+        2 | 3 => break_leader(&mut pair.standby).await,
+        4 => producers.disconnect(),
+        5 => hold(&pair.standby, 100).await,
+        6 => {
+            pair.standby.pause().await;
+            amid_writes(pair, producers).await;
+            pair.standby.resume().await;
+        }
+        _ => {
+            pair.standby.cluster.to_source.cut();
+            pause(&pair.standby, 1 + 500 * pair.below(2)).await;
+            pair.standby.cluster.to_source.heal();
+        }
+    }
+    pause(&pair.standby, 500).await;
+}
+
+/// The source acknowledges writes, loses them before they are copied, and uses their offsets again.
+async fn lose_tail(pair: &mut Pair, producers: &Producers) {
+    let chaos = pair.standby.cluster.chaos();
+    // A leader that has just started has no fetcher.
+    _ = chaos.execute(Command::Pause { actors: FETCHERS.to_owned() }).await;
+    amid_writes(pair, producers).await;
+    restart(&mut pair.source, Crash::PowerCut).await;
+    for _ in 0..pair.below(12) {
+        _ = pair.source.produce(0, batch(-1, -1, -1, 0).build(), None).await;
+    }
+    _ = chaos.execute(Command::Resume { actors: FETCHERS.to_owned() }).await;
+    pause(&pair.standby, 1_500).await;
+}
+
+async fn fail_over(pair: &mut Pair, producers: &Producers) {
+    amid_writes(pair, producers).await;
+    let cause = pair.below(5);
+    pair.standby.cluster.trace.note(&format!("failover {cause}"));
+    match cause {
+        0 => pair.source.cluster.crash(&pair.source.cluster.nodes(), Crash::Kill).await,
+        1 => pair.standby.cluster.to_source.cut(),
+        2 => lose_tail(pair, producers).await,
+        3 => hold(&pair.standby, 1_000).await,
+        _ => {}
+    }
+    let before_stop = producers.acknowledged();
+    amid_writes(pair, producers).await;
+    pair.standby.stop().await;
+    pause(&pair.standby, 20).await;
+    match pair.below(3) {
+        0 => break_leader(&mut pair.standby).await,
+        1 => producers.disconnect(),
+        _ => {}
+    }
+    pair.row("STOPPED", |row| row.state == "STOPPED").await;
+    producers.progress().await;
+    check(&pair.standby.records(0).await, &producers.acknowledged());
+    pair.standby.cluster.to_source.heal();
+    pair.source.cluster.heal().await;
+    if cause != 2 {
+        check(&pair.source.records(0).await, &before_stop);
+    }
+}
+
+async fn story(seed: u64, pair: &mut Pair) {
+    forward_writes(pair).await;
+    let options = [
+        (&pair.source, TOPIC_RESOURCE, TOPIC, "message.timestamp.type", "LogAppendTime"),
+        (&pair.source, TOPIC_RESOURCE, TOPIC, "compression.type", "snappy"),
+        (&pair.standby, MIRROR_RESOURCE, MIRROR, "mirror.pid.reset", "on-write"),
+    ];
+    for (site, kind, name, key, value) in options.into_iter().filter(|_| pair.below(4) == 0) {
+        site.set(kind, name, key, value).await;
+    }
+    let producers = Producers::new(seed, &pair.standby);
+    let operator = async {
+        for _ in 0..2 {
+            start(&pair.standby).await;
+            producers.move_to(&pair.standby);
+            producers.progress().await;
+            for _ in 0..pair.below(4) {
+                cause_fault(pair, &producers).await;
+            }
+            if pair.below(2) == 0 {
+                producers.progress().await;
+            }
+            fail_over(pair, &producers).await;
+            std::mem::swap(&mut pair.source, &mut pair.standby);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = Box::pin(operator) => {}
+        () = Box::pin(producers.run()) => {}
+    }
+}
+
+fn run_all(seeds: impl IntoIterator<Item = u64>) {
+    let run = |seed| pair::run_unstarted(seed, async |pair| Box::pin(story(seed, pair)).await);
+    let fails = |seed: &u64| catch_unwind(|| run(*seed)).is_err();
+    let failed: Vec<u64> = seeds.into_iter().filter(fails).collect();
+    assert!(failed.is_empty(), "failed seeds: {failed:?}");
+}
+
+#[test]
+fn acknowledged_writes_survive_failovers_once_and_in_order() {
+    run_all(seeds(5));
+}
+
+#[test]
+#[ignore = "long: 2,000 seeds take minutes"]
+fn many_seeds_of_forwarded_writes() {
+    run_all(seeds(2_000));
+}

@@ -1,0 +1,215 @@
+//! Producers with five requests in flight, which keep running whatever happens to the clusters.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use actors::runtime::entropy::Entropy;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use net::{Client, ClientOptions};
+use protocol::backoff::Backoff;
+use protocol::batch::BatchBuilder;
+use protocol::error_code::ErrorCode;
+use protocol::ids::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId};
+use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use protocol::messages::{ProduceRequest, ProduceResponse};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::harness::network::Route;
+use crate::harness::simulation::Running;
+use crate::mirroring::site::{Records, Site, TOPIC, retry};
+
+/// The first is not idempotent, and the last keeps beginning new epochs or taking new ids.
+const PRODUCERS: u64 = 3;
+
+/// Each producer counts its values up from a multiple of this.
+const VALUES: u64 = 1_000_000;
+
+const IN_FLIGHT_MAX: usize = 5;
+
+/// All producers of a run.
+pub struct Producers {
+    random: Entropy,
+    target: Mutex<Arc<Target>>,
+    acknowledged: Mutex<Records>,
+    /// Makes idle producers write.
+    pub wake: Notify,
+}
+
+/// The cluster that they write to.
+struct Target {
+    nodes: Running,
+    route: Arc<Route>,
+    client: Client,
+    /// How many writes of each producer it has acknowledged.
+    progress: Mutex<BTreeMap<u64, u64>>,
+}
+
+/// A batch of one record.
+pub fn batch(producer: i64, epoch: i16, sequence: i32, value: u64) -> BatchBuilder {
+    let batch = BatchBuilder::new().producer(
+        ProducerId(producer),
+        ProducerEpoch(epoch),
+        Sequence(sequence),
+    );
+    batch.record(TimestampMs::NONE, None, Some(&value.to_be_bytes()[..]))
+}
+
+/// A request for the topic's only partition.
+pub fn request(topic: TopicId, acks: i16, batch: Bytes) -> ProduceRequest {
+    let partition_data = vec![PartitionProduceData { index: 0, records: Some(batch) }];
+    let topic_data =
+        vec![TopicProduceData { topic_id: topic.0, partition_data, ..Default::default() }];
+    ProduceRequest { transactional_id: None, acks, timeout_ms: 8_000, topic_data }
+}
+
+impl Target {
+    fn new(site: &Site) -> Arc<Target> {
+        let (nodes, route) = (Arc::clone(&site.cluster.running), Arc::<Route>::default());
+        route.lead_to(&nodes, Duration::from_millis(5));
+        let client = Client::new(ClientOptions {
+            connector: route.clone(),
+            backoff: Backoff::new(10, 10),
+            ..ClientOptions::new(site.bootstrap.clone(), "producer", 1)
+        });
+        Arc::new(Target { nodes, route, client, progress: Mutex::default() })
+    }
+
+    /// Connects to the leader that one of the nodes names.
+    async fn connect(&self, producer: u64, choice: u64) -> Option<(net::Connection, TopicId)> {
+        let choice = usize::try_from(choice).unwrap();
+        let image = self.nodes.lock().unwrap().values().cycle().nth(choice)?.host.image();
+        let topic = image.topics.by_name(TOPIC)?;
+        let leader = topic.partitions.get(&PartitionIndex(0))?.leader?.0;
+        if !self.client.view().brokers.contains_key(&leader) {
+            self.client.refresh(Duration::from_secs(1)).await.ok()?;
+        }
+        let link = self.client.reconnecting(leader, 1 + u16::try_from(producer).unwrap());
+        Some((link.connection(Duration::from_secs(1)).await.ok()?, topic.id))
+    }
+}
+
+impl Producers {
+    pub fn new(seed: u64, site: &Site) -> Producers {
+        Producers {
+            random: Entropy::seeded(!seed),
+            target: Mutex::new(Target::new(site)),
+            acknowledged: Mutex::default(),
+            wake: Notify::new(),
+        }
+    }
+
+    /// Never returns.
+    pub async fn run(&self) {
+        join_all((0..PRODUCERS).map(|producer| self.produce(producer))).await;
+    }
+
+    /// They keep their ids, and the batches that they still have to retry.
+    pub fn move_to(&self, site: &Site) {
+        *self.target.lock().unwrap() = Target::new(site);
+    }
+
+    /// Closes their connections, which loses the responses on the way.
+    pub fn disconnect(&self) {
+        self.target().route.cut();
+        self.target().route.heal();
+    }
+
+    /// Waits until each has got further than the batches that it has now.
+    pub async fn progress(&self) {
+        let target = self.target();
+        target.progress.lock().unwrap().clear();
+        retry("the producers' progress", async || {
+            self.wake.notify_waiters();
+            let counts = target.progress.lock().unwrap();
+            let is_done = (0..PRODUCERS).all(|it| counts.get(&it) > Some(&(IN_FLIGHT_MAX as u64)));
+            if is_done { Ok(()) } else { Err(format!("{counts:?}")) }
+        })
+        .await;
+    }
+
+    /// The records that have been acknowledged so far.
+    pub fn acknowledged(&self) -> Records {
+        self.acknowledged.lock().unwrap().clone()
+    }
+
+    fn target(&self) -> Arc<Target> {
+        Arc::clone(&self.target.lock().unwrap())
+    }
+
+    fn below(&self, limit: u64) -> u64 {
+        self.random.next_u64() % limit
+    }
+
+    async fn produce(&self, producer: u64) {
+        let (mut id, mut epoch, mut sequence) = (producer.cast_signed(), 0, 0);
+        let (mut window, mut value) = (VecDeque::new(), 1 + producer * VALUES);
+        loop {
+            if producer == PRODUCERS - 1 && window.is_empty() {
+                (id, epoch, sequence) =
+                    if self.below(3) == 0 { (id, epoch + 1, 0) } else { (id + 1, 0, 0) };
+            }
+            for _ in (0..=self.below(6)).take(IN_FLIGHT_MAX - window.len()) {
+                let next = if producer == 0 {
+                    batch(-1, -1, -1, value)
+                } else {
+                    batch(id, epoch, sequence, value)
+                };
+                window.push_back(Some((value, next.build())));
+                (sequence, value) = (sequence + 1, value + 1);
+            }
+            self.send(producer, &mut window).await;
+            while window.front() == Some(&None) {
+                window.pop_front();
+            }
+            _ = timeout(Duration::from_millis(self.below(1_000)), self.wake.notified()).await;
+        }
+    }
+
+    /// Sends the batches one after the other, and takes out those that are acknowledged.
+    async fn send(&self, producer: u64, window: &mut VecDeque<Option<(u64, Bytes)>>) {
+        let target = self.target();
+        let Some((connection, topic)) = target.connect(producer, self.below(6)).await else {
+            return;
+        };
+        let pace = 1 + self.below(15);
+        let send = async |(at, slot): (u64, &mut Option<(u64, Bytes)>)| {
+            let (value, batch) = slot.clone()?;
+            sleep(Duration::from_millis(at * pace)).await;
+            let response =
+                connection.call(&request(topic, -1, batch).into(), Duration::from_secs(10)).await;
+            let response = response.inspect_err(|_| connection.close()).ok()?;
+            let row = ProduceResponse::try_from(response)
+                .unwrap()
+                .responses
+                .remove(0)
+                .partition_responses
+                .remove(0);
+            tracing::info!(value, row.base_offset, row.error_message, "response");
+            let code = ErrorCode::from_code(row.error_code);
+            assert!(code == ErrorCode::None || code.is_retriable(), "{value} got {row:?}");
+            slot.take_if(|_| code == ErrorCode::None)?;
+            *target.progress.lock().unwrap().entry(producer).or_default() += 1;
+            let other = self.acknowledged.lock().unwrap().insert(row.base_offset, value);
+            assert_eq!(other, None, "{value} was acknowledged at the same offset");
+            Some(())
+        };
+        join_all((0..).zip(window).map(|it| send(it))).await;
+    }
+}
+
+/// Checks that a log has every acknowledged record at its offset, and the values of each idempotent
+/// producer once, in order and without a gap.
+pub fn check(held: &Records, acknowledged: &Records) {
+    for (offset, value) in acknowledged {
+        assert_eq!(held.get(offset), Some(value), "the acknowledged record at offset {offset}");
+    }
+    for producer in 1..PRODUCERS {
+        let own = held.iter().filter(|(_, value)| **value / VALUES == producer);
+        for ((offset, value), expected) in own.zip(1 + producer * VALUES..) {
+            assert_eq!(*value, expected, "doubled or out of order at offset {offset}");
+        }
+    }
+}
