@@ -97,6 +97,16 @@ pub enum Refusal {
          transactional producers to the source until the topic is stopped"
     )]
     NotForwarded { topic: String },
+    /// A forwarded write failed for a reason that may pass.
+    #[error("the forwarded write has to be retried: {why}")]
+    ForwardingFailed {
+        why: String,
+        /// Whether the source may have the batch.
+        is_in_doubt: bool,
+    },
+    /// A batch came again so late that the log no longer knows its offset.
+    #[error("the batch is older than the last five of its producer")]
+    OutdatedBatch,
     /// A push-back has made a stopped topic read-only.
     #[error("topic {topic} is read-only: its clients move back to the source of mirror {mirror}")]
     PushedBack { topic: String, mirror: String },
@@ -169,9 +179,14 @@ impl Refusal {
                 ErrorCode::OffsetOutOfRange
             }
             Refusal::TooFewInSync { .. }
+            | Refusal::ForwardingFailed { is_in_doubt: false, .. }
             | Refusal::EarlierBatchUnverified
             | Refusal::EarlierBatchRefused => ErrorCode::NotEnoughReplicas,
-            Refusal::TooFewInSyncAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
+            Refusal::OutdatedBatch => ErrorCode::OutOfOrderSequenceNumber,
+            Refusal::TooFewInSyncAfterAppend
+            | Refusal::ForwardingFailed { is_in_doubt: true, .. } => {
+                ErrorCode::NotEnoughReplicasAfterAppend
+            }
             Refusal::MirrorTopic { .. }
             | Refusal::NotForwarded { .. }
             | Refusal::PushedBack { .. }

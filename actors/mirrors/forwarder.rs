@@ -16,6 +16,7 @@ use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
+use crate::error::Error;
 use crate::partition::mirror::services::{ForwardError, ForwardOutcome, ForwardedBatch};
 use crate::partition::{Acks, AppendResult};
 
@@ -71,7 +72,7 @@ pub(super) async fn run(
                 break;
             }
             match link.connection(CONNECT_DEADLINE).await {
-                // Calls are first polled in this order. None may yield before its request is queued.
+                // Calls are first polled in this order. None may yield before it has sent.
                 Ok(open) => calls.push(unconstrained(call(open, queue.drain(..count).collect()))),
                 Err(error) => fail(queue.drain(..), &error),
             }
@@ -155,6 +156,8 @@ fn outcome(batch: &ForwardedBatch, row: &PartitionProduceResponse) -> ForwardOut
     }
     let why = row.error_message.as_deref().unwrap_or(code.message()).trim_end_matches('.');
     let at_source = format!("the source cannot take writes: {why}");
+    let refusal =
+        |hint| Error::with_message(code, format!("the source refused the write: {why}{hint}"));
     let lacks = |right: &str| {
         ForwardError::NotWritten(format!("the mirror's user lacks {right} at the source"))
     };
@@ -164,6 +167,10 @@ fn outcome(batch: &ForwardedBatch, row: &PartitionProduceResponse) -> ForwardOut
         }
         ErrorCode::ClusterAuthorizationFailed => lacks("IDEMPOTENT_WRITE"),
         ErrorCode::NotEnoughReplicas => ForwardError::NotWritten(at_source),
+        ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
+            let hint = " (it may require a producer that is new to it to begin with sequence 0)";
+            ForwardError::OutOfSequence(refusal(hint))
+        }
         // Clients take both for a success.
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {
             ForwardError::InDoubt("the source returned no offset".to_owned())
@@ -171,6 +178,6 @@ fn outcome(batch: &ForwardedBatch, row: &PartitionProduceResponse) -> ForwardOut
         _ if code.is_retriable() && code != ErrorCode::CorruptMessage => {
             ForwardError::InDoubt(at_source)
         }
-        _ => ForwardError::Refused(code, why.to_owned()),
+        _ => ForwardError::Refused(refusal("")),
     })
 }

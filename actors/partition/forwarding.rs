@@ -12,7 +12,6 @@ use std::sync::Arc;
 use ::mirror::{MirroringState, WriteAccess};
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, RecordBatch};
-use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use protocol::messages::describe_mirrors_response::ForwardingStatus;
 use raft::{MetadataImage, MirrorName, ResourceKind};
@@ -99,12 +98,12 @@ impl Write {
 
     /// An error that all clients retry, and without looking for another leader.
     fn retriable(&self, why: &str) -> Error {
-        let code = match &self.stage {
-            Stage::Queued => ErrorCode::NotEnoughReplicas,
-            Stage::Responded(Err(error)) if error.had_no_effect() => ErrorCode::NotEnoughReplicas,
-            Stage::Sent | Stage::Responded(_) => ErrorCode::NotEnoughReplicasAfterAppend,
+        let is_in_doubt = match &self.stage {
+            Stage::Queued => false,
+            Stage::Responded(Err(error)) => !error.had_no_effect(),
+            Stage::Sent | Stage::Responded(Ok(_)) => true,
         };
-        Error::with_message(code, format!("the forwarded write has to be retried: {why}"))
+        Refusal::ForwardingFailed { why: why.to_owned(), is_in_doubt }.into()
     }
 }
 
@@ -203,9 +202,18 @@ impl Forwarding {
     /// Ends a producer's writes in order as far as possible, and sends those that may follow.
     fn advance(&mut self, partition: &mut PartitionState, producer: ProducerId) {
         let Some(mut queue) = self.queues.remove(&producer) else { return };
-        while let Some(verdict) = queue.front().and_then(|write| self.judge(partition, write))
-            && let Some(write) = queue.pop_front()
-        {
+        let mut at = 0;
+        while let Some(write) = queue.get(at) {
+            let verdict = match self.judge(partition, write) {
+                Some(verdict) => verdict,
+                // These belong to many clients, and none depends on another's outcome.
+                None if producer == ProducerId::NONE => {
+                    at += 1;
+                    continue;
+                }
+                None => break,
+            };
+            let Some(write) = queue.remove(at) else { break };
             match verdict {
                 Verdict::Acknowledge(result) => {
                     self.problem = None;
@@ -241,7 +249,7 @@ impl Forwarding {
         respond(write.reply, Err(error));
     }
 
-    /// The end of a producer's oldest write; `None` while it has to wait.
+    /// The end of a write whose turn it is; `None` while it has to wait.
     fn judge(&mut self, partition: &PartitionState, write: &Write) -> Option<Verdict> {
         let now = partition.host.clock.now();
         let retry = |why: &str| Some(Verdict::Fail(write.retriable(why)));
@@ -261,8 +269,11 @@ impl Forwarding {
                     self.mirror
                 ));
             }
-            (Stage::Responded(Err(ForwardError::Refused(code, why))), _) => {
-                return Some(Verdict::Fail(refusal(partition, write, *code, why)));
+            (Stage::Responded(Err(ForwardError::Refused(error))), _) => {
+                return Some(Verdict::Fail(error.clone()));
+            }
+            (Stage::Responded(Err(ForwardError::OutOfSequence(error))), _) => {
+                return Some(Verdict::Fail(sequence_error(partition, write, error)));
             }
             (
                 Stage::Responded(Err(ForwardError::NotWritten(why) | ForwardError::InDoubt(why))),
@@ -322,24 +333,18 @@ impl Forwarding {
 fn judge_local(partition: &PartitionState, write: &Write) -> Verdict {
     let logged = partition.lease.view.sequence_state(&write.header);
     if logged.has_passed(&write.header) && logged.duplicate.is_none() {
-        return Verdict::Fail(Error::from_code(ErrorCode::OutOfOrderSequenceNumber));
+        return Verdict::Fail(Refusal::OutdatedBatch.into());
     }
     partition.admit(&write.append).map_or_else(Verdict::Fail, Verdict::AppendHere)
 }
 
-/// The client's error for a batch that the source has refused.
-fn refusal(partition: &PartitionState, write: &Write, code: ErrorCode, why: &str) -> Error {
-    let mut message = format!("the source refused the write: {why}");
-    if matches!(code, ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId) {
-        let logged = partition.lease.view.sequence_state(&write.header);
-        if logged.duplicate.is_some() || logged.next == Some(write.header.base_sequence) {
-            return write.retriable("the source lacked an earlier batch of its producer");
-        }
-        if logged.next.is_none() {
-            message += " (it may require a producer that is new to it to begin with sequence 0)";
-        }
+/// A sequence error is not the producer's fault if its batch fits the copy.
+fn sequence_error(partition: &PartitionState, write: &Write, error: &Error) -> Error {
+    let logged = partition.lease.view.sequence_state(&write.header);
+    if logged.duplicate.is_some() || logged.next == Some(write.header.base_sequence) {
+        return write.retriable("the source lacked an earlier batch of its producer");
     }
-    Error::with_message(code, message)
+    error.clone()
 }
 
 impl PartitionState {

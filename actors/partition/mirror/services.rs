@@ -10,7 +10,6 @@ use futures_util::future::BoxFuture;
 use mirror::truncation::CommonPrefix;
 use mirror::{SourceError, SourceFacts, StoredState};
 use protocol::batch::BatchHeader;
-use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition, TopicName};
 use protocol::messages::record_mirror_events_request::PartitionEvent;
 use raft::MirrorName;
@@ -79,7 +78,9 @@ pub type ForwardOutcome = Result<AppendResult, ForwardError>;
 #[derive(Debug)]
 pub enum ForwardError {
     /// The source's verdict on the batch or its producer.
-    Refused(ErrorCode, String),
+    Refused(Error),
+    /// The same for its sequence, which a source that has lost records misjudges.
+    OutOfSequence(Error),
     /// A fault of the source or the mirror, which a retry may outlast.
     NotWritten(String),
     /// The same, but the source may have the batch.

@@ -110,7 +110,7 @@ async fn cause_fault(pair: &mut Pair, producers: &Producers) {
     pause(&pair.standby, 500).await;
 }
 
-/// The source acknowledges writes, loses them before they are copied, and uses their offsets again.
+/// The source acknowledges writes, loses them before they are copied, and reuses their offsets.
 async fn lose_tail(pair: &mut Pair, producers: &Producers) {
     let chaos = pair.standby.cluster.chaos();
     // A leader that has just started has no fetcher.

@@ -175,7 +175,7 @@ impl Producers {
             return;
         };
         let pace = 1 + self.below(15);
-        let send = async |(at, slot): (u64, &mut Option<(u64, Bytes)>)| {
+        let send = async |at: u64, slot: &mut Option<(u64, Bytes)>| {
             let (value, batch) = slot.clone()?;
             sleep(Duration::from_millis(at * pace)).await;
             let response =
@@ -196,12 +196,12 @@ impl Producers {
             assert_eq!(other, None, "{value} was acknowledged at the same offset");
             Some(())
         };
-        join_all((0..).zip(window).map(|it| send(it))).await;
+        join_all((0..).zip(window).map(|(at, slot)| send(at, slot))).await;
     }
 }
 
-/// Checks that a log has every acknowledged record at its offset, and the values of each idempotent
-/// producer once, in order and without a gap.
+/// Checks that a log has every acknowledged record at its offset, and the values of each
+/// idempotent producer once, in order and without a gap.
 pub fn check(held: &Records, acknowledged: &Records) {
     for (offset, value) in acknowledged {
         assert_eq!(held.get(offset), Some(value), "the acknowledged record at offset {offset}");
