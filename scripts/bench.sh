@@ -2,7 +2,7 @@
 # Measures a release build, with Apache Kafka beside it in the same run. Marks figures below 80 %
 # of their target as SHORT, and exits with 1 if one is below half of it. Takes 50 minutes; the
 # arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-# mirrormaker, security, attacks, transactions, share, groups, scale, spring.
+# mirrormaker, security, attacks, transactions, share, groups, scale, spring, forwarding.
 set -euo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)

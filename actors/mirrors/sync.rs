@@ -18,6 +18,7 @@ mod quotas;
 pub(crate) mod settings;
 pub(super) mod share_groups;
 mod topics;
+pub(crate) mod write_rights;
 
 pub use offset_copy::copy_offsets;
 
@@ -88,6 +89,7 @@ pub async fn run(context: SyncContext) {
     record(Step::Settings, settings::sync(&context, &config, &copied).await.map(|()| None));
     drop(copy_offsets(&context).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
+    Box::pin(write_rights::note(&context)).await;
 }
 
 /// The last sync of a drain: copies everything that would stay outdated after the stop. Returns

@@ -81,6 +81,8 @@ pub struct TopicStatus {
     pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
     /// The source's settings that wait for the mirror's deletion delay.
     pub delayed_settings: DelayedSettings,
+    /// Whether the source would refuse forwarded writes.
+    pub is_write_denied: bool,
 }
 
 /// The source's offsets that a copy could not commit here, although nothing failed.

@@ -45,6 +45,10 @@ enum Guide {
     Streams,
     /// Migrate from Kafka, without losing or repeating a record.
     Migrate,
+    /// Migrate from Kafka without a pause, one producer at a time.
+    Rolling,
+    /// Lose nothing in a disaster, by writing through the standby.
+    Forward,
     /// Keep a standby for Apache Kafka: check, drill, fail over, and push back.
     Standby,
     /// Fail over to a standby cluster, and back.
@@ -100,6 +104,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
         Guide::Queues => include_str!("../guides/queues.md"),
         Guide::Streams => include_str!("../guides/streams.md"),
         Guide::Migrate => include_str!("../guides/migrate.md"),
+        Guide::Rolling => include_str!("../guides/rolling.md"),
+        Guide::Forward => include_str!("../guides/forward.md"),
         Guide::Standby => include_str!("../guides/standby.md"),
         Guide::Failover => include_str!("../guides/failover.md"),
         Guide::Drill => include_str!("../guides/drill.md"),

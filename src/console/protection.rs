@@ -27,6 +27,10 @@ pub struct MirrorProtection {
     since_ms: Option<i64>,
     /// Nothing older than this is missing here.
     behind_ms: Option<i64>,
+    /// Whether a disaster would lose no acknowledged record; null unless writes are forwarded.
+    zero_recovery_point: Option<bool>,
+    /// The same as a sentence, while the mirror is protected.
+    recovery_point: Option<String>,
 }
 
 /// Whether a failover would work now.
@@ -77,8 +81,18 @@ pub async fn latest_check(
 
 impl From<Protection> for MirrorProtection {
     fn from(protection: Protection) -> MirrorProtection {
+        let recovery_point = check::recovery_point(&protection);
+        let zero_recovery_point = protection.forwarding.as_ref().map(|it| it.zero_recovery_point);
         let Protection { state, cause, reason, since_ms, behind_ms, .. } = protection;
-        MirrorProtection { state, cause, reason, since_ms, behind_ms }
+        MirrorProtection {
+            state,
+            cause,
+            reason,
+            since_ms,
+            behind_ms,
+            zero_recovery_point,
+            recovery_point,
+        }
     }
 }
 

@@ -115,6 +115,7 @@ pub mod patterns;
 pub mod protection;
 pub mod push_back;
 pub mod readiness;
+pub mod recovery_point;
 pub mod removal;
 pub mod retry;
 pub mod states;

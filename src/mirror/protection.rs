@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::push_back::PushPhase;
 use crate::readiness::abbreviated;
+use crate::recovery_point::Forwarding;
 use crate::states::{DesiredState, MirroringState};
 
 /// How often a [`Timeline`] is renewed while nothing changes.
@@ -102,6 +103,20 @@ pub struct Protection {
     pub lag: Option<i64>,
     /// Includes paused and stopped topics.
     pub topics: usize,
+    /// Only with `mirror.writes=forward`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarding: Option<Forwarding>,
+}
+
+impl Protection {
+    /// Adds the recovery point of a mirror that forwards writes.
+    #[must_use]
+    pub fn with_forwarding(self, partitions: &[PartitionFacts<'_>]) -> Protection {
+        let rows =
+            Vec::from_iter(partitions.iter().filter(|it| !it.is_writable()).map(|it| it.row));
+        let forwarding = Forwarding::of(&rows, self.state == ProtectionState::Protected);
+        Protection { forwarding: Some(forwarding), ..self }
+    }
 }
 
 /// What the controller remembers of a mirror's state, so that its times survive restarts.
@@ -208,7 +223,16 @@ pub fn assess(
     let topics = BTreeSet::from_iter(partitions.iter().map(|it| it.topic)).len();
     let of = |state, cause: Option<Cause>, since_ms| {
         let reason = cause.map(|cause| cause.phrase().to_owned());
-        Protection { state, cause, reason, since_ms, behind_ms: None, lag: None, topics }
+        Protection {
+            state,
+            cause,
+            reason,
+            since_ms,
+            behind_ms: None,
+            lag: None,
+            topics,
+            forwarding: None,
+        }
     };
     if partitions.is_empty() {
         return of(ProtectionState::NotProtected, Some(Cause::NoTopics), None);

@@ -31,6 +31,8 @@ const SYNC_ERRORS_MAX: i64 = 5;
 #[serde(rename_all = "kebab-case")]
 pub enum Subject {
     Copy,
+    /// Writes that the mirror forwards, and those that bypass it.
+    Writes,
     Topics,
     Groups,
     Settings,
@@ -48,6 +50,7 @@ impl Subject {
     pub const fn title(self) -> &'static str {
         match self {
             Subject::Copy => "Copy",
+            Subject::Writes => "Writes",
             Subject::Topics => "Topics",
             Subject::Groups => "Groups",
             Subject::Settings => "Settings",
@@ -179,6 +182,7 @@ impl Readiness {
         let checked_ms = comparison.as_ref().map(|it| it.time_ms);
         let source_can_mirror = comparison.as_ref().map(|it| it.source_can_mirror);
         findings.push(of_copy(&protection));
+        findings.extend(of_direct_writers(&protection));
         if comparison.is_none() {
             let text = "users, ACLs and quotas have never been compared with the source's";
             findings.push(Subject::Logins.finding(Severity::Blocker, text));
@@ -209,6 +213,23 @@ pub fn of_offset_sync(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let is_failing = sync.last_error.is_some() && sync.errors > SYNC_ERRORS_MAX;
     let text = "the copy of offsets keeps failing, so groups would resume in the wrong place";
     (is_stale && is_failing).then(|| Subject::Groups.finding(Severity::Blocker, text))
+}
+
+/// A warning if producers bypass a mirror that forwards writes.
+#[must_use]
+pub fn of_direct_writers(protection: &Protection) -> Option<Finding> {
+    let seen = protection.forwarding.as_ref().filter(|it| it.direct_writer_count > 0)?;
+    let records = match seen.direct_records {
+        1 => "1 record was".to_owned(),
+        records => format!("{records} records were"),
+    };
+    let text = format!("{records} written to the source directly");
+    let finding = Subject::Writes.finding(Severity::Warning, text).advise(
+        "A disaster can lose the newest records of such producers: give them this cluster's \
+         address.",
+    );
+    let names = seen.direct_writers.iter().map(ToString::to_string).collect();
+    Some(Finding { names, count: seen.direct_writer_count, ..finding })
 }
 
 fn of_copy(protection: &Protection) -> Finding {
@@ -252,6 +273,7 @@ mod tests {
                 behind_ms: Some(behind_ms),
                 lag: Some(1),
                 topics: 1,
+                forwarding: None,
             };
             let findings = severity.map(|severity| vec![Subject::Acls.finding(severity, "")]);
             let comparison = findings.map(|findings| Comparison {

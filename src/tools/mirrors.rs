@@ -92,6 +92,7 @@ have not grown for --quiet-period, are copied completely, and have no open
 transactions and no group members. Whatever is unknown counts as active. Then it
 copies the groups' offsets once more, and stops. It cannot see idle producers:
 make sure that they have ended. Groups in mirror.groups.exclude do not count.
+Nor do writes that the mirror forwards: they are held for a moment at the end.
 It also waits for groups whose members here prevent the copy of their offsets.
 It fails at once if the source is below its min.insync.replicas, because records
 written there with acks=1 cannot be copied. LAG and RECORDS-LOST then say

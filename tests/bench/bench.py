@@ -3,7 +3,7 @@
 The measurements of the broker run first, and those of mirroring after them. Client and broker
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
-mirrormaker, security, attacks, transactions, share, groups, scale, spring.
+mirrormaker, security, attacks, transactions, share, groups, scale, spring, forwarding.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -16,6 +16,7 @@ from pathlib import Path
 import bench_attacks
 import bench_chaos
 import bench_coordinators
+import bench_forwarding
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
@@ -193,7 +194,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "produce": measure_produce, "mirroring": bench_mirroring.measure,
          "compaction": measure_compaction, "processes": bench_processes.measure,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
-         "attacks": bench_attacks.measure,
+         "attacks": bench_attacks.measure, "forwarding": bench_forwarding.measure,
          "transactions": bench_coordinators.measure_transactions,
          "share": bench_coordinators.measure_share,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}

@@ -23,7 +23,7 @@ pytest.register_assert_rewrite(
     "harness.compaction", "harness.configs_tool", "harness.confluent", "harness.dev_tool",
     "harness.dump_log", "harness.guides", "harness.ledger", "harness.metrics",
     "harness.mirror_sync", "harness.mirrors", "harness.topics", "harness.transactions",
-    "harness.push_back", "harness.users")
+    "harness.push_back", "harness.steady_producers", "harness.users")
 
 PROMISES = {
     "acknowledged_is_kept": "acknowledged records are never lost",

@@ -21,6 +21,7 @@ use crate::host::Host;
 use crate::mirrors::handle::ITS_SOURCE;
 use crate::mirrors::sync::SyncContext;
 use crate::mirrors::sync::comparison::{self, security};
+use crate::mirrors::sync::write_rights::NEEDS_WRITE;
 use crate::mirrors::sync_status::Step;
 use crate::mirrors::{source, watch};
 use crate::request::access::Access;
@@ -75,7 +76,12 @@ fn protection(host: &Host, described: &DescribedMirror) -> Protection {
     }
     let problem =
         described.problems.iter().map(String::as_str).find(|it| it.starts_with(ITS_SOURCE));
-    assess(&partitions, problem, image.mirrors.timeline(mirror), host.clock.wall_time().0)
+    let found =
+        assess(&partitions, problem, image.mirrors.timeline(mirror), host.clock.wall_time().0);
+    match config::forwards_writes(image.configs.settings(ResourceKind::Mirror, mirror)) {
+        true => found.with_forwarding(&partitions),
+        false => found,
+    }
 }
 
 /// The result of a check. Without a `fresh` comparison, it uses the stored one.
@@ -97,6 +103,7 @@ pub fn readiness(
     // Otherwise most of these only repeat the reason.
     if protection.state == ProtectionState::Protected {
         findings.extend(problems(described));
+        findings.extend(failing_writes(described));
         let offsets = described.syncs.iter().find(|it| it.name == Step::Groups.name());
         findings.extend(offsets.and_then(|it| of_offset_sync(it, host.clock.wall_time().0)));
         let text = "the source could not be checked now, so other findings may be out of date";
@@ -161,8 +168,9 @@ fn recommendations(settings: &ExplicitSettings) -> Option<Finding> {
 /// The problems that the periodic sync has found.
 fn problems(described: &DescribedMirror) -> Vec<Finding> {
     let mut topics: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let is_compared = |it: &str| it.starts_with(UNCOPIED_SETTINGS) || it == NEEDS_WRITE;
     for topic in &described.topics {
-        for problem in topic.problems.iter().filter(|it| !it.starts_with(UNCOPIED_SETTINGS)) {
+        for problem in topic.problems.iter().filter(|it| !is_compared(it)) {
             topics.entry(problem).or_default().push(&topic.topic_name);
         }
     }
@@ -176,13 +184,22 @@ fn problems(described: &DescribedMirror) -> Vec<Finding> {
     topics.chain(syncs).collect()
 }
 
+/// The topics whose last forwarded write failed, each with one reason.
+fn failing_writes(described: &DescribedMirror) -> Option<Finding> {
+    let failing = described.topics.iter().filter_map(|topic| {
+        let problem = topic.partitions.iter().find_map(|row| row.forwarding.problem.as_ref())?;
+        Some(format!("{} ({problem})", topic.topic_name))
+    });
+    Subject::Writes.finding(Severity::Warning, "forwarded writes fail").about(failing)
+}
+
 /// Leaves the names that the caller could list if they existed here. The others are only counted.
 fn hide_names(access: &Access<'_>, mirror: &str, finding: &mut Finding) {
     // The preview of a stop shows the source's topics and groups to these callers too.
     let may_stop = access.allows(Operation::Alter, ResourceType::ClusterMirror, mirror);
     let describes = |of, name: &str| access.allows(Operation::Describe, of, name);
     finding.names.retain(|name| match finding.subject {
-        Subject::Copy | Subject::Standby => true,
+        Subject::Copy | Subject::Writes | Subject::Standby => true,
         Subject::Settings => {
             let topic = name.split(' ').next().unwrap_or_default();
             access.allows(Operation::DescribeConfigs, ResourceType::Topic, topic)

@@ -13,6 +13,7 @@ use crate::mirrors::shared::MirrorShared;
 use crate::mirrors::sync::delayed_settings::DelayedSettings;
 use crate::mirrors::sync::join_errors;
 use crate::mirrors::sync::settings::{differences, effective};
+use crate::mirrors::sync::write_rights::NEEDS_WRITE;
 
 pub(super) const UNCOPIED_SETTINGS: &str = "some settings are not copied";
 
@@ -73,6 +74,9 @@ impl TopicNotes {
                     problems.push(format!("the last attempt to copy settings failed: {error}"));
                 }
                 None => {}
+            }
+            if status.is_write_denied && image.forwards_writes(topic.id) {
+                problems.push(NEEDS_WRITE.to_owned());
             }
             problems.extend(delayed(host, image, mirror, topic, &status.delayed_settings));
             let config = settings.topic(&topic.name);

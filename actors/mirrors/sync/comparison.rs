@@ -14,6 +14,7 @@ use net::Dialect;
 use raft::{Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
+use super::write_rights::{self, NEEDS_WRITE};
 use super::{SOURCE_DEADLINE, SyncContext, explain, groups, join_errors, list_source, settings};
 use crate::mirrors::source;
 use crate::mirrors::source::survey::TopicListing;
@@ -56,8 +57,9 @@ pub async fn run(context: &SyncContext, until: Instant) -> Result<Comparison, St
     let image = &context.host.image();
     let ignored = patterns(image, context.mirror(), CHECK_EXCLUDE);
     let it = Comparer { context, image, config, ignored };
-    let parts: [Vec<Finding>; 7] = tokio::join!(
+    let parts: [Vec<Finding>; 8] = tokio::join!(
         it.part(Subject::Topics, until, async { it.topics(&survey.listing()) }),
+        it.part(Subject::Writes, until, Box::pin(it.writes())),
         it.part(Subject::Groups, until, Box::pin(it.groups())),
         it.part(Subject::Settings, until, Box::pin(it.settings())),
         it.part(Subject::Logins, until, Box::pin(it.users())),
@@ -137,6 +139,16 @@ impl Comparer<'_> {
             of.finding(Blocker, "topics have more partitions at the source").about(short),
         ];
         Ok(or_ok(of, faults, "all that the mirror can see are mirrored or excluded"))
+    }
+
+    async fn writes(&self) -> Findings {
+        let mut topics = self.image.mirror_topics(self.context.mirror());
+        if !topics.any(|topic| self.image.forwards_writes(topic.id)) {
+            return Ok(Vec::new());
+        }
+        let denied = write_rights::denied(self.context).await?;
+        let fault = Subject::Writes.finding(Blocker, NEEDS_WRITE).about(denied);
+        Ok(or_ok(Subject::Writes, [fault], "the mirror's user may forward them to the source"))
     }
 
     async fn groups(&self) -> Findings {

@@ -51,6 +51,18 @@ const BYTES: Definition = Definition {
     labels: OF_PARTITION,
 };
 
+const FORWARDED_RECORDS: Definition = Definition {
+    name: "heliograph_mirror_forwarded_records_total",
+    help: "Records that were written to the source through this leader.",
+    labels: OF_PARTITION,
+};
+
+const DIRECT_RECORDS: Definition = Definition {
+    name: "heliograph_mirror_direct_records_total",
+    help: "Records that were written to the source directly, although the mirror forwards writes.",
+    labels: OF_PARTITION,
+};
+
 const TRUNCATIONS: Definition = Definition {
     name: "heliograph_mirror_truncations_total",
     help: "How often records were removed here because the source does not have them.",
@@ -161,6 +173,10 @@ fn collect_sources(broker: &Broker, families: &mut Families) {
 fn add_row(families: &mut Families, labels: [&str; 3], row: &DescribedMirrorPartition) {
     let [mirror, topic, partition] = labels;
     families.add(&STATE, &[mirror, topic, partition, &row.state], 1.0);
+    if row.forwarding.is_enabled {
+        families.add(&FORWARDED_RECORDS, &labels, row.forwarding.forwarded_records as f64);
+        families.add(&DIRECT_RECORDS, &labels, row.forwarding.direct_records as f64);
+    }
     // No fetch updates these values while a partition is paused or stopped, and metrics send no
     // requests to the source for them.
     if !is_copied(row) {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mirror::protection::Cause;
+use mirror::protection::{Cause, ProtectionState};
 use mirror::readiness::{Readiness, Severity, Subject};
 use protocol::messages::DescribeMirrorsRequest;
 
@@ -35,6 +35,12 @@ const SOURCE_IN_USE: Definition = Definition {
     name: "heliograph_mirror_source_in_use",
     help: "1 after a failover if the source has grown in the last ten minutes, or a push-back \
            has finished.",
+    labels: &["mirror"],
+};
+
+const ZERO_RECOVERY_POINT: Definition = Definition {
+    name: "heliograph_mirror_zero_recovery_point",
+    help: "While the mirror forwards writes: 1 if it is protected and has no direct writers.",
     labels: &["mirror"],
 };
 
@@ -75,6 +81,11 @@ pub fn add(families: &mut Families, mirror: &str, readiness: &Readiness) {
     }
     let is_in_use = matches!(protection.cause, Some(Cause::SourceInUse | Cause::PushedBack));
     families.add(&SOURCE_IN_USE, &[mirror], f64::from(u8::from(is_in_use)));
+    if let Some(seen) = &protection.forwarding
+        && protection.state != ProtectionState::FailedOver
+    {
+        families.add(&ZERO_RECOVERY_POINT, &[mirror], f64::from(seen.zero_recovery_point));
+    }
     let others = findings.iter().filter(|it| it.subject != Subject::Copy);
     let blockers = others.filter(|it| it.severity == Severity::Blocker).count();
     families.add(&BLOCKERS, &[mirror], blockers as f64);

@@ -247,10 +247,12 @@ impl MirrorAdmin {
         &self,
         request: &TopicRequest<'_>,
         drain_lease_ms: i32,
+        hold_writes: bool,
     ) -> Result<()> {
         let request = StopMirrorTopicsRequest {
             validate_only: true,
             drain_lease_ms,
+            hold_writes,
             ..stop_request(request)
         };
         self.send::<StopMirrorTopicsResponse>(request.into()).await.map(|_| ())
@@ -506,6 +508,7 @@ fn partition_row(
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,
         source_heard_ms: partition.source_heard_ms,
+        forwarding: Some(partition.forwarding).filter(|it| it.is_enabled),
         delayed_deletion: Some(partition.delayed_deletion).filter(|it| it.records > 0).map(|it| {
             DelayedDeletion {
                 records: it.records,

@@ -60,6 +60,9 @@ impl MirrorAdmin {
 
 /// The state as a phrase.
 pub fn headline(protection: &Protection) -> String {
+    if let Some(recovery_point) = recovery_point(protection) {
+        return format!("protected; {recovery_point}");
+    }
     let time = |word| protection.since_ms.map(|at| format!(" {word} {}", utc(at)));
     let reason = |joint| protection.reason.as_ref().map(|reason| format!("{joint} {reason}"));
     let (state, details) = match protection.state {
@@ -74,6 +77,29 @@ pub fn headline(protection: &Protection) -> String {
         ProtectionState::FailedOver => ("failed over", [time("at"), reason(", but")]),
     };
     format!("{state}{}", String::from_iter(details.into_iter().flatten()))
+}
+
+/// Whether a disaster would lose anything, for a protected mirror that forwards writes.
+pub fn recovery_point(protection: &Protection) -> Option<String> {
+    let is_protected = protection.state == ProtectionState::Protected;
+    let seen = protection.forwarding.as_ref().filter(|_| is_protected)?;
+    Some(if seen.zero_recovery_point {
+        format!(
+            "the recovery point is zero for acks=all: writes are forwarded, and none has gone to \
+             the source directly in the last {}",
+            span(seen.observed_ms)
+        )
+    } else {
+        let verdict = match seen.direct_writer_count {
+            0 => "may not be zero",
+            _ => "is not zero",
+        };
+        format!(
+            "the recovery point {verdict}: records written to the source directly in the last {} \
+             may be missing",
+            span(protection.behind_ms.unwrap_or(0))
+        )
+    })
 }
 
 /// The state as a sentence.
@@ -112,7 +138,8 @@ pub fn preview_notes(readiness: &Readiness) -> Vec<String> {
         _ if it.severity == Severity::Ok => false,
         Subject::Copy | Subject::Standby => false,
         Subject::Topics | Subject::Settings => is_old,
-        Subject::Groups
+        Subject::Writes
+        | Subject::Groups
         | Subject::Logins
         | Subject::Acls
         | Subject::Quotas

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
 use mirror::push_back::PushPhase;
+use mirror::readiness::of_direct_writers;
 
 use super::admin::Description;
 use super::rows::PartitionRow;
@@ -35,6 +36,8 @@ pub fn all(description: &Description) -> Vec<String> {
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(push_backs(rows).map(|line| format!("Mirror {mirror}, {line}")));
+        let direct = rows[0].protection.as_ref().and_then(of_direct_writers);
+        lines.extend(direct.map(|finding| format!("Mirror {mirror}: {finding}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
         let stale = Vec::from_iter(stale.filter(|row| row.push_back.is_none()));
         if !stale.is_empty() {
@@ -71,7 +74,10 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
             }
             None if row.source_below_min_isr => min_isr::PROBLEM.to_owned(),
             None if row.source_min_isr_unknown => min_isr::UNKNOWN.to_owned(),
-            None => continue,
+            None => match row.forwarding.as_ref().and_then(|it| it.problem.as_ref()) {
+                Some(problem) => format!("forwarded writes fail: {problem}"),
+                None => continue,
+            },
         };
         affected.entry((row.mirror.as_str(), text)).or_default().push(row);
     }

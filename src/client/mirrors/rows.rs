@@ -3,7 +3,7 @@
 use mirror::MirroringState;
 use mirror::bootstrap::BootstrapTarget;
 use mirror::push_back::PushPhase;
-use protocol::messages::describe_mirrors_response::DescribedMirror;
+use protocol::messages::describe_mirrors_response::{DescribedMirror, ForwardingStatus};
 use serde::{Serialize, Serializer};
 
 use super::check::Protection;
@@ -73,6 +73,9 @@ pub struct PartitionRow {
     /// The mirror's bootstrap port, repeated in each of its rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<BootstrapPort>,
+    /// Only while the partition forwards writes.
+    #[serde(skip_serializing_if = "Option::is_none", serialize_with = "forwarding_json")]
+    pub forwarding: Option<ForwardingStatus>,
     /// The mirror's state, repeated in each of its rows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub protection: Option<Protection>,
@@ -105,6 +108,23 @@ impl BootstrapPort {
 
 fn target_name<S: Serializer>(target: &BootstrapTarget, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_str(target.name())
+}
+
+/// Leaves out what only a drain needs.
+fn forwarding_json<S: Serializer>(
+    status: &Option<ForwardingStatus>,
+    to: S,
+) -> Result<S::Ok, S::Error> {
+    let json = status.as_ref().map(|it| {
+        serde_json::json!({
+            "forwardedRecords": it.forwarded_records,
+            "directRecords": it.direct_records,
+            "directProducerIds": Vec::from_iter(it.direct_producers.iter().map(|p| p.producer_id)),
+            "observedMs": it.observed_ms,
+            "problem": it.problem,
+        })
+    });
+    json.serialize(to)
 }
 
 /// Records that wait for their deletion. Times are in ms since 1970.

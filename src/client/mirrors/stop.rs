@@ -79,14 +79,16 @@ pub async fn after_drain(
     drain_options: WaitOptions<DrainProgress>,
     options: WaitOptions<WaitStatus>,
 ) -> Result<Stopped> {
+    let hold_writes = &tokio::sync::watch::Sender::new(false);
     let work = async {
-        let outcome = Box::pin(drain::wait(admin, request, quiet_period, drain_options)).await?;
+        let draining = drain::wait(admin, request, quiet_period, hold_writes, drain_options);
+        let outcome = Box::pin(draining).await?;
         if !outcome.failures.is_empty() {
             return Ok(Stopped { outcome, ..Stopped::default() });
         }
         Box::pin(stop(admin, request, options, Some(outcome.notes))).await
     };
-    lease::hold(admin, request, Box::pin(work)).await
+    lease::hold(admin, request, hold_writes, Box::pin(work)).await
 }
 
 /// `drain_notes` are those of the drain, if one came first.

@@ -3,7 +3,9 @@
 import { h } from "./dom.js";
 import { UNKNOWN, ago, compact, count, delay, plural } from "./format.js";
 import { pastOf } from "./history.js";
-import { hasFailedOver, hasLostSource, isReturning, stateOf } from "./protection.js";
+import {
+  forwardsWrites, hasFailedOver, hasLostSource, isReturning, stateOf,
+} from "./protection.js";
 import { badge, icon, name } from "./widgets.js";
 
 export function diagram(mirror, cluster) {
@@ -41,7 +43,8 @@ function access(mirror) {
   if (isReturning(mirror)) return badge("Read-only for a push-back");
   if (!protection || partitions === 0) return null;
   if (states.STOPPED === partitions) return badge("Writable", "good");
-  return states.STOPPED ? badge(`${count(states.STOPPED)} writable`, "warn") : badge("Read-only");
+  if (states.STOPPED) return badge(`${count(states.STOPPED)} writable`, "warn");
+  return badge(forwardsWrites(protection) ? "Forwards writes" : "Read-only");
 }
 
 function connection(mirror) {

@@ -6,7 +6,7 @@ import { h, redraw } from "./dom.js";
 import { ago, plural } from "./format.js";
 import { now } from "./history.js";
 import {
-  banner, checkAge, findings, hasFailedOver, isReturning, watchMirrors,
+  banner, checkAge, findings, forwardsWrites, hasFailedOver, isReturning, watchMirrors,
 } from "./protection.js";
 import { lossDetails, lossFigures } from "./report.js";
 import { address, button, card, checkbox, loading, notice } from "./widgets.js";
@@ -128,7 +128,9 @@ function recoveryPoint({ result: { check, report }, serverTime }) {
     ? "The copy may be incomplete; whatever it lacks stays behind"
     : `Last copied ${ago(age)}; anything newer stays behind`;
   const text = `A failover stops mirroring at once, and makes ${plural(report.total, "topic")} ` +
-    "writable here.";
+    "writable here." + (forwardsWrites(check?.protection)
+      ? " Every forwarded write that was acknowledged with acks=all is here."
+      : "");
   return banner({ label, text, tone: behind_ms === null ? "bad" : "warn", symbol: "clock" });
 }
 

@@ -42,6 +42,10 @@ export function hasFailedOver(mirror) {
   return mirror.protection?.state === "failed-over";
 }
 
+export function forwardsWrites(protection) {
+  return typeof protection?.zero_recovery_point === "boolean";
+}
+
 /** Whether a push-back has made topics read-only again. */
 export function isReturning({ push_back }) {
   return push_back === "read-only" || push_back === "finished";
@@ -56,6 +60,11 @@ export function stateOf(mirror) {
   }
   const { state, cause, reason, since_ms, behind_ms } = protection;
   const when = (word) => since_ms !== null && `${word} ${dateTime(since_ms)}`;
+  if (protection.recovery_point) {
+    const text = sentence(protection.recovery_point);
+    const tone = protection.zero_recovery_point ? "good" : "warn";
+    return { label: "Protected", text, tone, symbol: "shield" };
+  }
   if (state === "protected") {
     const text = lag === 0
       ? "No record is known to be missing here."

@@ -1,4 +1,4 @@
-"""The guides "Fail over and back" and "Migrate from Kafka": their commands work as printed, and
+"""The guides "failover", "migrate", "forward" and "rolling": their commands work as printed, and
 show what the text promises. Only the ports differ, because tests run side by side."""
 
 import base64
@@ -37,6 +37,23 @@ SHOWN_BY_MIGRATION = [
     ["(?m)^601$"],
 ]
 
+SHOWN_BY_FORWARDING = [
+    [],
+    [CAUGHT_UP, "the recovery point is zero"],
+    ["(?m)^20$"],
+    ["Stopped mirroring for 1 topic", r"acknowledged\s+with\s+acks=all\s+is\s+here"],
+    ["Each record is here once"],
+]
+
+SHOWN_BY_ROLLING_MIGRATION = [
+    [],
+    [CAUGHT_UP, "ok +Writes"],
+    ["the recovery point is not zero", r"id \d+ \(100 records"],
+    [],
+    ["Stopped mirroring for 1 topic", r"rolling-orders +0 +\d+ +\d+ +0\n"],
+    ["The group has read each record once"],
+]
+
 
 def follow(shell, guide, ports, expected):
     """Runs the blocks of a guide, with `ports` in place of 9092 and 9192."""
@@ -67,3 +84,16 @@ def test_failover_guide_runs_through_failover_and_failback(tmp_path):
 def test_commands_of_the_migration_guide_move_a_group_from_kafka(tmp_path, source):
     with contextlib.closing(Shell(tmp_path)) as shell:
         follow(shell, "migrate", (source.ports[0], harness.free_ports(3)[0]), SHOWN_BY_MIGRATION)
+
+
+@pytest.mark.promise_acknowledged_is_kept
+def test_forwarding_guide_loses_no_record_with_the_source(tmp_path):
+    ports = harness.free_ports(1)[0], harness.free_ports(3)[0]
+    with contextlib.closing(Shell(tmp_path)) as shell:
+        follow(shell, "forward", ports, SHOWN_BY_FORWARDING)
+
+
+def test_rolling_guide_leaves_kafka_under_a_running_producer(tmp_path, source):
+    ports = source.ports[0], harness.free_ports(3)[0]
+    with contextlib.closing(Shell(tmp_path)) as shell:
+        follow(shell, "rolling", ports, SHOWN_BY_ROLLING_MIGRATION)

@@ -3,6 +3,8 @@
 
 import harness
 import pytest
+from confluent_kafka import Producer
+from harness import load
 from harness.topics import create_topic
 from harness.users import User, login
 
@@ -71,6 +73,37 @@ def test_only_an_admin_decides_where_a_bootstrap_port_relays_to(users):
     operator.set("m", port, CLUSTER, option="--delete-config")
     operator.run("mirrors --delete --mirror m", "INVALID_REQUEST", port)
     operator.set("m", "mirror.groups.sync.interval.ms=1000")
+
+
+def test_only_an_admin_decides_where_writes_are_forwarded_to(users):
+    admin, operator = users
+    nowhere, forward = "bootstrap.servers=127.0.0.1:1", "mirror.writes=forward"
+    operator.create("m", [nowhere, forward], CLUSTER)
+    operator.create("m", [nowhere])
+    operator.set("m", forward, CLUSTER)
+    admin.set("m", forward)
+    operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, "mirror.writes")
+    operator.set("m", "mirror.writes", CLUSTER, option="--delete-config")
+
+
+def test_forwarded_write_needs_write_here_and_counts_against_quotas_here(users, single, unique):
+    admin, _ = users
+    own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
+    admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.writes=forward"])
+    admin.run(f"mirrors --start --mirror m --topics {own},{foreign} --wait")
+    admin.run(f"{ALLOW} Read --topic {foreign}")
+    admin.run("configs --entity-type users --entity-name op --alter "
+              "--add-config producer_byte_rate=1000")
+    errors, throttles = [], []
+    producer = Producer({
+        "bootstrap.servers": admin.cluster.bootstrap, "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": "PLAIN", "sasl.username": "op", "sasl.password": "x",
+        "throttle_cb": throttles.append})
+    for topic, size in [(foreign, 1), (own, 100_000)]:
+        producer.produce(topic, bytes(size), on_delivery=lambda error, _: errors.append(error))
+        assert producer.flush(30) == 0
+    assert [error and error.name() for error in errors] == [TOPIC, None] and throttles
+    assert [len(load.read_all(single.bootstrap, topic, 1)) for topic in (foreign, own)] == [0, 1]
 
 
 def test_patterns_start_and_stop_only_authorized_topics(users, single, unique):

@@ -12,6 +12,7 @@ from pathlib import Path
 import harness
 import pytest
 from confluent_kafka.admin import (
+    AclOperation,
     AclPermissionType,
     ResourceType,
 )
@@ -343,3 +344,17 @@ def test_unreachable_advertised_address_is_reported(source, destination, unique)
     refused = cli.run("--start", "--mirror", near, "--topics", known)
     assert refused.returncode == 1 and f"{NOWHERE} cannot be reached: " in refused.stderr, (
         refused.stderr)
+
+
+def test_missing_right_to_forward_is_reported_before_any_write(source, synced, issuer, unique):
+    settings = {**login(issuer), "mirror.writes": "forward"}
+    mirror, topic = assert_mirrors(source, synced, unique, source.listener("SASL"), settings)
+
+    def is_reported(action):
+        return "needs WRITE" in synced.mirrors().run(action, "--mirror", mirror).stdout
+    assert is_reported("--check")
+    harness.eventually(lambda: is_reported("--describe"), interval=0.2)
+    source.set_rights("alice", [(AclOperation.WRITE, ResourceType.TOPIC)], name=topic)
+    harness.eventually(lambda: not any(map(is_reported, ["--check", "--describe"])), interval=0.2)
+    produce(synced, topic, 10)
+    wait_equal(source, synced, topic, 2)

@@ -70,6 +70,8 @@ def test_metrics_follow_a_mirror_through_a_failover_and_back(unique):
         commit(cluster, "readers", topic, [0])
         harness.eventually(lambda: scrape().lags("readers", topic), what="a consumer lag")
         seen.add("share_deliveries_total")  # It takes a Java client: see test_queues.py.
+        seen |= {"mirror_zero_recovery_point", "mirror_forwarded_records_total",
+                 "mirror_direct_records_total"}  # See test_forwarding.py.
         assert seen == documented(), seen ^ documented()
         alerted = set(re.findall(PREFIX + r"(\w+)", RULES.read_text()))
         assert alerted and alerted <= seen, alerted - seen

@@ -150,6 +150,21 @@ def test_crash_and_cut_are_listed_as_faults_and_undone(cluster, page):
     expect(page.get_by_text("Healthy")).to_be_visible()
 
 
+def test_mirror_that_forwards_shows_its_recovery_point_and_direct_writers(cluster, page):
+    harness.create_topic(cluster, "forwarded", 1)
+    with harness.Heliograph(nodes=1) as standby:
+        standby.mirrors().create("through", cluster.bootstrap, **{"mirror.writes": "forward"})
+        standby.mirrors().start("through", "forwarded")
+        page.goto(f"{standby.http}/#/mirrors/through")
+        expect(card(page, "Overview")).to_contain_text("The recovery point is zero")
+        expect(card(page, "Overview")).to_contain_text("Forwards writes")
+        assert produce(cluster, "forwarded", {"value": ""}, **{"enable.idempotence": True}) == []
+        expect(card(page, "Overview")).to_contain_text("The recovery point is not zero")
+        expect(card(page, "Overview")).to_contain_text(re.compile(r"id \d+ \(1 record"))
+        assert_fits(page)
+        page.close()
+
+
 def test_mirror_is_paused_resumed_and_failed_over_after_its_dry_run(cluster, page):
     with harness.Heliograph(nodes=1) as source:
         harness.create_topic(source, "copied", 1)

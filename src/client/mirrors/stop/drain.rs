@@ -1,5 +1,5 @@
 //! Waits until the source's clients have left and everything is copied. Whatever is unknown counts
-//! as active.
+//! as active. Forwarded writes do not count: they are held once nothing else is left to wait for.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -9,6 +9,7 @@ use mirror::patterns::ends_discovery;
 use protocol::messages::DescribeMirrorsRequest;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::{SourcePartitionStatus, SourceStatus};
+use tokio::sync::watch;
 
 use super::discovery;
 use super::quiet_periods::QuietPeriods;
@@ -32,6 +33,13 @@ const COPY_TIMEOUT_MS: i32 = 30_000;
 /// Intervals between reports of what is active: if that has changed, and if not.
 const REPORT_PERIOD_MIN: Duration = Duration::from_secs(1);
 const REPORT_PERIOD_MAX: Duration = Duration::from_secs(10);
+/// How long forwarded writes are held for the copy to become complete, and how long they then flow
+/// again if it does not.
+const HOLD_MAX: Duration = Duration::from_secs(5);
+/// Pause between two checks while they are held.
+const HOLD_PAUSE: Duration = Duration::from_millis(10);
+/// They are not held while the copy is further behind than this.
+const HOLD_LAG_MAX_MS: i64 = 1_000;
 
 /// The progress of a drain.
 pub enum DrainProgress {
@@ -46,6 +54,7 @@ pub(super) async fn wait(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     quiet_period: Option<Duration>,
+    hold_writes: &watch::Sender<bool>,
     options: WaitOptions<DrainProgress>,
 ) -> Result<Outcome> {
     let WaitOptions { timeout, on_progress, cancelled } = options;
@@ -60,7 +69,8 @@ pub(super) async fn wait(
             failures.push(OperationError::DrainRefused);
         } else if discovers || outcomes.is_empty() || !super::running(&outcomes).is_empty() {
             // A pattern without running topics may be about to discover some.
-            return poll(admin, request, quiet_period, on_progress, &mut active).await;
+            return poll(admin, request, quiet_period, hold_writes, on_progress, &mut active)
+                .await;
         }
         Ok(Outcome { failures, ..Outcome::default() })
     };
@@ -78,6 +88,7 @@ async fn poll(
     admin: &MirrorAdmin,
     request: &TopicRequest<'_>,
     quiet_period: Option<Duration>,
+    hold_writes: &watch::Sender<bool>,
     mut on_progress: Box<dyn FnMut(DrainProgress) + Send>,
     active: &mut Vec<String>,
 ) -> Result<Outcome> {
@@ -99,10 +110,23 @@ async fn poll(
         if let Some(failure) = refuse_below_min_isr(&status, &rows) {
             return Ok(failure.into());
         }
-        let found = drain.update(&status, &rows, sent, Instant::now());
+        let mut found = drain.update(&status, &rows, sent, Instant::now());
+        let forwards = rows.iter().any(|row| row.forwarding.is_some());
+        if found.is_empty() && copy_offsets && forwards {
+            *active = vec!["the last forwarded writes".to_owned()];
+            hold_writes.send_replace(true);
+            let held_at = Instant::now();
+            found = Box::pin(settle(admin, request, &mut drain)).await;
+            if !found.is_empty() {
+                hold_writes.send_replace(false);
+                active.clone_from(&found);
+                tokio::time::sleep(held_at.elapsed()).await;
+            }
+        }
         if found.is_empty() && copy_offsets {
             let waited = format!("The drain has waited for {}.", drain.periods.describe());
-            let notes = [waited].into_iter().chain(drain.periods.warning()).collect();
+            let held = forwards.then(|| "Forwarded writes were held for the stop.".to_owned());
+            let notes = [waited].into_iter().chain(held).chain(drain.periods.warning()).collect();
             return Ok(Outcome { notes, ..Outcome::default() });
         }
         if found.is_empty() {
@@ -120,6 +144,32 @@ async fn poll(
         }
         let pause = if status.errors.is_empty() { sent.elapsed() } else { RETRY_PAUSE };
         tokio::time::sleep(pause.clamp(PAUSE, RETRY_PAUSE)).await;
+    }
+}
+
+/// Waits, while forwarded writes are held, until both clusters end at the same offsets. Returns
+/// what prevents that.
+async fn settle(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    drain: &mut Drain,
+) -> Vec<String> {
+    let began = Instant::now();
+    loop {
+        tokio::time::sleep(HOLD_PAUSE).await;
+        let sent = Instant::now();
+        let (status, rows) = match sample(admin, request, Vec::new(), false).await {
+            Ok(sample) => sample,
+            Err(error) => return vec![format!("{error:#}")],
+        };
+        let active = drain.update(&status, &rows, sent, Instant::now());
+        if !active.is_empty() {
+            return active;
+        }
+        let unsettled = active_partitions(&status, &rows, held_activity);
+        if unsettled.is_empty() || sent - began >= HOLD_MAX {
+            return unsettled;
+        }
     }
 }
 
@@ -186,11 +236,23 @@ impl Drain {
         let periods = &self.periods;
         let is_recent = |at: Instant, period| at > sent || sent - at < period;
         self.used.retain(|_, at| is_recent(*at, periods.shortest()));
-        let is_written = |row: &PartitionRow| {
-            let at = self.written.get(&(row.topic.clone(), row.partition));
-            at.is_some_and(|at| is_recent(*at, periods.of(&row.topic, row.partition)))
+        let period = |row: &PartitionRow| periods.of(&row.topic, row.partition);
+        let is_written = |row: &PartitionRow| match row.forwarding {
+            Some(_) => direct_writers(row, period(row)).next().is_some(),
+            None => {
+                let at = self.written.get(&(row.topic.clone(), row.partition));
+                at.is_some_and(|at| is_recent(*at, period(row)))
+            }
         };
-        let mut active = active_partitions(status, rows, is_written);
+        let mut active = active_partitions(status, rows, |there, here| match &here.forwarding {
+            Some(_) if is_written(here) => Some("that are written to directly"),
+            Some(it) if is_within(it.observed_ms, period(here)) => Some("with a new leader here"),
+            Some(_) => forwarding_activity(there, here),
+            None if is_written(here) => Some("that are written to"),
+            None => copy_activity(there, here),
+        });
+        let writers = running().flat_map(|row| direct_writers(row, period(row)));
+        let writers = BTreeSet::from_iter(writers);
         let (joined, others): (Vec<&str>, Vec<&str>) =
             self.used.keys().map(String::as_str).partition(|name| {
                 status.groups.iter().any(|group| group.has_members && group.group_id == *name)
@@ -198,6 +260,7 @@ impl Drain {
         let new = status.unmirrored_topics.iter().filter(|topic| topic.awaits_discovery);
         let new: Vec<&str> = new.map(|topic| topic.topic_name.as_str()).collect();
         for (what, names) in [
+            ("producers that write to the source", writers.iter().map(String::as_str).collect()),
             ("groups with members", joined),
             ("groups that have just committed or left", others),
             ("new topics that the next sync will start", new),
@@ -205,7 +268,7 @@ impl Drain {
             active.extend((!names.is_empty()).then(|| format!("{what}: {}", some_of(&names))));
         }
         active.extend(hint_at_unrelated_groups(status));
-        let longest = running().map(|row| periods.of(&row.topic, row.partition)).max();
+        let longest = running().map(period).max();
         if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
         {
             active.push(periods.describe());
@@ -233,10 +296,24 @@ impl Drain {
     }
 }
 
+fn is_within(age_ms: i64, period: Duration) -> bool {
+    u128::from(age_ms.unsigned_abs()) < period.as_millis()
+}
+
+/// The producers that have bypassed a forwarding partition within `period`.
+fn direct_writers(row: &PartitionRow, period: Duration) -> impl Iterator<Item = String> {
+    let writers = row.forwarding.iter().flat_map(|it| &it.direct_producers);
+    writers.filter(move |it| is_within(it.age_ms, period)).map(|it| match it.producer_id {
+        ..0 => "some without an id".to_owned(),
+        id => format!("id {id}"),
+    })
+}
+
+/// `judge` says why a partition is active that is MIRRORING, and whose end the source reported.
 fn active_partitions(
     status: &SourceStatus,
     rows: &[PartitionRow],
-    is_written: impl Fn(&PartitionRow) -> bool,
+    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<&'static str>,
 ) -> Vec<String> {
     let mut pairs: BTreeMap<(&str, i32), (Option<_>, Option<_>)> = BTreeMap::new();
     for there in &status.partitions {
@@ -248,7 +325,7 @@ fn active_partitions(
     let stopped = stopped_topics(rows);
     let mut active: BTreeMap<String, Vec<(&str, i32)>> = BTreeMap::new();
     for (&(topic, partition), &(there, here)) in &pairs {
-        let why = activity(there, here, here.is_some_and(&is_written));
+        let why = activity(there, here, &judge);
         if let Some(why) = why.filter(|_| !stopped.contains(topic)) {
             active.entry(why).or_default().push((topic, partition));
         }
@@ -259,7 +336,7 @@ fn active_partitions(
 fn activity(
     there: Option<&SourcePartitionStatus>,
     here: Option<&PartitionRow>,
-    is_written: bool,
+    judge: impl Fn(&SourcePartitionStatus, &PartitionRow) -> Option<&'static str>,
 ) -> Option<String> {
     let Some(here) = here else { return Some("that the next sync will add".to_owned()) };
     if !here.is(MirroringState::Mirroring) {
@@ -268,14 +345,40 @@ fn activity(
     }
     let why = match there.filter(|there| there.high_watermark >= 0) {
         None => "whose end the source did not report",
-        Some(_) if is_written => "that are written to",
-        // A follower that has died stays in the ISR for a while.
-        Some(it) if it.high_watermark < end(it) => "whose followers at the source are behind",
-        Some(it) if it.last_stable_offset < it.high_watermark => "with open transactions",
-        Some(it) if here.high_watermark != it.high_watermark => "that have not caught up",
-        Some(_) => return None,
+        Some(there) => judge(there, here)?,
     };
     Some(why.to_owned())
+}
+
+/// Why the copy of a partition that no longer grows is not complete.
+fn copy_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&'static str> {
+    // A follower that has died stays in the ISR for a while.
+    if there.high_watermark < end(there) {
+        Some("whose followers at the source are behind")
+    } else if there.last_stable_offset < there.high_watermark {
+        Some("with open transactions")
+    } else {
+        (here.high_watermark != there.high_watermark).then_some("that have not caught up")
+    }
+}
+
+/// Why holding a partition's writes would be in vain. Its offsets keep rising, so the source's can
+/// only be compared with ours, which were read before them.
+fn forwarding_activity(
+    there: &SourcePartitionStatus,
+    here: &PartitionRow,
+) -> Option<&'static str> {
+    if there.last_stable_offset < here.high_watermark {
+        return Some("with open transactions");
+    }
+    (!(0..=HOLD_LAG_MAX_MS).contains(&here.lag_ms)).then_some("that have not caught up")
+}
+
+fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&'static str> {
+    match &here.forwarding {
+        Some(it) if !it.is_held || it.pending_writes > 0 => Some("that still forward writes"),
+        Some(_) | None => copy_activity(there, here),
+    }
 }
 
 /// A group whose topics the mirror cannot see may hold up a drain needlessly.
@@ -294,7 +397,9 @@ fn hint_at_unrelated_groups(status: &SourceStatus) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use crate::mirrors::rows::row;
-    use protocol::messages::describe_mirrors_response::{SourceGroupStatus, UnmirroredTopic};
+    use protocol::messages::describe_mirrors_response::{
+        DirectProducer, ForwardingStatus, SourceGroupStatus, UnmirroredTopic,
+    };
 
     use super::*;
 
@@ -333,6 +438,57 @@ mod tests {
         );
         let committed = active_after(|status, _| status.groups[0].offset_sum = 1);
         assert_eq!(committed[1..], ["groups that have just committed or left: g", ""]);
+    }
+
+    /// Lets the source run ahead by a forwarded record.
+    fn forward<'a>(
+        status: &mut SourceStatus,
+        here: &'a mut PartitionRow,
+    ) -> &'a mut ForwardingStatus {
+        status.partitions[0].high_watermark = 101;
+        let (forwarded_records, observed_ms) = (1, 60_000);
+        here.forwarding.insert(ForwardingStatus {
+            forwarded_records,
+            observed_ms,
+            ..Default::default()
+        })
+    }
+
+    #[test]
+    fn forwarded_writes_are_no_activity_but_whatever_may_hide_a_direct_one_is() {
+        assert_eq!(active_after(|it, here| forward(it, here).pending_writes = 1)[1], "");
+        let direct: Change = |it, here| {
+            let seen = forward(it, here);
+            seen.direct_gap_ms = 3_000;
+            seen.direct_producers = [(7, 5_999), (8, 6_000)]
+                .map(|(producer_id, age_ms)| DirectProducer { producer_id, records: 1, age_ms })
+                .into();
+        };
+        let cases: [(Change, &str); 3] = [
+            (direct, "directly: a 0; producers that write to the source: id 7; a quiet"),
+            (|it, here| forward(it, here).observed_ms = 10, "with a new leader here: a 0"),
+            (|it, here| here.lag_ms = forward(it, here).observed_ms, "not caught up: a 0"),
+        ];
+        for (change, expected) in cases {
+            let [.., active] = active_after(change);
+            assert!(active.contains(expected), "{expected}: {active}");
+        }
+    }
+
+    #[test]
+    fn held_partition_settles_only_without_pending_writes_and_at_the_sources_end() {
+        let is_settled = |(is_held, pending_writes, end)| {
+            let forwarding =
+                Some(ForwardingStatus { is_held, pending_writes, ..Default::default() });
+            let there = SourcePartitionStatus {
+                high_watermark: end,
+                last_stable_offset: end,
+                ..Default::default()
+            };
+            held_activity(&there, &PartitionRow { forwarding, ..row("a", 0, 0) }).is_none()
+        };
+        let cases = [(true, 0, 100), (false, 0, 100), (true, 1, 100), (true, 0, 101)];
+        assert_eq!(cases.map(is_settled), [true, false, false, false]);
     }
 
     #[test]

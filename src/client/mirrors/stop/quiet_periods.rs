@@ -49,7 +49,10 @@ impl QuietPeriods {
         for row in rows.filter(|_| self.chosen.is_none()) {
             let (key, end) = ((row.topic.clone(), row.partition), Some(row.high_watermark));
             let mut gap = earlier.remove(&key).unwrap_or_default();
-            if let Ok(millis) = u64::try_from(row.write_gap_ms) {
+            // In the log, forwarded writes would hide the gaps of direct ones.
+            let forwarding = row.forwarding.as_ref().filter(|it| it.forwarded_records > 0);
+            let gap_ms = forwarding.map_or(row.write_gap_ms, |it| it.direct_gap_ms);
+            if let Ok(millis) = u64::try_from(gap_ms) {
                 (gap.length, gap.measured_at) = (Some(Duration::from_millis(millis)), end);
             }
             gap.is_due = gap.measured_at != end && gap.last_end.is_none_or(|it| Some(it) == end);

@@ -148,6 +148,7 @@ impl Report {
                 problems::last_heard(&stale)
             ));
         }
+        lines.extend(self.forwarding_line());
         for (topic, _, losses) in self.topics() {
             let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
             if truncated > 0 {
@@ -161,6 +162,13 @@ impl Report {
         lines.extend(syncs::offset_copies(&self.description.rows));
         lines.extend(self.rewind_line());
         lines
+    }
+
+    fn forwarding_line(&self) -> Option<String> {
+        self.description.rows.first()?.protection.as_ref()?.forwarding.as_ref()?;
+        let text = "Every forwarded write that was acknowledged with acks=all is here. Only \
+                    others can be missing, such as direct writes to the source.";
+        self.losses.iter().any(|it| it.uncopied != Count::Exact(0)).then(|| text.to_owned())
     }
 
     fn rewind_line(&self) -> Option<String> {

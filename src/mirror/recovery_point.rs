@@ -1,0 +1,119 @@
+//! Whether a mirror that forwards writes would lose acknowledged records with its source. Only
+//! those of producers that bypass it are at risk.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use protocol::messages::describe_mirrors_response::DescribedMirrorPartition;
+use serde::{Deserialize, Serialize};
+
+/// How long a producer counts as a direct writer after its last write.
+const RECENT_MS: i64 = 600_000;
+
+/// Direct writes show only in the copy, so one that is this far behind may hide them.
+const BEHIND_MAX_MS: i64 = 5_000;
+
+/// Direct writers that are named; the rest are only counted.
+const WRITERS_MAX: usize = 20;
+
+/// What the leaders of a mirror that forwards writes have seen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Forwarding {
+    /// Whether the mirror is protected and current, and has no direct writers.
+    pub zero_recovery_point: bool,
+    /// How far back all leaders would have noticed a direct writer.
+    pub observed_ms: i64,
+    /// The most recent of `direct_writer_count`.
+    pub direct_writers: Vec<DirectWriter>,
+    pub direct_writer_count: usize,
+    /// The records of all of them.
+    pub direct_records: i64,
+}
+
+/// A producer that has recently written to the source directly.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct DirectWriter {
+    /// -1 for all producers that are not idempotent.
+    pub producer_id: i64,
+    pub records: i64,
+    /// The time since its last record was copied.
+    pub age_ms: i64,
+}
+
+impl Forwarding {
+    /// Adds up the partitions that are not stopped.
+    #[must_use]
+    pub fn of(rows: &[&DescribedMirrorPartition], is_protected: bool) -> Forwarding {
+        let mut writers = BTreeMap::new();
+        for seen in rows.iter().flat_map(|row| &row.forwarding.direct_producers) {
+            let (producer_id, age_ms) = (seen.producer_id, seen.age_ms);
+            let new = DirectWriter { producer_id, records: 0, age_ms };
+            let writer = writers.entry(producer_id).or_insert(new);
+            writer.records = writer.records.saturating_add(seen.records);
+            writer.age_ms = writer.age_ms.min(age_ms);
+        }
+        let mut writers = Vec::from_iter(writers.into_values().filter(|it| it.age_ms < RECENT_MS));
+        writers.sort_by_key(|it| it.age_ms / 1_000);
+        let is_current =
+            rows.iter().all(|row| row.forwarding.is_enabled && row.lag_ms < BEHIND_MAX_MS);
+        let observed_ms = rows.iter().map(|row| row.forwarding.observed_ms).min();
+        Forwarding {
+            zero_recovery_point: is_protected && is_current && writers.is_empty(),
+            observed_ms: observed_ms.unwrap_or(0).min(RECENT_MS),
+            direct_writer_count: writers.len(),
+            direct_records: writers.iter().map(|it| it.records).fold(0, i64::saturating_add),
+            direct_writers: writers.into_iter().take(WRITERS_MAX).collect(),
+        }
+    }
+}
+
+impl fmt::Display for DirectWriter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.producer_id {
+            ..0 => f.write_str("producers without an id")?,
+            id => write!(f, "producer id {id}")?,
+        }
+        match (self.records, self.age_ms / 1_000) {
+            (1, age) => write!(f, " (1 record, {age} s ago)"),
+            (records, age) => write!(f, " ({records} records, the last {age} s ago)"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::describe_mirrors_response::{DirectProducer, ForwardingStatus};
+
+    use super::*;
+
+    fn row(writers: &[(i64, i64)]) -> DescribedMirrorPartition {
+        let seen = |&(producer_id, age_ms)| DirectProducer { producer_id, records: 2, age_ms };
+        let direct_producers = writers.iter().map(seen).collect();
+        let forwarding =
+            ForwardingStatus { is_enabled: true, direct_producers, ..Default::default() };
+        DescribedMirrorPartition { forwarding, lag_ms: 0, ..Default::default() }
+    }
+
+    #[test]
+    fn recovery_point_is_zero_only_if_a_current_copy_shows_no_recent_direct_write() {
+        let is_zero = |other| Forwarding::of(&[&row(&[]), &other], true).zero_recovery_point;
+        assert!(is_zero(row(&[(7, RECENT_MS)])));
+        assert!(!is_zero(row(&[(7, RECENT_MS - 1)])));
+        assert!(!is_zero(DescribedMirrorPartition { lag_ms: BEHIND_MAX_MS, ..row(&[]) }));
+        assert!(!is_zero(DescribedMirrorPartition::default()), "its leader does not forward yet");
+        assert!(!Forwarding::of(&[&row(&[])], false).zero_recovery_point);
+    }
+
+    #[test]
+    fn direct_writers_are_added_up_across_partitions_with_the_latest_first() {
+        let found = Forwarding::of(&[&row(&[(-1, 5_000), (7, 9_000)]), &row(&[(7, 0)])], true);
+        let expected = [
+            "producer id 7 (4 records, the last 0 s ago)",
+            "producers without an id (2 records, the last 5 s ago)",
+        ];
+        assert_eq!(Vec::from_iter(found.direct_writers.iter().map(ToString::to_string)), expected);
+        assert_eq!(found.direct_records, 6);
+    }
+}

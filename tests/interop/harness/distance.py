@@ -1,0 +1,94 @@
+"""Distance between clusters: a relay that delays every byte and limits no bandwidth.
+
+Both of its connections are local, so it leaves out TCP's own window, its slow start and loss.
+"""
+
+import contextlib
+import queue
+import socket
+import socketserver
+import threading
+import time
+
+import harness
+
+CHUNK_BYTES = 1 << 18
+
+
+class DelayRelay(socketserver.ThreadingTCPServer):
+    """Passes connections to the local port `target`. Connecting takes a round trip, as with TCP.
+
+    `round_trip` is in seconds. `window` imitates a socket buffer: each connection then carries
+    that many bytes in a round trip. Both may change at any time.
+    """
+
+    daemon_threads = True
+    request_queue_size = 128
+
+    def __init__(self, target, round_trip=0.08, window=None):
+        super().__init__(("127.0.0.1", 0), None)
+        self.address = f"127.0.0.1:{self.server_address[1]}"
+        self.target, self.round_trip, self.window = target, round_trip, window
+        threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
+
+    def finish_request(self, client, _address):
+        time.sleep(self.round_trip)
+        with (contextlib.suppress(OSError),
+              socket.create_connection(("127.0.0.1", self.target)) as broker):
+            back = threading.Thread(target=self._carry, args=(broker, client), daemon=True)
+            back.start()
+            self._carry(client, broker)
+            back.join()
+
+    def _carry(self, sender, receiver):
+        receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        # Buffers are reused, because fresh memory costs more than the copy.
+        in_flight, spare = queue.SimpleQueue(), []
+        writer = threading.Thread(target=_deliver, args=(in_flight, spare, receiver), daemon=True)
+        writer.start()
+        size, sent_at = None, 0
+        while size != 0:
+            buffer, size = spare.pop() if spare else bytearray(CHUNK_BYTES), 0
+            with contextlib.suppress(OSError):
+                size = sender.recv_into(buffer)
+            sent_at = max(sent_at, time.monotonic())
+            if window := self.window:
+                sent_at += size / window * self.round_trip
+            in_flight.put((sent_at + self.round_trip / 2, buffer, size))
+        writer.join()
+
+    def __exit__(self, *_):
+        self.shutdown()
+        self.server_close()
+
+
+def _deliver(in_flight, spare, receiver):
+    size = None
+    with contextlib.suppress(OSError):
+        while size != 0:
+            due, buffer, size = in_flight.get()
+            if (left := due - time.monotonic()) > 0:
+                time.sleep(left)
+            receiver.sendall(memoryview(buffer)[:size])
+            spare.append(buffer)
+        receiver.shutdown(socket.SHUT_WR)
+
+
+class DistantKafka(harness.Kafka):
+    """A Kafka of one node that is near at `bootstrap`, and behind `relay` at `far`."""
+
+    def __init__(self, round_trip=0.08, overrides=None):
+        super().__init__()
+        self.relay = DelayRelay(harness.free_ports(1)[0], round_trip)
+        self.far = self.relay.address
+        self.overrides = {
+            "listeners": f"PLAINTEXT://{self.bootstrap},FAR://127.0.0.1:{self.relay.target},"
+                         f"CONTROLLER://127.0.0.1:{self.controllers[0]}",
+            "advertised.listeners": f"PLAINTEXT://{self.bootstrap},FAR://{self.far}",
+            "listener.security.protocol.map":
+                "PLAINTEXT:PLAINTEXT,FAR:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            **(overrides or {})}
+
+    def close(self):
+        super().close()
+        self.relay.__exit__()

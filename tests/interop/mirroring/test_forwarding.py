@@ -1,0 +1,211 @@
+"""Writes through the standby to a real Kafka, with Java, librdkafka and franz-go: a disaster loses
+nothing, and a migration needs no pause. Also what the reports say, and chains and loops."""
+
+import contextlib
+import json
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import harness
+import pytest
+from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer
+from harness import load, segments, steady_producers
+from harness.metrics import Scrape
+from harness.mirrors import EXACTLY_NONE, assert_refuses_writes
+from harness.steady_producers import PARTITIONS, SteadyProducer, assert_stored_once_in_order
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(1800)]
+
+FORWARD = {"mirror.writes": "forward"}
+# A killed Kafka can register again only once its session has expired.
+SHORT_SESSION = {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}
+
+
+@pytest.fixture(scope="module")
+def programs(tmp_path_factory):
+    return steady_producers.programs(tmp_path_factory.mktemp("programs"))
+
+
+@pytest.fixture
+def start_producer(programs, tmp_path):
+    def start(library, cluster):
+        name = f"{library}-at-{cluster.name}"
+        producer = SteadyProducer(programs[library], cluster.bootstrap, name, tmp_path)
+        started.callback(producer.kill)
+        return producer
+    with contextlib.ExitStack() as started:
+        yield start
+
+
+def mirror(source, standby, topic, settings=FORWARD):
+    """Starts a mirror that has the name of its topic."""
+    cli = standby.mirrors()
+    cli.create(topic, source.bootstrap, **settings)
+    cli.must("--start", "--mirror", topic, "--topics", topic, "--wait")
+    return cli
+
+
+def drain(cli, topic, timeout):
+    return cli.run("--stop", "--drain", "--mirror", topic, "--topics", topic, "--json",
+                   "--timeout", f"{timeout}s", timeout=timeout + 60)
+
+
+def forwarding(cli, topic):
+    return cli.describe(topic)[0]["protection"]["forwarding"]
+
+
+def write(cluster, topic, count):
+    """With a new producer id."""
+    errors = []
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+    for _ in range(count):
+        producer.produce(topic, "", on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(60) == 0 and not any(errors), errors
+
+
+@pytest.mark.promise_acknowledged_is_kept
+@pytest.mark.parametrize("kills", [1, pytest.param(20, marks=pytest.mark.long)])
+def test_killed_source_loses_and_repeats_nothing(destination, programs, start_producer, kills):
+    producers = [start_producer(library, destination) for library in programs]
+    with harness.Kafka(overrides=SHORT_SESSION) as kafka:
+        for number in range(kills):
+            topic = harness.create_topic(kafka, f"disaster-{number}", PARTITIONS)
+            cli = mirror(kafka, destination, topic)
+            for producer in producers:
+                producer.write_to(topic)
+            for producer in producers:
+                producer.wait_for_more()
+            kafka.kill()
+            forwarded = {key: at for one in producers for key, at in one.acknowledged().items()}
+            cli.must("--stop", "--mirror", topic, "--topics", topic, "--wait")
+            for producer in producers:
+                producer.wait_for_more()
+                producer.flush()
+            keys = assert_stored_once_in_order(destination, topic, producers)
+            print(f"{topic}: {len(forwarded)} of {len(keys)} records before the kill")
+            cli.must("--delete", "--mirror", topic)
+            if kills > 1:
+                kafka.restart()
+                there = load.read_all(kafka.bootstrap, topic, PARTITIONS)
+                load.assert_kept(forwarded, there, f"{topic} at the source")
+
+
+@contextlib.contextmanager
+def group(cluster, topic, keys):
+    """Runs a group that has the topic's name, and adds what it reads to `keys`."""
+    def consume():
+        settings = {"bootstrap.servers": cluster.bootstrap, "group.id": topic,
+                    "auto.offset.reset": "earliest", "auto.commit.interval.ms": 500}
+        with contextlib.closing(Consumer(settings)) as consumer:
+            consumer.subscribe([topic])
+            while not ended.is_set():
+                keys.extend(record.key().decode() for record in consumer.consume(500, 0.2))
+    ended, before = threading.Event(), len(keys)
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(consume)
+        try:
+            harness.eventually(lambda: len(keys) > before, 60, "the group's first record")
+            yield
+        finally:
+            ended.set()
+            running.result()
+
+
+def committed(cluster, name):
+    admin = harness.admin(cluster.bootstrap)
+    found = admin.list_consumer_group_offsets([ConsumerGroupTopicPartitions(name)])[name]
+    return {at.partition: at.offset for at in found.result(30).topic_partitions}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("moved_before_the_group", [0, 3])
+def test_rolling_migration_fails_no_send(source, destination, programs, start_producer, unique,
+                                         moved_before_the_group):
+    topic, read = harness.create_topic(source, unique("rolling"), PARTITIONS), []
+    old, new = {library: start_producer(library, source) for library in programs}, []
+
+    def move(libraries):
+        for library in libraries:
+            new.append(start_producer(library, destination))
+            new[-1].write_to(topic)
+            new[-1].wait_for_more()
+            assert "written to directly" in drain(cli, topic, 5).stderr
+            old[library].flush()
+
+    for producer in old.values():
+        producer.write_to(topic)
+    with group(source, topic, read):
+        cli = mirror(source, destination, topic)
+        harness.eventually(lambda: forwarding(cli, topic)["directWriterCount"] == 3, 60,
+                           interval=0.5)
+        move(list(programs)[:moved_before_the_group])
+        assert f"groups with members: {topic}" in drain(cli, topic, 5).stderr
+    harness.eventually(lambda: committed(destination, topic) == committed(source, topic))
+    with group(destination, topic, read):
+        move(list(programs)[moved_before_the_group:])
+        done = drain(cli, topic, 120)
+        assert done.returncode == 0, done.stderr
+        partitions = json.loads(done.stdout)["partitions"]
+        assert [it["recordsLost"] for it in partitions] == [EXACTLY_NONE] * PARTITIONS
+        for producer in new:
+            producer.wait_for_more()
+            producer.flush()
+        keys = assert_stored_once_in_order(destination, topic, [*old.values(), *new])
+        harness.eventually(lambda: set(read) == set(keys), 60, "the group's last record")
+    assert len(read) == len(keys), "the group has read records twice"
+    ends = [it["lastMirroredOffset"] for it in partitions]
+    here, there = (load.read_all(it.bootstrap, topic, PARTITIONS) for it in (destination, source))
+    assert sorted(there) == sorted(it for it in here if it[1] <= ends[it[0]])
+
+
+def test_reports_name_direct_writers_and_count_their_records(source, destination, unique):
+    topic = harness.create_topic(source, unique("direct"), 1)
+    write(source, topic, 100)
+    cli = mirror(source, destination, topic)
+    write(destination, topic, 5)
+    assert "the recovery point is zero" in cli.must("--describe", "--mirror", topic)
+    assert Scrape(destination).values("mirror_zero_recovery_point", mirror=topic) == [1]
+
+    write(source, topic, 7)
+    harness.eventually(lambda: forwarding(cli, topic)["directRecords"] == 7)
+    [writer] = forwarding(cli, topic)["directWriters"]
+    producer_id = segments.replicas(source.data(), topic, 0)[0][-1].producer_id
+    assert writer["producerId"] == producer_id
+    for action in ("--describe", "--check"):
+        shown = cli.must(action, "--mirror", topic)
+        assert "recovery point is not zero" in shown and f"id {producer_id} (7 records" in shown
+    scrape = Scrape(destination)
+    names = ("zero_recovery_point", "forwarded_records_total", "direct_records_total")
+    assert [scrape.values(f"mirror_{name}", mirror=topic) for name in names] == [[0], [5], [7]]
+
+
+@pytest.mark.long
+def test_transactional_producer_gets_a_final_error(source, destination, unique):
+    topic = harness.create_topic(source, unique("transactional"), 1)
+    mirror(source, destination, topic)
+    producer = Producer({"bootstrap.servers": destination.bootstrap, "transactional.id": topic})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce(topic, "")
+    with pytest.raises(KafkaException, match="(?i)policy") as failure:
+        producer.commit_transaction(30)
+    assert not failure.value.args[0].retriable()
+    assert load.read_all(source.bootstrap, topic, 1, "read_uncommitted") == []
+
+
+def test_chain_forwards_only_if_every_mirror_does_and_cannot_become_a_loop(single, destination):
+    with harness.Heliograph(nodes=1) as middle:
+        for topic, settings in [("open", FORWARD), ("closed", {})]:
+            harness.create_topic(single, topic, 1)
+            mirror(single, middle, topic, settings)
+            mirror(middle, destination, topic)
+        write(destination, "open", 3)
+        for cluster in (single, middle, destination):
+            assert len(load.read_all(cluster.bootstrap, "open", 1)) == 3
+        assert forwarding(middle.mirrors(), "open")["directRecords"] == 0
+        assert_refuses_writes(destination, "closed")
+
+        single.mirrors().create("loop", destination.bootstrap, **FORWARD)
+        refused = single.mirrors().run("--start", "--mirror", "loop", "--topics", "open")
+        assert refused.returncode == 1 and "here -> cluster" in refused.stderr, refused.stderr
+        write(destination, "open", 1)
