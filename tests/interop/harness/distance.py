@@ -19,7 +19,8 @@ class DelayRelay(socketserver.ThreadingTCPServer):
     """Passes connections to the local port `target`. Connecting takes a round trip, as with TCP.
 
     `round_trip` is in seconds. `window` imitates a socket buffer: each connection then carries
-    that many bytes in a round trip. Both may change at any time.
+    that many bytes in a round trip. Both may change at any time. `largest_response` is the most
+    bytes that the target has sent on a connection between two requests.
     """
 
     daemon_threads = True
@@ -29,18 +30,26 @@ class DelayRelay(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), None)
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.target, self.round_trip, self.window = target, round_trip, window
+        self.largest_response = 0
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def finish_request(self, client, _address):
+        response = 0
+
+        def count(sender, size):
+            nonlocal response
+            response = 0 if sender is client else response + size
+            self.largest_response = max(self.largest_response, response)
+
         time.sleep(self.round_trip)
         with (contextlib.suppress(OSError),
               socket.create_connection(("127.0.0.1", self.target)) as broker):
-            back = threading.Thread(target=self._carry, args=(broker, client), daemon=True)
+            back = threading.Thread(target=self._carry, args=(broker, client, count), daemon=True)
             back.start()
-            self._carry(client, broker)
+            self._carry(client, broker, count)
             back.join()
 
-    def _carry(self, sender, receiver):
+    def _carry(self, sender, receiver, count):
         receiver.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         # Buffers are reused, because fresh memory costs more than the copy.
         in_flight, spare = queue.SimpleQueue(), []
@@ -51,6 +60,7 @@ class DelayRelay(socketserver.ThreadingTCPServer):
             buffer, size = spare.pop() if spare else bytearray(CHUNK_BYTES), 0
             with contextlib.suppress(OSError):
                 size = sender.recv_into(buffer)
+            count(sender, size)
             sent_at = max(sent_at, time.monotonic())
             if window := self.window:
                 sent_at += size / window * self.round_trip
