@@ -7,7 +7,7 @@ use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ProduceResponse;
 use tokio::join;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::producers::{batch, request};
 use super::{FETCHERS, forward_writes, hold, start, stop};
@@ -100,6 +100,19 @@ fn only_acks_all_waits_for_the_copy() {
         assert_eq!(send(&pair.standby, plain(2)).await, Err(ErrorCode::RequestTimedOut));
         let row = pair.row("the deadline", |row| row.forwarding.pending_writes == 0).await;
         assert!(row.forwarding.problem.unwrap().contains("not copied back"));
+    });
+}
+
+#[test]
+fn batches_are_pipelined_only_once_the_source_knows_their_producer() {
+    run(SINGLE_NODES, async |Pair { source, standby, .. }| {
+        send(standby, batch(7, 0, 0, 70)).await.unwrap();
+        pause_fetchers(standby).await;
+        for (producer, sequence, value) in [(7, 1, 71), (7, 2, 72), (8, 0, 80), (8, 1, 81)] {
+            let write = send(standby, batch(producer, 0, sequence, value));
+            timeout(Duration::from_millis(200), write).await.unwrap_err();
+        }
+        assert_eq!(Vec::from_iter(source.records(0).await.into_values()), [70, 71, 72, 80]);
     });
 }
 
