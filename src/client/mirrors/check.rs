@@ -86,8 +86,8 @@ pub fn recovery_point(protection: &Protection) -> Option<String> {
     Some(if seen.zero_recovery_point {
         format!(
             "the recovery point is zero for acks=all: writes are forwarded, and none has gone to \
-             the source directly in the last {}",
-            span(seen.observed_ms)
+             the source directly in the last {} s",
+            seen.observed_ms / 1_000
         )
     } else {
         let verdict = match seen.direct_writer_count {

@@ -64,6 +64,10 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     }
     let mut affected: BTreeMap<(&str, String), Vec<&PartitionRow>> = BTreeMap::new();
     for row in rows {
+        if let Some(problem) = row.forwarding.as_ref().and_then(|it| it.problem.as_ref()) {
+            let text = format!("forwarded writes fail: {problem}");
+            affected.entry((row.mirror.as_str(), text)).or_default().push(row);
+        }
         let text = match &row.reason {
             Some(reason) => format!("{}: {reason}{}", row.state, retry(row)),
             None if is_silent(row) => {
@@ -74,10 +78,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
             }
             None if row.source_below_min_isr => min_isr::PROBLEM.to_owned(),
             None if row.source_min_isr_unknown => min_isr::UNKNOWN.to_owned(),
-            None => match row.forwarding.as_ref().and_then(|it| it.problem.as_ref()) {
-                Some(problem) => format!("forwarded writes fail: {problem}"),
-                None => continue,
-            },
+            None => continue,
         };
         affected.entry((row.mirror.as_str(), text)).or_default().push(row);
     }
@@ -283,6 +284,14 @@ mod tests {
         );
         let for_good = PartitionRow { attempt: -1, ..failed("a", 0) };
         assert!(lines(&[for_good], &BTreeMap::new())[0].ends_with("(not retried automatically)"));
+    }
+
+    #[test]
+    fn failure_to_forward_is_shown_beside_another_reason() {
+        let mut row = PartitionRow { reason: Some("throttled".to_owned()), ..row("a", 0, 0) };
+        row.forwarding.get_or_insert_default().problem = Some("no leader".to_owned());
+        let found = lines(&[row], &BTreeMap::new());
+        assert_eq!(found[1], "Mirror my-mirror, a 0: forwarded writes fail: no leader");
     }
 
     #[test]

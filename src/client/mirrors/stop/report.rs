@@ -247,7 +247,11 @@ impl Report {
 
     /// Everything else that the operator may have to act on.
     pub fn warnings(&self) -> Vec<String> {
-        let growing: Vec<&str> = self.source.growing.iter().map(String::as_str).collect();
+        // Forwarded writes make the source grow too. A dry run's check names the direct ones.
+        let forwarding = self.description.rows.iter().filter(|row| row.forwarding.is_some());
+        let forwarding = BTreeSet::from_iter(forwarding.map(|row| row.topic.clone()));
+        let growing =
+            Vec::from_iter(self.source.growing.difference(&forwarding).map(String::as_str));
         let mut lines = Vec::new();
         if !growing.is_empty() {
             lines.push(format!(
@@ -560,6 +564,15 @@ mod tests {
         ] {
             assert!(text.contains(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn growth_of_the_source_is_no_warning_while_writes_are_forwarded() {
+        let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
+        let mut row = row("a", 0, 0);
+        assert!(report(row.clone(), &growing).1.contains("Move its producers"));
+        row.forwarding.get_or_insert_default().is_enabled = true;
+        assert!(!report(row, &growing).1.contains("Move its producers"));
     }
 
     #[test]
