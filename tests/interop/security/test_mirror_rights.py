@@ -88,7 +88,7 @@ def test_only_an_admin_decides_where_writes_are_forwarded_to(users):
 
 def test_forwarded_write_needs_write_here_and_counts_against_quotas_here(users, single, unique):
     admin, _ = users
-    own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "foreign"))
+    own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "other"))
     admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.writes=forward"])
     admin.run(f"mirrors --start --mirror m --topics {own},{foreign} --wait")
     admin.run(f"{ALLOW} Read --topic {foreign}")
