@@ -11,7 +11,9 @@ use net::{Client, ClientOptions};
 use protocol::backoff::Backoff;
 use protocol::batch::BatchBuilder;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId};
+use protocol::ids::{
+    LeaderEpoch, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs, TopicId,
+};
 use protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use protocol::messages::{ProduceRequest, ProduceResponse};
 use tokio::sync::Notify;
@@ -32,6 +34,8 @@ const IN_FLIGHT_MAX: usize = 5;
 /// All producers of a run.
 pub struct Producers {
     random: Entropy,
+    /// The time of all records. A source may forget a producer whose records are very old.
+    time: TimestampMs,
     target: Mutex<Arc<Target>>,
     acknowledged: Mutex<Records>,
     /// Makes idle producers write.
@@ -43,18 +47,28 @@ struct Target {
     nodes: Running,
     route: Arc<Route>,
     client: Client,
+    /// The newest when the producers came. They take no leader from before that.
+    first_epoch: Option<LeaderEpoch>,
     /// How many writes of each producer it has acknowledged.
     progress: Mutex<BTreeMap<u64, u64>>,
 }
 
 /// A batch of one record.
 pub fn batch(producer: i64, epoch: i16, sequence: i32, value: u64) -> BatchBuilder {
+    batch_at(TimestampMs::NONE, (producer, epoch, sequence), value)
+}
+
+fn batch_at(
+    time: TimestampMs,
+    (producer, epoch, sequence): (i64, i16, i32),
+    value: u64,
+) -> BatchBuilder {
     let batch = BatchBuilder::new().producer(
         ProducerId(producer),
         ProducerEpoch(epoch),
         Sequence(sequence),
     );
-    batch.record(TimestampMs::NONE, None, Some(&value.to_be_bytes()[..]))
+    batch.record(time, None, Some(&value.to_be_bytes()[..]))
 }
 
 /// A request for the topic's only partition.
@@ -74,7 +88,8 @@ impl Target {
             backoff: Backoff::new(10, 10),
             ..ClientOptions::new(site.bootstrap.clone(), "producer", 1)
         });
-        Arc::new(Target { nodes, route, client, progress: Mutex::default() })
+        let first_epoch = site.replicas(0).iter().map(|(_, log)| log.serving().leader_epoch).max();
+        Arc::new(Target { nodes, route, client, first_epoch, progress: Mutex::default() })
     }
 
     /// Connects to the leader that one of the nodes names.
@@ -82,7 +97,9 @@ impl Target {
         let choice = usize::try_from(choice).unwrap();
         let image = self.nodes.lock().unwrap().values().cycle().nth(choice)?.host.image();
         let topic = image.topics.by_name(TOPIC)?;
-        let leader = topic.partitions.get(&PartitionIndex(0))?.leader?.0;
+        let partition = topic.partitions.get(&PartitionIndex(0))?;
+        let leader =
+            partition.leader.filter(|_| Some(partition.leader_epoch) >= self.first_epoch)?.0;
         if !self.client.view().brokers.contains_key(&leader) {
             self.client.refresh(Duration::from_secs(1)).await.ok()?;
         }
@@ -95,6 +112,7 @@ impl Producers {
     pub fn new(seed: u64, site: &Site) -> Producers {
         Producers {
             random: Entropy::seeded(!seed),
+            time: site.brokers()[0].host.clock.wall_time(),
             target: Mutex::new(Target::new(site)),
             acknowledged: Mutex::default(),
             wake: Notify::new(),
@@ -152,11 +170,8 @@ impl Producers {
                     if self.below(3) == 0 { (id, epoch + 1, 0) } else { (id + 1, 0, 0) };
             }
             for _ in (0..=self.below(6)).take(IN_FLIGHT_MAX - window.len()) {
-                let next = if producer == 0 {
-                    batch(-1, -1, -1, value)
-                } else {
-                    batch(id, epoch, sequence, value)
-                };
+                let identity = if producer == 0 { (-1, -1, -1) } else { (id, epoch, sequence) };
+                let next = batch_at(self.time, identity, value);
                 window.push_back(Some((value, next.build())));
                 (sequence, value) = (sequence + 1, value + 1);
             }
@@ -187,7 +202,6 @@ impl Producers {
                 .remove(0)
                 .partition_responses
                 .remove(0);
-            tracing::info!(value, row.base_offset, row.error_message, "response");
             let code = ErrorCode::from_code(row.error_code);
             assert!(code == ErrorCode::None || code.is_retriable(), "{value} got {row:?}");
             slot.take_if(|_| code == ErrorCode::None)?;
