@@ -1,0 +1,197 @@
+//! Tests of the losses and warnings that a stop reports.
+
+use crate::mirrors::rows::row;
+use protocol::messages::describe_mirrors_response::{
+    AbortedMirrorTransaction, PartitionRemoval, SourcePartitionStatus, SourceStatus, StopRemovals,
+    TornTransaction,
+};
+
+use super::*;
+use crate::mirrors::stop::source::mirroring;
+
+fn stopped(lag: i64) -> PartitionRow {
+    PartitionRow {
+        state: "STOPPED".to_owned(),
+        last_mirrored_offset: 99 - lag,
+        source_heard_ms: 1_798_059_845_000,
+        ..row("a", 0, lag)
+    }
+}
+
+fn source(ends: &[i64]) -> Observation {
+    let partitions = ends.iter().zip(0..).map(|(end, partition_index)| SourcePartitionStatus {
+        topic_name: "a".to_owned(),
+        partition_index,
+        high_watermark: *end,
+        last_stable_offset: *end,
+        log_start_offset: 0,
+        ..SourcePartitionStatus::default()
+    });
+    let status =
+        SourceStatus { heard_ms: 0, partitions: partitions.collect(), ..Default::default() };
+    Observation { status, compared: mirroring(&[row("a", 0, 0)]), ..Observation::default() }
+}
+
+/// The topic's loss, and all sentences.
+fn report(row: PartitionRow, source: &Observation) -> (String, String) {
+    report_with(row, source, counted(PartitionRemoval::default()))
+}
+
+fn counted(partition: PartitionRemoval) -> StopRemovals {
+    let partitions = vec![PartitionRemoval { topic_name: "a".to_owned(), ..partition }];
+    StopRemovals { partitions, ..StopRemovals::default() }
+}
+
+fn report_with(row: PartitionRow, source: &Observation, found: StopRemovals) -> (String, String) {
+    let removals = Removals::from(found);
+    let description = Description { rows: vec![row], ..Description::default() };
+    let report = Report::new(description, source.clone(), removals);
+    let lost = report.topics().next().unwrap().1.to_string();
+    (lost, [report.details(), report.loss_warnings(), report.warnings()].concat().join("\n"))
+}
+
+#[test]
+fn loss_without_the_source_is_a_timestamped_lower_bound() {
+    let (lost, text) = report(stopped(0), &Observation::default());
+    assert_eq!(lost, "at least 0");
+    assert!(text.contains("last heard at 2026-12-23T21:04:05Z"), "{text}");
+    assert_eq!(report(stopped(7), &source(&[-1])).0, "at least 7");
+}
+
+#[test]
+fn loss_is_exact_only_with_a_fresh_and_stable_source_end_offset() {
+    assert_eq!(report(stopped(0), &source(&[600])).0, "500");
+    let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
+    assert_eq!(report(stopped(0), &growing).0, "at least 500");
+    let unconfirmed = Observation { is_unconfirmed: true, ..source(&[600]) };
+    assert_eq!(report(stopped(0), &unconfirmed).0, "at least 500");
+    assert_eq!(report(stopped(0), &source(&[40])).0, "?", "the source has lost records");
+}
+
+#[test]
+fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
+    for state in ["PAUSED", "FAILED"] {
+        let before = [PartitionRow { state: state.to_owned(), ..row("a", 0, 0) }];
+        let seen = Observation { compared: mirroring(&before), ..source(&[100]) };
+        assert_eq!(report(before[0].clone(), &seen).0, "at least 0");
+        assert_eq!(report(stopped(0), &seen).0, "at least 0");
+    }
+}
+
+#[test]
+fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
+    let rewind = |row, source| {
+        let description = Description { rows: vec![row], ..Description::default() };
+        let report = Report::new(description, source, StopRemovals::default().into());
+        let offset = report.json()["partitions"][0]["rewindOffset"].as_i64().unwrap();
+        let text = report.details().concat();
+        assert_eq!(text.contains(&format!("rewind a-0 to {offset} ")), offset >= 0, "{text}");
+        assert_eq!(text.contains("rewind"), offset >= 0, "{text}");
+        offset
+    };
+    assert_eq!(rewind(stopped(0), source(&[100])), -1);
+    assert_eq!(rewind(stopped(7), source(&[100])), 93);
+    assert_eq!(rewind(stopped(0), Observation::default()), 100);
+    let empty = PartitionRow { last_mirror_epoch: -1, log_start_offset: 80, ..stopped(100) };
+    assert_eq!(rewind(empty, source(&[100])), 80);
+    assert!(report(stopped(0), &source(&[100, 8])).1.contains("rewind a-1 to 0 "));
+}
+
+#[test]
+fn partitions_that_only_the_source_has_count_as_lost() {
+    let (lost, text) = report(stopped(0), &source(&[100, 8]));
+    assert_eq!(lost, "8");
+    assert!(text.contains("only at the source: a 1"), "{text}");
+}
+
+#[test]
+fn incomplete_first_copy_is_a_warning_but_a_local_log_is_not() {
+    let unfetched =
+        PartitionRow { source_offset: -1, lag: -1, last_mirror_epoch: -1, ..stopped(100) };
+    let (lost, text) = report(unfetched.clone(), &Observation::default());
+    assert!(lost == "?" && text.contains("is empty here"), "{text}");
+    let (_, text) = report(PartitionRow { copy_incomplete: true, ..stopped(7) }, &source(&[100]));
+    assert!(text.contains("before its first copy was complete"), "{text}");
+    let (lost, text) = report(PartitionRow { lag: 0, ..unfetched }, &source(&[100]));
+    assert!(lost == "?" && !text.contains("Warning"), "{text}");
+}
+
+#[test]
+fn loss_after_a_permanent_failure_is_a_lower_bound_with_the_reason() {
+    for state in ["FAILED", "STOPPED"] {
+        let reason = Some("the logs differ".to_owned());
+        let row = PartitionRow { state: state.to_owned(), attempt: -1, reason, ..stopped(0) };
+        let (lost, text) = report(row, &source(&[100]));
+        assert!(lost == "at least 0" && text.contains("the logs differ"), "{lost}: {text}");
+    }
+}
+
+#[test]
+fn truncated_and_deleted_records_are_named() {
+    let row = PartitionRow { records_truncated: 50, log_start_offset: 80, ..stopped(0) };
+    let (_, text) = report(row, &source(&[100]));
+    assert!(text.contains("truncated 50 records"), "{text}");
+    assert!(text.contains("older records that were deleted here"), "{text}");
+    let (_, text) = report(stopped(0), &source(&[100]));
+    assert!(!text.contains("truncated") && !text.contains("older"), "{text}");
+}
+
+#[test]
+fn aborted_records_count_as_lost_and_are_exact_only_if_all_were_found() {
+    let lost = |recorded: &[i64], is_minimum| {
+        let (producer_id, records) = (7, 1_000);
+        let aborted_transactions = vec![AbortedMirrorTransaction {
+            producer_id,
+            records,
+            is_minimum,
+            ..Default::default()
+        }];
+        let found = counted(PartitionRemoval { aborted_transactions, ..Default::default() });
+        let row = PartitionRow { aborted_producers: recorded.to_vec(), ..stopped(0) };
+        report_with(row, &source(&[101]), found).0
+    };
+    assert_eq!(lost(&[7], false), "1001");
+    assert_eq!(lost(&[7], true), "at least 1001");
+    assert_eq!(lost(&[7, 8], false), "at least 1001");
+    let failed = StopRemovals { errors: vec!["no leader".to_owned()], ..Default::default() };
+    let (lost, text) = report_with(stopped(0), &source(&[101]), failed);
+    assert!(lost == "at least 1" && text.contains("summary: no leader"), "{lost}: {text}");
+}
+
+#[test]
+fn expired_records_and_torn_transactions_are_warnings() {
+    let torn = |producer_id, is_certain, committed_in: &str| TornTransaction {
+        producer_id,
+        is_certain,
+        committed_in: committed_in.to_owned(),
+        aborted_in: vec!["a-0".to_owned()],
+    };
+    let found = StopRemovals {
+        torn_transactions: vec![torn(7, true, "b-1"), torn(8, false, "a-1"), torn(7, true, "a-1")],
+        ..counted(PartitionRemoval { records_expired: 40, ..Default::default() })
+    };
+    let (lost, text) = report_with(stopped(0), &source(&[100]), found);
+    assert_eq!(lost, "0");
+    for expected in [
+        "deletes 40 old records",
+        "id 7 is torn by the stop: committed in a-1, b-1, and aborted in a-0.",
+        "id 8 may be torn",
+    ] {
+        assert!(text.contains(expected), "{text}");
+    }
+}
+
+#[test]
+fn growth_of_the_source_is_no_warning_while_writes_are_forwarded() {
+    let growing = Observation { growing: ["a".to_owned()].into(), ..source(&[600]) };
+    let mut row = row("a", 0, 0);
+    assert!(report(row.clone(), &growing).1.contains("Move its producers"));
+    row.forwarding.get_or_insert_default().is_enabled = true;
+    assert!(!report(row, &growing).1.contains("Move its producers"));
+}
+
+#[test]
+fn aborted_producers_are_named() {
+    let row = PartitionRow { aborted_producers: vec![4002, 4001], ..stopped(0) };
+    assert!(report(row, &source(&[100])).1.contains("producer ids 4001, 4002"));
+}
