@@ -68,6 +68,8 @@ impl AppendPermit {
 pub struct MirrorPermits {
     /// Counts the records that a truncation would remove.
     pub record_counts: LongWork,
+    /// Compares forwarded batches with copies that the source has rewritten.
+    pub comparisons: LongWork,
     /// Samples of source logs in memory.
     pub source_samples: Arc<SamplePermits>,
 }
@@ -89,6 +91,7 @@ impl Default for MirrorPermits {
                 fetches: Semaphore::new(SOURCE_SAMPLES_MAX),
                 peeks: Semaphore::new(net::IN_FLIGHT_MAX),
             }),
+            comparisons: LongWork::default(),
         }
     }
 }

@@ -19,6 +19,7 @@ mod quotas;
 pub(crate) mod settings;
 pub(super) mod share_groups;
 mod topics;
+pub(crate) mod write_rights;
 
 pub use offset_copy::copy_offsets;
 
@@ -90,6 +91,7 @@ pub async fn run(context: SyncContext) {
     record(Step::Settings, Box::pin(group_settings::sync(&context, result, false)).await);
     drop(copy_offsets(&context).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
+    Box::pin(write_rights::note(&context)).await;
 }
 
 /// The last sync of a drain: copies everything that would stay outdated after the stop. Returns

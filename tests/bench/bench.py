@@ -4,7 +4,7 @@ The measurements of the broker run first, and those of mirroring after them. Cli
 share the machine, so only MB per CPU second of the broker is comparable between machines. The
 arguments choose parts: start, latencies, chaos, produce, mirroring, compaction, processes,
 replication, mirrormaker, distance, security, attacks, transactions, share, groups, scale, spring,
-round-trips.
+round-trips, forwarding.
 scripts/bench.sh runs it, with tests/interop on the module path.
 """
 
@@ -18,6 +18,7 @@ import bench_attacks
 import bench_chaos
 import bench_coordinators
 import bench_distance
+import bench_forwarding
 import bench_mirroring
 import bench_mirrormaker
 import bench_processes
@@ -198,6 +199,7 @@ PARTS = {"start": measure_start, "latencies": bench_mirroring.measure_latencies,
          "replication": bench_processes.measure_replication,
          "mirrormaker": bench_mirrormaker.measure, "security": bench_security.measure,
          "distance": bench_distance.measure, "attacks": bench_attacks.measure,
+         "forwarding": bench_forwarding.measure,
          "transactions": bench_coordinators.measure_transactions,
          "share": bench_coordinators.measure_share, "round-trips": bench_round_trips.measure,
          "groups": bench_coordinators.measure_groups, "scale": bench_scale.measure}

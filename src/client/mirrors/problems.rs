@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mirror::MirroringState;
 use mirror::push_back::PushPhase;
+use mirror::readiness::of_direct_writers;
 
 use super::admin::Description;
 use super::rows::PartitionRow;
@@ -35,6 +36,8 @@ pub fn all(description: &Description) -> Vec<String> {
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(push_backs(rows).map(|line| format!("Mirror {mirror}, {line}")));
+        let direct = rows[0].protection.as_ref().and_then(of_direct_writers);
+        lines.extend(direct.map(|finding| format!("Mirror {mirror}: {finding}")));
         let stale = rows.iter().filter(|row| row.is_silent() || row.has_left_source());
         let stale = Vec::from_iter(stale.filter(|row| row.push_back.is_none()));
         if !stale.is_empty() {
@@ -61,6 +64,10 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     }
     let mut affected: BTreeMap<(&str, String), Vec<&PartitionRow>> = BTreeMap::new();
     for row in rows {
+        if let Some(problem) = row.forwarding.as_ref().and_then(|it| it.problem.as_ref()) {
+            let text = format!("forwarded writes fail: {problem}");
+            affected.entry((row.mirror.as_str(), text)).or_default().push(row);
+        }
         let text = match &row.reason {
             Some(reason) => format!("{}: {reason}{}", row.state, retry(row)),
             None if is_silent(row) => {
@@ -277,6 +284,14 @@ mod tests {
         );
         let for_good = PartitionRow { attempt: -1, ..failed("a", 0) };
         assert!(lines(&[for_good], &BTreeMap::new())[0].ends_with("(not retried automatically)"));
+    }
+
+    #[test]
+    fn failure_to_forward_is_shown_beside_another_reason() {
+        let mut row = PartitionRow { reason: Some("throttled".to_owned()), ..row("a", 0, 0) };
+        row.forwarding.get_or_insert_default().problem = Some("no leader".to_owned());
+        let found = lines(&[row], &BTreeMap::new());
+        assert_eq!(found[1], "Mirror my-mirror, a 0: forwarded writes fail: no leader");
     }
 
     #[test]
