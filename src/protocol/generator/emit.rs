@@ -106,7 +106,9 @@ fn rust_type(field: &Field) -> String {
 pub fn default_value(field: &Field) -> String {
     let text = field.default.as_deref();
     let nullable = !field.nullable.is_empty();
-    if nullable && (text == Some("null") || field.kind == Type::Records) {
+    // A default must be valid in every version.
+    let is_null = field.kind == Type::Records && field.nullable == field.versions;
+    if nullable && (text == Some("null") || is_null) {
         return "None".to_owned();
     }
     let value = match (&field.kind, text) {

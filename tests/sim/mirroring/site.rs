@@ -93,9 +93,10 @@ impl Site {
     /// Waits until a partition has a leader, and returns it with its log.
     pub async fn leader(&self, partition: i32) -> (NodeId, Arc<ReadView>) {
         retry("an election", async || {
-            let mut replicas = self.replicas(partition).into_iter();
-            let leader = replicas.find(|(_, log)| log.serving().role == ServingRole::Leader);
-            Ok(leader.ok_or("no leader")?)
+            let replicas = self.replicas(partition).into_iter();
+            let leaders = replicas.filter(|(_, log)| log.serving().role == ServingRole::Leader);
+            // A deposed leader may not know it yet.
+            Ok(leaders.max_by_key(|(_, log)| log.serving().leader_epoch).ok_or("no leader")?)
         })
         .await
     }
