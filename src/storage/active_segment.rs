@@ -165,13 +165,13 @@ impl ActiveSegment {
         let position = self.staged_position();
         let failed = |error| Error::io("write", self.segment.path(), &error);
         if let Some(pending) = self.pending.take() {
-            pending.complete().map_err(failed)?;
+            pending.complete(files).map_err(failed)?;
         }
         if self.staged.is_empty() {
             return Ok(());
         }
-        let file = self.admit(files, position)?;
-        write_chunks(&file, position, &self.staged).map_err(failed)?;
+        let file = self.segment.file(files)?;
+        write_chunks(files, &file, self.segment.path(), position, &self.staged).map_err(failed)?;
         self.staged.clear();
         Ok(())
     }
@@ -181,8 +181,9 @@ impl ActiveSegment {
     pub(crate) fn begin_write(&mut self, files: &Files) -> Result<Arc<PendingWrite>, Error> {
         assert!(self.pending.is_none(), "a segment has one pending write at most");
         let position = self.staged_position();
-        let (file, chunks) = (self.admit(files, position)?, std::mem::take(&mut self.staged));
-        let write = Arc::new(PendingWrite::new(file, position, self.bytes, chunks));
+        let (file, chunks) = (self.segment.file(files)?, std::mem::take(&mut self.staged));
+        let path = self.segment.path().to_owned();
+        let write = Arc::new(PendingWrite::new(file, path, position, self.bytes, chunks));
         Ok(Arc::clone(self.pending.insert(write)))
     }
 
@@ -196,14 +197,6 @@ impl ActiveSegment {
     /// Where the staged chunks go.
     fn staged_position(&self) -> u64 {
         self.pending.as_ref().map_or(self.segment.bytes(), |pending| pending.end)
-    }
-
-    /// The segment's file, if the disk has space for the bytes from `position` on.
-    fn admit(&self, files: &Files, position: u64) -> Result<Arc<DiskFile>, Error> {
-        let path = self.segment.path();
-        let admitted = files.reserve.admit(&files.disk, path, self.bytes - position);
-        admitted.map_err(|error| Error::io("write", path, &error))?;
-        self.segment.file(files)
     }
 
     /// Publishes what was written. The largest timestamp comes last, so that a reader who sees it

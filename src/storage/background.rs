@@ -45,7 +45,7 @@ pub(crate) enum Job {
 /// The outcome of a job, for the writer.
 pub(crate) enum Outcome {
     /// The write to the log of this slot has ended.
-    Copied(usize),
+    Copied(usize, Arc<PendingWrite>),
     Synced(SyncOutcome),
     Recovered(Box<RecoveryOutcome>),
     Compacted(Box<CompactionOutcome>),
@@ -60,8 +60,8 @@ impl Job {
     pub(crate) fn run(self, files: &Files) -> Option<Outcome> {
         match self {
             Job::Copy(slot, write) => {
-                write.run();
-                return Some(Outcome::Copied(slot));
+                write.run(files);
+                return Some(Outcome::Copied(slot, write));
             }
             Job::Sync(job) => return Some(Outcome::Synced(job.run(files))),
             Job::Recover(recovery) => return Some(Outcome::Recovered(Box::new(recovery.run()))),

@@ -63,6 +63,15 @@ impl DiskLock {
         }
     }
 
+    /// Whether [`Self::sync_file_system`] is known to cover `path`, which may be a mount point or
+    /// a link to another disk.
+    pub fn shares_file_system(&self, path: &Path) -> bool {
+        match &self.0 {
+            LockKind::Os(lock) => lock.shares_file_system(path),
+            LockKind::Memory(_) => true,
+        }
+    }
+
     /// Makes everything on the directory's file system durable. Fails if any write to it has
     /// failed since the lock was taken.
     pub fn sync_file_system(&self) -> io::Result<()> {

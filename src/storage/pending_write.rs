@@ -1,6 +1,7 @@
 //! A write of staged batches, which another thread than the writer may run. Never publishes them.
 
 use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,6 +9,7 @@ use parking_lot::Mutex;
 use protocol::batch::PREFIX_BYTES;
 
 use crate::disk::DiskFile;
+use crate::open_files::Files;
 
 /// Bytes to be written next.
 pub(crate) enum Chunk {
@@ -26,8 +28,17 @@ impl Chunk {
     }
 }
 
-/// Writes `chunks` in order, starting at `position`.
-pub(crate) fn write_chunks(file: &DiskFile, position: u64, chunks: &[Chunk]) -> io::Result<()> {
+/// Writes `chunks` in order, starting at `position`, if the disk has space for them. That is
+/// checked only now, because the free space does not reflect writes that are still queued.
+pub(crate) fn write_chunks(
+    files: &Files,
+    file: &DiskFile,
+    path: &Path,
+    position: u64,
+    chunks: &[Chunk],
+) -> io::Result<()> {
+    let bytes: usize = chunks.iter().map(|chunk| chunk.as_slice().len()).sum();
+    files.reserve.admit(&files.disk, path, u64::try_from(bytes).expect("a length fits"))?;
     let mut parts: Vec<_> = chunks.iter().map(|chunk| IoSlice::new(chunk.as_slice())).collect();
     file.write_vectored_at(position, &mut parts)
 }
@@ -44,6 +55,7 @@ pub(crate) struct PendingWrite {
 enum State {
     Due {
         file: Arc<DiskFile>,
+        path: PathBuf,
         position: u64,
         chunks: Vec<Chunk>,
     },
@@ -53,21 +65,27 @@ enum State {
 }
 
 impl PendingWrite {
-    pub(crate) fn new(file: Arc<DiskFile>, position: u64, end: u64, chunks: Vec<Chunk>) -> Self {
-        Self { end, state: Mutex::new(State::Due { file, position, chunks }) }
+    pub(crate) fn new(
+        file: Arc<DiskFile>,
+        path: PathBuf,
+        position: u64,
+        end: u64,
+        chunks: Vec<Chunk>,
+    ) -> Self {
+        Self { end, state: Mutex::new(State::Due { file, path, position, chunks }) }
     }
 
     /// Writes the bytes if that is still due.
-    pub(crate) fn run(&self) {
+    pub(crate) fn run(&self, files: &Files) {
         let mut state = self.state.lock();
-        if let State::Due { file, position, chunks } = &*state {
-            *state = State::Done(write_chunks(file, *position, chunks));
+        if let State::Due { file, path, position, chunks } = &*state {
+            *state = State::Done(write_chunks(files, file, path, *position, chunks));
         }
     }
 
     /// Runs the write or waits for it, and returns its result.
-    pub(crate) fn complete(&self) -> io::Result<()> {
-        self.run();
+    pub(crate) fn complete(&self, files: &Files) -> io::Result<()> {
+        self.run(files);
         match std::mem::replace(&mut *self.state.lock(), State::Over) {
             State::Done(result) => result,
             State::Due { .. } | State::Over => Err(io::Error::other("the write was cancelled")),

@@ -23,6 +23,7 @@ use crate::last_use;
 use crate::lease::{Lease, Reply, is_damaged_id};
 use crate::open_files::Files;
 use crate::partition_log::{LogCheckpoint, PartitionLog, Stop};
+use crate::pending_write::PendingWrite;
 use crate::strays;
 
 use self::sync_timers::{StartSyncTimer, SyncTimers};
@@ -55,7 +56,7 @@ pub(crate) struct Writer {
     /// Slots of logs with staged appends, in the order of their first one.
     dirty: Vec<usize>,
     /// Slots of logs whose staged appends were handed to the copy thread instead.
-    copying: BTreeSet<usize>,
+    copying: BTreeMap<usize, Arc<PendingWrite>>,
     /// The last number given to a lease or to a deleted log's directory.
     last_number: u64,
     checkpoints: Arc<Mutex<Checkpoints>>,
@@ -141,7 +142,7 @@ impl Writer {
             slots,
             missing: parts.missing,
             dirty: Vec::new(),
-            copying: BTreeSet::new(),
+            copying: BTreeMap::new(),
             last_number: parts.last_number,
             checkpoints_due,
             checkpoints_owed: false,
@@ -305,7 +306,7 @@ impl Writer {
 
     fn on_done(&mut self, outcome: Outcome) {
         match outcome {
-            Outcome::Copied(slot) => self.on_copied(slot),
+            Outcome::Copied(slot, write) => self.on_copied(slot, &write),
             Outcome::Synced(synced) => {
                 if let Some(log) = self.logs.get_mut(synced.slot).and_then(Option::as_mut) {
                     let slot = synced.slot;
@@ -527,11 +528,15 @@ impl Writer {
         if logs.len() < JOINT_SYNC_LOGS_MIN || !self.lock.can_sync_file_system() {
             return self.background.stop_all(&mut logs, PartitionLog::stop_cleanly);
         }
+        let (mut logs, mut elsewhere): (Vec<_>, Vec<_>) =
+            logs.into_iter().partition(|log| self.lock.shares_file_system(&log.directory()));
+        let stopped = self.background.stop_all(&mut elsewhere, PartitionLog::stop_cleanly);
         let completed = self.background.stop_all(&mut logs, PartitionLog::complete_files);
         // A failure names no file, so it counts for every log.
         let synced =
             self.lock.sync_file_system().map_err(|error| Error::io("sync", &self.path, &error));
-        logs.into_iter().map(|log| log.end_stop(synced.clone())).fold(completed, Result::and)
+        let ended = logs.into_iter().map(|log| log.end_stop(synced.clone()));
+        ended.fold(stopped.and(completed), Result::and)
     }
 
     /// Makes every log durable, then writes the clean-shutdown file.

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -192,6 +192,11 @@ impl OsLock {
             && release().is_ok_and(|release| reports_syncfs_errors(&release))
     }
 
+    pub(super) fn shares_file_system(&self, path: &Path) -> bool {
+        let both = self.file.file.metadata().ok().zip(fs::metadata(path).ok());
+        both.is_some_and(|(lock, other)| lock.dev() == other.dev())
+    }
+
     pub(super) fn sync_file_system(&self) -> io::Result<()> {
         self.file.faults.before_update()?;
         sync_file_system(&self.file.file)?;
@@ -348,6 +353,16 @@ mod tests {
         assert_eq!(&buffer[..3], b"new");
         let old = file.read_at(0, &mut buffer, ReadMode::CachedOnly);
         assert_eq!(old.unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn syncfs_does_not_cover_another_mount() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("lock");
+        fs::write(&path, "").unwrap();
+        let lock = OsLock { file: OsDisk::new().open(&path).unwrap() };
+        assert!(lock.shares_file_system(directory.path()));
+        assert!(!lock.shares_file_system(Path::new("/dev")));
     }
 
     #[test]

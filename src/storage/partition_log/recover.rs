@@ -466,6 +466,12 @@ impl Walk<'_> {
         let mut scan = Scan::headers(&segment, self.files, 0, bytes, ReadMode::MayBlock);
         loop {
             match scan.next() {
+                // The scan has read all of a small segment anyway.
+                Ok(Some(found))
+                    if bytes <= UNINDEXED_BYTES_MAX && scan.checked(&found).is_err() =>
+                {
+                    active.note(&self.with_safe_timestamp(&segment, found.header), self.config);
+                }
                 Ok(Some(found)) => active.note(&found.header, self.config),
                 Ok(None) => return Ok(active),
                 // Readers report the damage when they reach it; the log continues in later
@@ -477,6 +483,17 @@ impl Walk<'_> {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Dates a damaged batch no earlier than its first record and the file's last write, so that
+    /// retention does not delete it early. Truncating would lose the intact batches after it.
+    fn with_safe_timestamp(&self, segment: &Segment, header: BatchHeader) -> BatchHeader {
+        let (path, offset) = (segment.path(), header.base_offset);
+        tracing::warn!(path = %path.display(), %offset, "a batch does not match its checksum");
+        let written = self.files.disk.modified(path).unwrap_or(TimestampMs::NONE);
+        let max_timestamp = header.max_timestamp.max(header.base_timestamp).max(written);
+        // The timestamp of an empty batch would be ignored.
+        BatchHeader { max_timestamp, record_count: header.record_count.max(1), ..header }
     }
 
     /// Opens the last segment after a clean stop: its indexes are complete, if it needs any, and

@@ -5,10 +5,13 @@
 //! Until its write has ended, such an append stays staged. Whatever needs it written first calls
 //! [`PartitionLog::flush`](crate::partition_log::PartitionLog::flush), as for any other.
 
+use std::sync::Arc;
+
 use super::{Writer, leased_log};
 use crate::background::Job;
 use crate::lease::{Append, Appended, Lease, Reply};
 use crate::origin::Origin;
+use crate::pending_write::PendingWrite;
 
 /// Smaller appends take less time than handing them to another thread and back.
 const BACKGROUND_BYTES_MIN: usize = 128 << 10;
@@ -27,13 +30,15 @@ impl Writer {
         if append.origin != Origin::Mirror || append.batches.len() < BACKGROUND_BYTES_MIN {
             self.dirty.push(lease.slot);
         } else if let Some(write) = log.begin_write() {
-            self.copying.insert(lease.slot);
+            self.copying.insert(lease.slot, Arc::clone(&write));
             self.start(Job::Copy(lease.slot, write));
         }
     }
 
-    pub(super) fn on_copied(&mut self, slot: usize) {
-        if self.copying.remove(&slot) {
+    pub(super) fn on_copied(&mut self, slot: usize, write: &Arc<PendingWrite>) {
+        // The writer may have completed this write itself, and handed over another since.
+        if self.copying.get(&slot).is_some_and(|latest| Arc::ptr_eq(latest, write)) {
+            self.copying.remove(&slot);
             self.flush_log(slot);
         }
     }
@@ -41,7 +46,7 @@ impl Writer {
     /// Writes the staged appends of every log.
     pub(super) fn write_staged(&mut self) {
         self.write_dirty();
-        std::mem::take(&mut self.copying).into_iter().for_each(|slot| self.flush_log(slot));
+        std::mem::take(&mut self.copying).into_keys().for_each(|slot| self.flush_log(slot));
     }
 
     /// Writes the staged appends that the copy thread does not have.

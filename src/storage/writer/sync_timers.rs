@@ -38,7 +38,7 @@ impl SyncTimers {
 impl Writer {
     /// A log whose previous sync is still running is skipped, and watched again when that ends.
     pub(super) fn on_sync_due(&mut self, delay: Duration) {
-        self.write_staged();
+        self.write_dirty();
         for slot in self.sync_timers.waiting.remove(&delay).unwrap_or_default() {
             if let Some(job) = self.logs[slot].as_mut().and_then(|log| log.timed_sync_job(slot)) {
                 self.start(Job::Sync(job));

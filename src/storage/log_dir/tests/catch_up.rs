@@ -103,3 +103,24 @@ fn large_append_across_segments_is_synced_before_its_reply_if_required() {
     bench.cut_power();
     assert_eq!(read_all(&bench.lease()).len(), 20);
 }
+
+#[test]
+fn queued_write_leaves_the_disk_reserve_alone() {
+    let (bench, _lease, jobs, replies) = copying();
+    bench.disk.set_free_bytes(crate::reserve::RESERVE_BYTES);
+    finish_all(&bench, &jobs);
+    assert_eq!(replies.take(), ["copied refused"]);
+}
+
+#[test]
+fn sync_timer_and_late_outcome_leave_a_write_to_the_copy_thread() {
+    let (bench, lease, jobs, replies) = copying();
+    bench.dir.settle(&lease, replies.note("settled"));
+    bench.dir.append(&lease, large(Origin::Mirror, LARGE), replies.note("next"));
+    bench.dir.sync_due(std::time::Duration::from_millis(10));
+    bench.dir.run_pending();
+    finish(&bench, jobs.try_recv().expect("the first write"));
+    assert_eq!(replies.take(), ["copied", "settled"]);
+    finish_all(&bench, &jobs);
+    assert_eq!(replies.take(), ["next"]);
+}

@@ -202,3 +202,21 @@ fn segments_of_different_logs_roll_at_different_times() {
     }
     assert!(rolls.len() > 4, "{rolls:?}");
 }
+
+#[test]
+fn damaged_timestamp_in_an_unindexed_segment_loses_no_record() {
+    const NOW: i64 = 1 << 40;
+    const MAX_TIMESTAMP_AT: u64 = 35;
+    let mut bench = Bench::new();
+    for time in [NOW, 1] {
+        let lease = bench.lease_with(LogConfig::default());
+        bench.produce(&lease, records(1, time).build()).unwrap();
+    }
+    let path = Path::new(DIR).join("t-0/00000000000000000000.log");
+    bench.stop_and_change(|disk| {
+        disk.open(&path).unwrap().write_at(MAX_TIMESTAMP_AT, &[0; 8]).unwrap();
+    });
+    let (view, retention) = (bench.lease().view, RetentionConfig { ms: 2_000, ..KEPT });
+    assert_eq!(view.log_end(), Offset(2));
+    assert_eq!(view.start_after_retention(retention, TimestampMs(NOW), Offset(2)), Offset(0));
+}
