@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use client::admin::TIMEOUT;
 use client::mirrors::rows::PartitionRow;
 use client::text::plural;
-use client::topic::Isolation;
+use client::topic::{Isolation, ReadSlot};
 use mirror::push_back::PushPhase;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
@@ -26,6 +26,8 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(45);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Fillers in one request.
 const FILLERS_MAX: i64 = 1_000;
+/// With more offsets than this, a partition will probably need a read slot.
+const FEW_OFFSETS: i64 = 2_000;
 
 /// What this run has done in a partition, or would do.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,9 +78,12 @@ impl Partition {
 
     /// Pushes the committed records below `end`. Without a store, only counts them.
     pub async fn push(&mut self, end: i64, store: Option<Store<'_>>, meter: &Meter) -> Result<()> {
-        let mut stuck: Option<(i64, Instant)> = None;
-        while let Err(error) = Box::pin(self.try_push(end, store, meter)).await {
-            let position = self.checkpoint.source_end;
+        // Kept across retries. The source has its own slots, whose holders never wait for these.
+        let slot = self.topic.here.read_slot();
+        let mut stuck: Option<((i64, bool), Instant)> = None;
+        while let Err(error) = Box::pin(self.try_push(end, &slot, store, meter)).await {
+            // Getting the slot is progress too, so the wait for it does not count.
+            let position = (self.checkpoint.source_end, slot.try_acquire());
             stuck.take_if(|(at, _)| *at != position);
             let (_, since) = *stuck.get_or_insert((position, Instant::now()));
             let may_retry = is_temporary(&error) && since.elapsed() < TIMEOUT;
@@ -108,11 +113,22 @@ impl Partition {
         Ok(())
     }
 
-    async fn try_push(&mut self, end: i64, store: Option<Store<'_>>, meter: &Meter) -> Result<()> {
+    async fn try_push(
+        &mut self,
+        end: i64,
+        slot: &ReadSlot,
+        store: Option<Store<'_>>,
+        meter: &Meter,
+    ) -> Result<()> {
+        if end - self.checkpoint.next > FEW_OFFSETS {
+            // The log's start may move during this wait.
+            slot.acquire().await;
+        }
         let log_start = self.topic.here.start(self.index()).await?;
         self.totals.expired += (log_start - self.checkpoint.next).max(0);
         self.checkpoint.next = self.checkpoint.next.max(log_start);
-        let mut chunks = Chunks::new(&self.topic.here, self.index(), self.checkpoint.next..end);
+        let mut chunks =
+            Chunks::new(&self.topic.here, self.index(), self.checkpoint.next..end).with_slot(slot);
         while let Some(chunk) = chunks.next().await? {
             chunk.iter().try_for_each(|it| self.topic.check_acceptable(&it.record))?;
             self.checkpoint.plan(chunk.iter().map(LocalRecord::offset));

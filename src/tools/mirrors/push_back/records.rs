@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use anyhow::Result;
-use client::topic::{Isolation, PartitionReader, Topic};
+use client::topic::{Isolation, PartitionReader, ReadSlot, Topic};
 use protocol::batch::{BatchBuilder, RecordBatch};
 use protocol::compression::Compression;
 use protocol::ids::{ProducerEpoch, ProducerId};
@@ -53,6 +53,11 @@ impl Chunks {
     pub fn new(topic: &Topic, partition: i32, offsets: Range<i64>) -> Chunks {
         let reader = PartitionReader::new(topic, partition, offsets.clone(), Isolation::Committed);
         Chunks { reader, offsets, batch: None }
+    }
+
+    /// Uses this slot instead of one of its own.
+    pub fn with_slot(self, slot: &ReadSlot) -> Chunks {
+        Chunks { reader: self.reader.with_slot(slot), ..self }
     }
 
     /// `None` at the end.

@@ -4,14 +4,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::mirrors::admin::MirrorAdmin;
+use client::topic::Isolation;
 use mirror::push_back::PushPhase;
 use net::Batcher;
 use protocol::ids::TopicPartition;
 use protocol::messages::stop_mirror_topics_request::PushBackUpdate;
 use protocol::messages::stop_mirror_topics_response::StoredPushBack;
 
-use super::CONCURRENCY;
 use super::partition::Partition;
+use super::{CONCURRENCY, concurrently};
 
 /// A run writes to the source only this long after it has stored a checkpoint, and one that takes
 /// over waits longer than that. Timing protects only the equal offsets, because a marker cannot be
@@ -20,6 +21,10 @@ pub const LEASE: Duration = Duration::from_secs(1);
 const TAKEOVER_PAUSE: Duration = Duration::from_secs(2);
 /// Added for each partition whose request may still be queued at the source.
 const TAKEOVER_PAUSE_EACH: Duration = Duration::from_millis(5);
+/// After the pause, the source's ends must not move for this long.
+const STILL_PERIOD: Duration = Duration::from_secs(1);
+/// They never stop if there is another writer, which the survey then reports.
+const STILL_PATIENCE: Duration = Duration::from_secs(30);
 /// A run that is still alive may store its next checkpoint first.
 const TAKEOVER_ATTEMPTS: usize = 100;
 
@@ -48,11 +53,7 @@ impl Store<'_> {
             let mut foreign = Vec::from_iter(partitions.iter_mut().filter(is_foreign));
             if foreign.is_empty() {
                 let writing = partitions.iter().filter(|it| !it.checkpoint.planned.is_empty());
-                let writing = u32::try_from(writing.count().min(CONCURRENCY))?;
-                if writing > 0 {
-                    tokio::time::sleep(TAKEOVER_PAUSE + TAKEOVER_PAUSE_EACH * writing).await;
-                }
-                return Ok(());
+                return Box::pin(wait_for_last_writes(&Vec::from_iter(writing))).await;
             }
             foreign.iter_mut().for_each(|it| it.checkpoint.run = run);
             let updates = Vec::from_iter(foreign.iter().map(|it| (it.id.clone(), update(it))));
@@ -81,6 +82,27 @@ impl Store<'_> {
             Some(stored) => confirm(&sent, Some(&stored), partition),
             None => self.save(std::slice::from_mut(partition)).await,
         }
+    }
+}
+
+/// Partitions share connections, so an earlier run's filler may be queued behind many batches.
+async fn wait_for_last_writes(writing: &[&Partition]) -> Result<()> {
+    if writing.is_empty() {
+        return Ok(());
+    }
+    let count = u32::try_from(writing.len().min(CONCURRENCY))?;
+    tokio::time::sleep(TAKEOVER_PAUSE + TAKEOVER_PAUSE_EACH * count).await;
+    let (began, mut before) = (Instant::now(), Vec::new());
+    loop {
+        let ends = writing.iter().map(async |it| {
+            it.topic.source.end(it.index(), Isolation::Uncommitted).await.context("at the source")
+        });
+        let ends = concurrently(ends).await?;
+        if ends == before || began.elapsed() > STILL_PATIENCE {
+            return Ok(());
+        }
+        before = ends;
+        tokio::time::sleep(STILL_PERIOD).await;
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 
 use anyhow::{Result, bail};
 use client::topic::{Isolation, PartitionReader};
@@ -67,9 +68,11 @@ async fn look_up(
     let (mut count, mut unread) = (0, Vec::new());
     while let Some(chunk) = chunks.next().await? {
         for local in chunk {
+            let mut copy = None;
             while let Some(offset) = offsets.first().copied().filter(|it| *it <= local.offset()) {
                 offsets.remove(&offset);
-                unread.push((offset, count, local.record.clone()));
+                let record = copy.get_or_insert_with(|| Rc::new(detached(&local.record)));
+                unread.push((offset, count, Rc::clone(record)));
             }
             count += 1;
         }
@@ -88,6 +91,13 @@ async fn look_up(
     });
     translated.extend(concurrently(searches).await?);
     Ok(translated)
+}
+
+/// Copies what a search needs. A clone would keep the whole fetch response in memory.
+fn detached(record: &Record) -> Record {
+    let [key, value] =
+        [&record.key, &record.value].map(|it| it.as_deref().map(bytes::Bytes::copy_from_slice));
+    Record { key, value, headers: Vec::new(), ..*record }
 }
 
 /// Finds a record at the source, among the pushed ones with these numbers.
