@@ -106,11 +106,14 @@ pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, Strin
     Box::pin(quotas::sync(context, Ok(()))).await;
     let copied = locate::copied_topics(context).await;
     let result = settings::sync(context, &config, &copied).await;
+    drop(permit);
+    // This also finds the share groups that are new.
+    let uncopied = copy_offsets(context).await;
+    let _permit = context.shared.offset_copies.acquire().await;
     let result = Box::pin(group_settings::sync(context, result, true)).await;
     let now = context.host.clock.wall_time();
     context.shared.syncs.record(context.mirror(), Step::Settings, now, result);
-    drop(permit);
-    copy_offsets(context).await
+    uncopied
 }
 
 /// Lists everything that the source has, and remembers its topics.

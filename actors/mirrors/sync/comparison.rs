@@ -188,7 +188,7 @@ impl Comparer<'_> {
                 .advise("See mirror.groups.include and mirror.groups.exclude.")
                 .about(readers.into_iter().filter(counts).filter(|it| !copied.matches(it))),
             of.finding(Warning, "share groups would get other records here than at the source")
-                .advise("Compare their share.auto.offset.reset and share.isolation.level.")
+                .advise("Compare their share.* settings, and this cluster's limits on them.")
                 .about(differing),
             of.finding(Warning, "the settings of share groups cannot be read, and are not copied")
                 .advise("The mirror's user needs DESCRIBE_CONFIGS on them at the source.")

@@ -1,8 +1,12 @@
 //! Copies the `share.*` settings of share groups that read the mirror's topics. Other consumers
 //! bring theirs along, but a share group with the defaults here could skip its backlog.
 //!
-//! A value that is set here stays, since the group may read other topics too.
+//! A value that is set here stays, since the group may read other topics too. If it is known
+//! to, nothing is copied.
 
+use std::collections::BTreeSet;
+
+use config::ShareGroupConfig;
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
 use protocol::messages::incremental_alter_configs_request::{
@@ -13,7 +17,7 @@ use raft::{ExplicitSettings, ResourceKind};
 
 use super::groups::SourceGroups;
 use super::settings::{self, SET};
-use super::{SOURCE_DEADLINE, SyncContext, expect, join_errors};
+use super::{SOURCE_DEADLINE, SyncContext, expect, join_errors, offsets};
 use crate::mirrors::sync_status::StepResult;
 
 /// Groups per request.
@@ -54,30 +58,83 @@ pub(super) async fn sync(
 }
 
 async fn copy(context: &SyncContext, names: &[String], is_last: bool) -> Result<(), String> {
-    let (mut resources, mut errors) = (Vec::new(), Vec::new());
+    let (mut resources, mut errors, mut found) = (Vec::new(), Vec::new(), Vec::new());
     for (group, theirs) in read(context, names).await? {
-        let Ok(mut theirs) = theirs.map_err(|error| errors.push(error)) else { continue };
+        let Ok(theirs) = theirs.map_err(|error| errors.push(error)) else { continue };
+        let image = context.host.image();
+        let ours = image.configs.settings(ResourceKind::Group, &group);
+        let mut new = merged(&context.host.config.groups.share, ours, &theirs);
+        new.retain(|name, _| !ours.contains_key(name));
+        found.push((group, theirs, new));
+    }
+    let due = Vec::from_iter(found.iter().filter(|(.., new)| !new.is_empty()).map(|it| &it.0));
+    let allowed = Box::pin(changeable(context, &due, &mut errors)).await;
+    for (group, theirs, new) in found {
+        let is_copied = allowed.contains(&group);
         if is_last {
-            let phrases = differences(context, &group, &theirs, true);
+            let phrases = differences(context, &group, &theirs, is_copied);
             errors.extend(phrases.iter().map(|it| format!("group {group}: {it}")));
         }
-        let image = context.host.image();
-        theirs.retain(|name, _| image.configs.get(ResourceKind::Group, &group, name).is_none());
         let set =
             |(name, value)| AlterableConfig { name, config_operation: SET, value: Some(value) };
-        if !theirs.is_empty() {
+        if is_copied {
             resources.push(AlterConfigsResource {
                 resource_type: ResourceKind::Group.code(),
                 resource_name: group,
-                configs: theirs.into_iter().map(set).collect(),
+                configs: new.into_iter().map(set).collect(),
             });
         }
     }
     for part in resources.chunks(GROUPS_MAX) {
-        tracing::info!(mirror = context.mirror(), groups = part.len(), "copying group settings");
+        let groups = Vec::from_iter(part.iter().map(|it| &it.resource_name));
+        tracing::info!(mirror = context.mirror(), ?groups, "copying group settings");
         errors.extend(settings::alter(context, part.to_vec()).await?);
     }
     join_errors(errors)
+}
+
+/// The groups that are known to have no start offsets here in topics outside the mirror.
+async fn changeable(
+    context: &SyncContext,
+    groups: &[&String],
+    errors: &mut Vec<String>,
+) -> BTreeSet<String> {
+    if groups.is_empty() {
+        return BTreeSet::new();
+    }
+    let shares = Vec::from_iter(groups.iter().map(|it| (*it, true)));
+    let mut known = offsets::load_offsets(context, &shares, errors).await;
+    let (image, mirror) = (context.host.image(), context.mirror());
+    let mirrored = BTreeSet::from_iter(image.mirror_topics(mirror).map(|it| it.id));
+    known.retain(|_, starts| starts.keys().all(|it| mirrored.contains(&it.topic_id)));
+    let skipped = Vec::from_iter(groups.iter().filter(|it| !known.contains_key(it.as_str())));
+    if !skipped.is_empty() {
+        tracing::info!(
+            mirror,
+            groups = ?skipped,
+            "not copying settings: the groups read other topics here, or cannot be described"
+        );
+    }
+    known.into_keys().collect()
+}
+
+/// Our settings, and those of theirs that we lack and that this broker's limits allow.
+fn merged(
+    limits: &ShareGroupConfig,
+    ours: &ExplicitSettings,
+    theirs: &ExplicitSettings,
+) -> ExplicitSettings {
+    let mut all = ours.clone();
+    // Twice, because a heartbeat interval may be valid only with their session timeout.
+    for (name, value) in theirs.iter().chain(theirs) {
+        if !all.contains_key(name) {
+            all.insert(name.clone(), value.clone());
+            if limits.check_group(&all).is_err() {
+                all.remove(name);
+            }
+        }
+    }
+    all
 }
 
 /// What each group has set at the source, as far as it is valid here.
@@ -114,7 +171,8 @@ pub(super) async fn read(
     Ok(found)
 }
 
-/// A phrase for each decisive value that differs: now, or even `after_copy`.
+/// A phrase for each decisive value that differs, now or even `after_copy`, and for each value
+/// that this broker's limits keep from being copied.
 pub(super) fn differences(
     context: &SyncContext,
     group: &str,
@@ -126,7 +184,34 @@ pub(super) fn differences(
         let decisive = all.filter(|it| DECISIVE.contains(&&*it.name));
         decisive.filter_map(|it| Some((it.name.into_owned(), it.value?))).collect()
     };
-    let mut ours = if after_copy { theirs.clone() } else { ExplicitSettings::new() };
-    ours.extend(context.host.image().configs.settings(ResourceKind::Group, group).clone());
-    settings::differences(&decisive(&ours), &decisive(theirs), false)
+    let image = context.host.image();
+    let ours = image.configs.settings(ResourceKind::Group, group);
+    let after = merged(&context.host.config.groups.share, ours, theirs);
+    let ours = if after_copy { &after } else { ours };
+    let mut phrases = settings::differences(&decisive(ours), &decisive(theirs), false);
+    for (name, there) in theirs.iter().filter(|(name, _)| !after.contains_key(*name)) {
+        phrases.push(format!("{name} is {there} there, which the limits here do not allow"));
+    }
+    phrases
+}
+
+#[cfg(test)]
+mod tests {
+    use config::{BrokerConfig, Profile};
+
+    use super::*;
+
+    #[test]
+    fn only_missing_values_within_the_limits_are_copied() {
+        let parse = |text: &str| config::parse_properties(&text.replace(' ', "\n")).unwrap();
+        let broker = "node.id=1 process.roles=broker,controller \
+                      listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0 \
+                      controller.listener.names=CONTROLLER controller.quorum.voters=1@127.0.0.1:0";
+        let broker = BrokerConfig::from_settings(parse(broker), Profile::Server).unwrap();
+        let ours = parse("share.delivery.count.limit=3");
+        let theirs = "share.auto.offset.reset=earliest share.delivery.count.limit=4 \
+                      share.record.lock.duration.ms=300000";
+        let expected = parse("share.auto.offset.reset=earliest share.delivery.count.limit=3");
+        assert_eq!(merged(&broker.groups.share, &ours, &parse(theirs)), expected);
+    }
 }

@@ -79,7 +79,8 @@ pub(super) async fn commit(
     if groups.is_empty() {
         return committed;
     }
-    let known = load_offsets(context, groups, shares, &mut committed.errors).await;
+    let names = Vec::from_iter(groups.keys().map(|it| (it, shares.contains(it))));
+    let known = load_offsets(context, &names, &mut committed.errors).await;
     let due = due_offsets(context, groups, &known);
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
@@ -160,10 +161,9 @@ fn due_offsets(
 }
 
 /// Like [`known_offsets`], but waits for coordinators that are loading.
-async fn load_offsets(
+pub(super) async fn load_offsets(
     context: &SyncContext,
-    groups: &GroupOffsets,
-    shares: &BTreeSet<String>,
+    groups: &[(&String, bool)],
     errors: &mut Vec<String>,
 ) -> LocalOffsets {
     let host = &context.host;
@@ -174,12 +174,7 @@ async fn load_offsets(
     let until = Instant::now() + LOADING_PATIENCE;
     loop {
         let mut refused = Refused::default();
-        let known = known_offsets(
-            context,
-            groups.keys().map(|it| (it, shares.contains(it))).collect(),
-            &mut refused,
-        )
-        .await;
+        let known = known_offsets(context, groups.to_vec(), &mut refused).await;
         if !refused.is_loading || Instant::now() >= until {
             errors.append(&mut refused.errors);
             return known;
