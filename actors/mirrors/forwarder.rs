@@ -23,6 +23,9 @@ use crate::partition::{Acks, AppendResult};
 /// Connections to each broker. Kafka handles one request of a connection at a time.
 const LANES: i64 = 8;
 
+/// The other users of the client take their lanes from either end of the range.
+const FIRST_LANE: u16 = 0x4000;
+
 /// With this many requests in flight, the next one waits until it is full.
 const EAGER_REQUESTS: usize = 5;
 
@@ -38,14 +41,13 @@ const SOURCE_TIMEOUT_MS: i32 = 15_000;
 const RESPONSE_DEADLINE: Duration = Duration::from_secs(20);
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// The connection for a batch: always the same for a producer's writes to a partition. Fetchers
-/// count their lanes from the other end.
+/// The connection for a batch: always the same for a producer's writes to a partition.
 pub(super) fn lane_of(batch: &ForwardedBatch) -> u16 {
     let key = match batch.header.has_producer_id() {
         true => batch.header.producer_id.0,
         false => i64::from(batch.partition.partition.0),
     };
-    u16::MAX - u16::try_from(key.rem_euclid(LANES)).unwrap_or(0)
+    FIRST_LANE + u16::try_from(key.rem_euclid(LANES)).unwrap_or(0)
 }
 
 /// Runs until the sender is dropped. Each batch in the channel has had an append permit.

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use ::mirror::{MirroringState, WriteAccess};
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, RecordBatch};
+use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use protocol::messages::describe_mirrors_response::ForwardingStatus;
 use raft::{MetadataImage, MirrorName, ResourceKind};
@@ -31,6 +32,11 @@ const DEADLINE_MS: i64 = 20_000;
 /// How long a failure is reported if no write succeeds.
 const PROBLEM_SHOWN_FOR_MS: i64 = 60_000;
 
+/// How long an overdue write is awaited while nothing is committed. The source may have lost it.
+const STANDSTILL_MS: i64 = 60_000;
+
+const NOT_COPIED: &str = "writes are not copied back and committed in time";
+
 /// What a leader knows about forwarded writes. It outlasts a stop, as their retries do.
 #[derive(Debug)]
 pub(super) struct Forwarding {
@@ -45,6 +51,9 @@ pub(super) struct Forwarding {
     route: Route,
     /// The high watermark when `min.insync.replicas` were last known to have all below it.
     committed: Offset,
+    /// The last offset of a write that the source has but that timed out here, and since when
+    /// `committed` stands still. Further writes would time out too, and each retry be a duplicate.
+    overdue: Option<(Offset, TimestampMs)>,
     /// The number of the last write. It begins at random, to differ from other leaderships'.
     number: u64,
     /// Why a write last failed through no fault of its producer, and when.
@@ -118,6 +127,23 @@ impl Forwarding {
         self.direct.on_copied(batches, from, now, |batch| self.sequences.was_sent(batch));
     }
 
+    /// Stops awaiting what the source, with this high watermark, does not have.
+    pub(super) fn on_source_end(&mut self, end: Offset) {
+        self.overdue.take_if(|(offset, _)| *offset >= end);
+        let writes = self.queues.get(&ProducerId::NONE).into_iter().flatten();
+        let pending = writes.filter(|it| it.is_sent()).map(|it| i64::from(it.header.record_count));
+        self.direct.on_source_end(end, || pending.sum());
+    }
+
+    pub(super) fn on_truncated(&mut self, now: TimestampMs) {
+        self.overdue = None;
+        self.direct.on_truncated(now);
+    }
+
+    fn is_too_far_behind_for(&self, write: &Write) -> bool {
+        self.overdue.is_some() && write.append.acks == Acks::All
+    }
+
     /// Returns whether anything has changed that writes wait for.
     fn refresh(&mut self, partition: &PartitionState) -> bool {
         let before = (self.route, self.committed);
@@ -128,6 +154,12 @@ impl Forwarding {
         {
             self.committed = high_watermark;
         }
+        self.overdue = self.overdue.and_then(|(offset, since)| {
+            let now = partition.host.clock.now();
+            let since = if self.committed == before.1 { since } else { now };
+            let is_awaited = offset >= self.committed && now.0 - since.0 < STANDSTILL_MS;
+            (self.is_active && is_awaited).then_some((offset, since))
+        });
         before != (self.route, self.committed)
     }
 
@@ -278,14 +310,18 @@ impl Forwarding {
             (
                 Stage::Responded(Err(ForwardError::NotWritten(why) | ForwardError::InDoubt(why))),
                 _,
-            ) => why,
+            ) => why.as_str(),
+            (Stage::Queued, Route::Source) if self.is_too_far_behind_for(write) => NOT_COPIED,
             (Stage::Queued, Route::Source) => {
                 return partition.check_acks(write.append.acks).err().map(Verdict::Fail);
             }
             _ if now < write.deadline => return None,
             (Stage::Queued, Route::Held) => return retry("its mirror is changing its state"),
             (Stage::Sent, _) => "the source does not answer writes",
-            (Stage::Responded(Ok(_)), _) => "writes are not copied back and committed in time",
+            (Stage::Responded(Ok(result)), _) => {
+                self.overdue = self.overdue.max(Some((result.last_offset, now)));
+                NOT_COPIED
+            }
         };
         self.problem = Some((problem.to_owned(), now));
         retry(problem)
@@ -302,8 +338,12 @@ impl Forwarding {
             // A source that does not know the producer would let this overtake a failed batch.
             let may_overtake = at > 0
                 && producer != ProducerId::NONE
-                && !partition.lease.view.sequence_state(&write.header).is_known;
-            if may_overtake || partition.check_acks(write.append.acks).is_err() {
+                && (self.sequences.is_idle(producer, partition.host.clock.now())
+                    || !partition.lease.view.sequence_state(&write.header).is_known);
+            if may_overtake
+                || self.is_too_far_behind_for(write)
+                || partition.check_acks(write.append.acks).is_err()
+            {
                 return;
             }
             write.stage = Stage::Sent;
@@ -338,10 +378,12 @@ fn judge_local(partition: &PartitionState, write: &Write) -> Verdict {
     partition.admit(&write.append).map_or_else(Verdict::Fail, Verdict::AppendHere)
 }
 
-/// A sequence error is not the producer's fault if its batch fits the copy.
+/// A sequence error is not the producer's fault if its batch fits the copy. But no retry helps
+/// if the source has forgotten the producer.
 fn sequence_error(partition: &PartitionState, write: &Write, error: &Error) -> Error {
     let logged = partition.lease.view.sequence_state(&write.header);
-    if logged.duplicate.is_some() || logged.next == Some(write.header.base_sequence) {
+    let is_next = logged.next == Some(write.header.base_sequence);
+    if logged.duplicate.is_some() || is_next && error.code() != ErrorCode::UnknownProducerId {
         return write.retriable("the source lacked an earlier batch of its producer");
     }
     error.clone()
@@ -366,6 +408,7 @@ impl PartitionState {
                 direct: DirectWrites::new(now),
                 route: Route::Held,
                 committed: Offset::ZERO,
+                overdue: None,
                 number: self.host.entropy.next_u64(),
                 problem: None,
             })
@@ -405,7 +448,10 @@ impl PartitionState {
         self.with_forwarding(|forwarding, this| {
             let mut queue = forwarding.queues.get_mut(&producer).into_iter().flatten();
             let Some(write) = queue.find(|write| write.number == number) else { return };
-            if outcome.as_ref().is_err_and(ForwardError::had_no_effect) {
+            if let Ok(result) = &outcome {
+                forwarding.direct.on_written(&write.header, result.last_offset);
+                forwarding.sequences.on_written(&write.header, this.host.clock.now());
+            } else if outcome.as_ref().is_err_and(ForwardError::had_no_effect) {
                 forwarding.direct.on_not_written(&write.header);
             }
             write.stage = Stage::Responded(outcome);

@@ -375,6 +375,7 @@ impl PartitionState {
                 let history_end = *mirror.history_end.get_or_insert(source.high_watermark);
                 if let Some(forwarding) = &mut self.forwarding {
                     forwarding.on_copied(&batches, history_end, self.host.clock.now());
+                    forwarding.on_source_end(source.high_watermark);
                 }
                 mirror.check_mirroring()
             }

@@ -174,7 +174,7 @@ pub struct MirrorRunner {
     source_start: SourceStart,
     /// The writes that producers will send again.
     pub(super) refused: RefusedBatches,
-    /// Where the source's log ended when this leader began to copy it.
+    /// Where the source's log ended when this leader began to copy it, or last truncated its own.
     pub(super) history_end: Option<Offset>,
     truncation: Option<truncate::PendingTruncation>,
     /// Number of this leadership: outcomes of an earlier one's effects are dropped.
@@ -312,6 +312,12 @@ impl MirrorRunner {
             {
                 event = FetchEvent::OutdatedWithConsent.into();
             }
+            if matches!(event, MirrorEvent::Log(LogEvent::Truncated { .. })) {
+                self.history_end = None;
+                if let Some(forwarding) = &mut partition.forwarding {
+                    forwarding.on_truncated(self.host.clock.now());
+                }
+            }
             let name = event.name();
             match mirror::next(&self.machine, event, self.host.clock.now()) {
                 Ok((machine, effects)) => {
@@ -440,7 +446,12 @@ impl MirrorRunner {
                 true => self.feed(partition, MirrorEvent::TimerFired),
                 false => self.feed(partition, LeadershipEvent::DiscardAllowed),
             },
-            MirrorInput::SourceEnd(end) => self.history_end = self.history_end.or(Some(end)),
+            MirrorInput::SourceEnd(end) => {
+                self.history_end = self.history_end.or(Some(end));
+                if let Some(forwarding) = &mut partition.forwarding {
+                    forwarding.on_source_end(end);
+                }
+            }
             MirrorInput::WriteFailed(producer_id) => self.refused.forget(producer_id),
             MirrorInput::Describe(reply) => respond(reply, self.report(partition)),
         }

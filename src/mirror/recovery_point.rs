@@ -20,7 +20,7 @@ const WRITERS_MAX: usize = 20;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Forwarding {
-    /// Whether the mirror is protected and current, and has no direct writers.
+    /// Whether the mirror is protected and current, and `observed_ms` showed no direct writer.
     pub zero_recovery_point: bool,
     /// How far back all leaders would have noticed a direct writer.
     pub observed_ms: i64,
@@ -43,6 +43,12 @@ pub struct DirectWriter {
 }
 
 impl Forwarding {
+    /// Whether a leader is too new to know of all recent direct writers.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.observed_ms < RECENT_MS
+    }
+
     /// Adds up the partitions that are not stopped.
     #[must_use]
     pub fn of(rows: &[&DescribedMirrorPartition], is_protected: bool) -> Forwarding {

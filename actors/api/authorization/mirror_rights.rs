@@ -54,6 +54,10 @@ const TRUSTING_KEYS: [(&str, &str); 4] = [
 /// The settings that decide which offsets a mirror commits.
 const OFFSET_KEYS: [&str; 3] = ["bootstrap.servers", GROUPS_INCLUDE, GROUPS_EXCLUDE];
 
+/// Why only an admin adds topics to a mirror that forwards writes.
+const OPENS_SOURCE: &str =
+    "With 'mirror.writes', clients write to added topics at the source, under the mirror's login.";
+
 /// Why a command is not passed on.
 struct Refusal {
     code: i16,
@@ -101,6 +105,10 @@ pub(crate) fn start(access: &Access<'_>, request: StartMirrorTopicsRequest) -> D
     let checked = Change { access, mirror, before, after, named: BTreeSet::new() }.check();
     let checked = checked.and_then(|()| check_redirect(access, mirror, request.redirect_clients));
     let checked = checked.and_then(|()| check_writes(access, &request));
+    let checked = checked.and_then(|()| match config::forwards_writes(before) {
+        true => check_admin(access, OPENS_SOURCE),
+        false => Ok(()),
+    });
     all_or_nothing(request.into(), checked)
 }
 
@@ -223,6 +231,11 @@ impl Change<'_> {
             if is_used && (self.named.contains(key) || self.affects_connection()) {
                 return Some(format!("With '{key}', the source {effect}."));
             }
+        }
+        if config::forwards_writes(self.after)
+            && self.may_include_more(TOPICS_INCLUDE, TOPICS_EXCLUDE)
+        {
+            return Some(OPENS_SOURCE.to_owned());
         }
         if self.named.contains(CHECK_EXCLUDE) && is_set(self.after, CHECK_EXCLUDE) {
             return Some(format!("'{CHECK_EXCLUDE}' could be used to guess the source's users."));

@@ -40,7 +40,7 @@ const SOURCE_IN_USE: Definition = Definition {
 
 const ZERO_RECOVERY_POINT: Definition = Definition {
     name: "heliograph_mirror_zero_recovery_point",
-    help: "While the mirror forwards writes: 1 if it is protected and has no direct writers.",
+    help: "While the mirror forwards writes: 1 if it is protected and knows of no direct writer.",
     labels: &["mirror"],
 };
 

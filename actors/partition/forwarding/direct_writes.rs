@@ -22,6 +22,8 @@ pub(super) struct DirectWrites {
     end: Offset,
     /// Forwarded records without a producer id that have not come back. These can only be counted.
     awaited_records: i64,
+    /// The highest offset that the source has returned for those.
+    last_awaited: Offset,
     forwarded_records: i64,
     direct_records: i64,
     /// The records of each direct producer, and when its last arrived.
@@ -36,6 +38,7 @@ impl DirectWrites {
             since: now,
             end: Offset::ZERO,
             awaited_records: 0,
+            last_awaited: Offset::NONE,
             forwarded_records: 0,
             direct_records: 0,
             producers: BTreeMap::new(),
@@ -58,6 +61,25 @@ impl DirectWrites {
         }
     }
 
+    pub(super) fn on_written(&mut self, batch: &BatchHeader, last_offset: Offset) {
+        if !batch.has_producer_id() {
+            self.last_awaited = self.last_awaited.max(last_offset);
+        }
+    }
+
+    /// Once the copy is complete, only the records of `pending` writes can still come back. Those
+    /// of writes that never reached the source would hide as many direct ones.
+    pub(super) fn on_source_end(&mut self, source_end: Offset, pending: impl FnOnce() -> i64) {
+        if self.awaited_records > 0 && self.end >= source_end && self.end > self.last_awaited {
+            self.awaited_records = self.awaited_records.min(pending());
+        }
+    }
+
+    /// Offsets will be used again, and the observation begins anew.
+    pub(super) fn on_truncated(&mut self, now: TimestampMs) {
+        (self.since, self.end, self.last_awaited) = (now, Offset::ZERO, Offset::NONE);
+    }
+
     pub(super) fn on_copied(
         &mut self,
         batches: &Bytes,
@@ -66,11 +88,13 @@ impl DirectWrites {
         was_sent: impl Fn(&BatchHeader) -> bool,
     ) {
         for batch in batch::split(batches.clone()).map_while(Result::ok).map(|it| it.header) {
-            if batch.is_control() || batch.base_offset < self.end || batch.check_offsets().is_err()
-            {
+            if batch.base_offset < self.end || batch.check_offsets().is_err() {
                 continue;
             }
             self.end = batch.next_offset();
+            if batch.is_control() {
+                continue;
+            }
             let records = i64::from(batch.record_count.max(0));
             let forwarded = match batch.has_producer_id() {
                 true => records * i64::from(was_sent(&batch)),
@@ -119,5 +143,44 @@ impl DirectWrites {
             self.producers.remove(&oldest);
         }
         self.producers.insert(producer, (before + records, now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::batch::BatchBuilder;
+
+    use super::*;
+
+    const NOW: TimestampMs = TimestampMs(1);
+
+    fn record_at(offset: i64) -> Bytes {
+        let mut batch = BatchBuilder::new().base_offset(Offset(offset));
+        batch.append(NOW, None, Some(b"a record"), &[]);
+        batch.build()
+    }
+
+    /// Copies the source's last record, and returns the count of direct ones.
+    fn copy(writes: &mut DirectWrites, offset: i64) -> i64 {
+        writes.on_copied(&record_at(offset), Offset::ZERO, NOW, |_| false);
+        writes.on_source_end(Offset(offset + 1), || 0);
+        writes.direct_records
+    }
+
+    #[test]
+    fn lost_writes_hide_no_direct_ones_once_the_copy_is_complete() {
+        let mut writes = DirectWrites::new(NOW);
+        let header = BatchHeader::parse(&record_at(0)).unwrap();
+        (0..5).for_each(|_| writes.on_sent(&header));
+        writes.on_written(&header, Offset(1));
+        assert_eq!([0, 1, 2].map(|offset| copy(&mut writes, offset)), [0, 0, 1]);
+    }
+
+    #[test]
+    fn offsets_count_again_after_a_truncation() {
+        let mut writes = DirectWrites::new(TimestampMs(0));
+        assert_eq!([5, 5].map(|offset| copy(&mut writes, offset)), [1, 1]);
+        writes.on_truncated(NOW);
+        assert_eq!((copy(&mut writes, 5), writes.status(NOW).observed_ms), (2, 0));
     }
 }

@@ -12,6 +12,9 @@ const PRODUCERS_MAX: usize = 4_096;
 /// How long a missing batch is awaited. After that, a log judges the gap.
 const RETRY_MS: i64 = 30_000;
 
+/// After this long without a write, the source may have expired a producer.
+const IDLE_MS: i64 = 10_000;
+
 /// How far each producer has come on this leader.
 #[derive(Debug, Default)]
 pub(super) struct Sequences {
@@ -27,6 +30,8 @@ struct Progress {
     until: TimestampMs,
     /// The highest sequence that was forwarded.
     sent: Option<Sequence>,
+    /// When the source last accepted a batch.
+    written_at: Option<TimestampMs>,
 }
 
 impl Sequences {
@@ -69,6 +74,18 @@ impl Sequences {
         }
     }
 
+    pub(super) fn on_written(&mut self, batch: &BatchHeader, now: TimestampMs) {
+        if let Some(progress) = self.progress(batch, now) {
+            progress.written_at = Some(now);
+        }
+    }
+
+    /// Whether the source has accepted nothing from the producer lately.
+    pub(super) fn is_idle(&self, producer: ProducerId, now: TimestampMs) -> bool {
+        let written_at = self.by_producer.get(&producer).and_then(|it| it.written_at);
+        written_at.is_none_or(|at| now.0 - at.0 >= IDLE_MS)
+    }
+
     /// Whether this leader has forwarded the batch, or a later one of its producer.
     pub(super) fn was_sent(&self, batch: &BatchHeader) -> bool {
         self.by_producer.get(&batch.producer_id).is_some_and(|it| {
@@ -87,7 +104,8 @@ impl Sequences {
                 let oldest = *all.iter().min_by_key(|(_, it)| it.until)?.0;
                 all.remove(&oldest);
             }
-            all.insert(id, Progress { epoch, next: batch.base_sequence, until: now, sent: None });
+            let next = batch.base_sequence;
+            all.insert(id, Progress { epoch, next, until: now, sent: None, written_at: None });
         }
         all.get_mut(&id).filter(|known| known.epoch == epoch)
     }

@@ -97,9 +97,17 @@ impl MirrorRunner {
         self.fetching = None;
         let report = self.reporter();
         let stopped = self.services.stop_fetching(&self.mirror, self.source_partition());
+        let (host, lease) = (Arc::clone(&self.host), self.lease.clone());
         self.spawn(async move {
             match stopped.await {
-                Ok(()) => report(MirrorEvent::from(StopEvent::FetchingStopped)),
+                // A fetcher that died or timed out may have left an append with the storage.
+                Ok(()) => {
+                    let done = move || report(MirrorEvent::from(StopEvent::FetchingStopped));
+                    match host.log_dir() {
+                        Ok(log_dir) => log_dir.settle(&lease, Box::new(move |_| done())),
+                        Err(_) => done(),
+                    }
+                }
                 Err(error) => report(MirrorEvent::StepFailed { reason: error.to_string() }),
             }
         });

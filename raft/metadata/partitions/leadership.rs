@@ -218,8 +218,12 @@ impl<'a> Draft<'a> {
 
     /// Whether a mirror restores what an empty replica lacks. Any other partition waits for an
     /// operator, because the disk may only not be mounted. The mirrors' states are worked out
-    /// again, and nothing is copied without them.
+    /// again, and nothing is copied without them. Forwarded writes were acknowledged as being
+    /// here, and their source may be gone.
     fn can_be_copied_again(&self) -> bool {
+        if self.image.forwards_writes(self.topic.id) {
+            return false;
+        }
         &*self.topic.name == MIRROR_STATE
             || matches!(
                 self.topic.mirror_role(&self.next),
@@ -295,10 +299,11 @@ impl<'a> Draft<'a> {
     /// source again, but only if no other replica here may have them.
     fn is_incomplete(&self, id: NodeId) -> bool {
         let has_lost = |id| self.next.fault_of(id) == Some(ReplicaFault::Incomplete);
-        let mut last_known = self.next.eligibility.last_known_elr.iter().map(|known| known.broker);
+        let last_known = self.next.eligibility.last_known_elr.iter().map(|known| known.broker);
+        let mut former = last_known.chain(self.next.eligibility.elr.iter().copied());
         has_lost(id)
             && (!self.topic.mirror_role(&self.next).is_read_only()
-                || last_known.any(|other| !has_lost(other) && !self.has_lost_disk(other)))
+                || former.any(|other| !has_lost(other) && !self.has_lost_disk(other)))
     }
 
     /// Whether a replica's broker is no longer registered with the directory that had its log.

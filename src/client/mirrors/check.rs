@@ -83,7 +83,13 @@ pub fn headline(protection: &Protection) -> String {
 pub fn recovery_point(protection: &Protection) -> Option<String> {
     let is_protected = protection.state == ProtectionState::Protected;
     let seen = protection.forwarding.as_ref().filter(|_| is_protected)?;
-    Some(if seen.zero_recovery_point {
+    Some(if seen.zero_recovery_point && seen.is_partial() {
+        format!(
+            "the recovery point is zero for forwarded writes with acks=all; no direct write to \
+             the source was seen, but that covers only the last {} s",
+            seen.observed_ms / 1_000
+        )
+    } else if seen.zero_recovery_point {
         format!(
             "the recovery point is zero for acks=all: writes are forwarded, and none has gone to \
              the source directly in the last {} s",

@@ -86,6 +86,16 @@ def test_only_an_admin_decides_where_writes_are_forwarded_to(users):
     operator.set("m", "mirror.writes", CLUSTER, option="--delete-config")
 
 
+def test_only_an_admin_adds_topics_to_a_mirror_that_forwards(users, single, unique):
+    admin, operator = users
+    topic = create_topic(single, unique("own-a"), 1)
+    admin.run(f"{ALLOW} All --topic *")
+    admin.create("m", [f"bootstrap.servers={single.bootstrap}", "mirror.writes=forward"])
+    for topics in (topic, "own-.*"):
+        operator.run(f"mirrors --start --mirror m --topics {topics}", CLUSTER, "mirror.writes")
+    operator.set("m", "mirror.topics.include=own-.*", CLUSTER, "mirror.writes")
+
+
 def test_forwarded_write_needs_write_here_and_counts_against_quotas_here(users, single, unique):
     admin, _ = users
     own, foreign = (create_topic(single, unique(name), 1) for name in ("own-a", "other"))

@@ -100,6 +100,12 @@ fn only_acks_all_waits_for_the_copy() {
         assert_eq!(send(&pair.standby, plain(2)).await, Err(ErrorCode::RequestTimedOut));
         let row = pair.row("the deadline", |row| row.forwarding.pending_writes == 0).await;
         assert!(row.forwarding.problem.unwrap().contains("not copied back"));
+        assert_eq!(send(&pair.standby, plain(2)).await, RETRY);
+        assert_eq!(pair.source.records(0).await.len(), 2, "the retry was not forwarded");
+        let resume = Command::Resume { actors: FETCHERS.to_owned() };
+        pair.standby.cluster.chaos().execute(resume).await.unwrap();
+        pair.row("the copy", |row| row.high_watermark == 2).await;
+        assert_eq!(send(&pair.standby, plain(3)).await, Ok(2));
     });
 }
 
