@@ -380,7 +380,7 @@ impl MirrorFetcherState {
             self.shared.offsets.release(id, &self.last_response);
         }
         match self.outstanding.get_mut(&id) {
-            Some(outstanding) => outstanding.waiters.push(reply),
+            Some(outstanding) => outstanding.release(reply),
             None => respond(reply, ()),
         }
     }

@@ -2,7 +2,8 @@
 //! follow, an error to report. The only request it sends is for a log's start.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,7 +42,8 @@ const FAILURES_MAX: u32 = 5;
 #[derive(Debug)]
 pub(super) struct Outstanding {
     /// Notified when the append is over.
-    pub(super) waiters: Vec<RpcReplyPort<()>>,
+    waiters: Vec<RpcReplyPort<()>>,
+    is_released: Arc<AtomicBool>,
     /// The request that fetched the batches.
     number: u64,
     high_watermark: Offset,
@@ -49,6 +51,15 @@ pub(super) struct Outstanding {
     epoch: LeaderEpoch,
     halt: Option<Halt>,
     _task: AbortOnDrop,
+}
+
+impl Outstanding {
+    /// Ends the append after its current step, and replies then. Further steps would keep moving
+    /// the log end away from the partition's next fetcher.
+    pub(super) fn release(&mut self, reply: RpcReplyPort<()>) {
+        self.is_released.store(true, Ordering::Relaxed);
+        self.waiters.push(reply);
+    }
 }
 
 /// What a response has for one partition.
@@ -60,13 +71,18 @@ struct Append {
 }
 
 impl Append {
-    async fn run(self, partition: &PartitionHandle) -> Result<FollowerPosition, Error> {
+    async fn run(
+        self,
+        partition: &PartitionHandle,
+        is_released: &AtomicBool,
+    ) -> Result<FollowerPosition, Error> {
         let Append { leader_epoch, mut fetched_from, batches: mut rest, source } = self;
         loop {
             let (first, next) = take_first(&mut rest, APPEND_BYTES_MAX);
             let position = partition
                 .mirror_append(leader_epoch, fetched_from, first, source, APPEND_DEADLINE)
                 .await?;
+            let next = next.filter(|_| !is_released.load(Ordering::Relaxed));
             let Some(next) = next else { return Ok(position) };
             fetched_from = next;
         }
@@ -238,9 +254,11 @@ impl MirrorFetcherState {
         let source =
             SourceBounds { log_start: source_start, high_watermark, leader_epoch: source_epoch };
         let append = Append { leader_epoch, fetched_from, batches: seen.append, source };
-        let task = self.append(id, append);
+        let is_released = Arc::new(AtomicBool::new(false));
+        let task = self.append(id, append, Arc::clone(&is_released));
         let outstanding = Outstanding {
             waiters: Vec::new(),
+            is_released,
             number: self.number,
             high_watermark,
             epoch: seen.epoch,
@@ -250,12 +268,17 @@ impl MirrorFetcherState {
         self.outstanding.insert(id, outstanding);
     }
 
-    fn append(&self, id: TopicIdPartition, append: Append) -> AbortOnDrop {
+    fn append(
+        &self,
+        id: TopicIdPartition,
+        append: Append,
+        is_released: Arc<AtomicBool>,
+    ) -> AbortOnDrop {
         let partition = self.running.get(&id);
         let myself = self.myself.clone();
         let task = self.host.runtimes.spawn_data(async move {
             let result = match partition {
-                Some(partition) => append.run(&partition).await,
+                Some(partition) => append.run(&partition, &is_released).await,
                 None => Err(Error::NoReply { what: "the partition" }),
             };
             if myself.cast(MirrorFetcherMsg::Appended(id, result)).is_err() {
@@ -273,7 +296,7 @@ impl MirrorFetcherState {
         let Some(outstanding) = self.outstanding.remove(&id) else {
             return;
         };
-        let Outstanding { waiters, number, high_watermark, epoch, halt, _task } = outstanding;
+        let Outstanding { waiters, number, high_watermark, epoch, halt, _task, .. } = outstanding;
         waiters.into_iter().for_each(|reply| respond(reply, ()));
         match self.partitions.get(&id).map(|assigned| assigned.valid_from) {
             Some(valid_from) if valid_from <= number => match result {
@@ -462,8 +485,6 @@ impl Remedy {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]

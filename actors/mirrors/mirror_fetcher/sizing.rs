@@ -43,6 +43,8 @@ pub(super) struct Sizing {
     probed_at: Option<Instant>,
     /// The bytes that arrive in the time for one response.
     capacity: usize,
+    /// Lets a busy fetcher of a slow source reach the default size, if that arrives in time.
+    floor: usize,
     /// The bytes of records in the last response.
     last_bytes: usize,
     /// The partitions of which the source has more than it has sent.
@@ -82,19 +84,24 @@ impl Sizing {
             return self.start_over();
         };
         let time = (round_trip * ROUND_TRIPS_PER_RESPONSE).min(RESPONSE_TIME_MAX);
-        let carried = bytes as u128 * time.as_micros() / took.max(round_trip).as_micros();
-        let carried = usize::try_from(carried).unwrap_or(usize::MAX);
+        let [carried, carried_max] = [time, RESPONSE_TIME_MAX].map(|time| {
+            let carried = bytes as u128 * time.as_micros() / took.max(round_trip).as_micros();
+            usize::try_from(carried).unwrap_or(usize::MAX)
+        });
+        self.floor = bytes.saturating_mul(4).min(carried_max);
         // One small response, as at the end of a segment, says little about the link.
         self.capacity = carried.max(self.capacity / 2).min(RESPONSE_BYTES_MAX);
         // Most of the time went into the transfer, so larger fetches would gain little.
         let is_full = took > round_trip * 3 && bytes >= RESPONSE_BYTES_MIN / 2;
-        let can_split = is_full && self.behind.len() > 1;
+        // Even the smallest fetch takes long, and more connections may only divide the bandwidth.
+        let is_slow = carried_max < RESPONSE_BYTES_MIN;
+        let can_split = is_full && !is_slow && self.behind.len() > 1;
         self.saturated_for = if can_split { self.saturated_for + took } else { Duration::ZERO };
     }
 
     /// Returns to small fetches: a large one may be what timed out, or exceeded a quota.
     pub(super) fn start_over(&mut self) {
-        (self.capacity, self.saturated_for) = (0, Duration::ZERO);
+        (self.capacity, self.floor, self.saturated_for) = (0, 0, Duration::ZERO);
     }
 
     pub(super) fn set_behind(&mut self, id: TopicIdPartition, is_behind: bool) {
@@ -117,11 +124,12 @@ impl Sizing {
     /// The size limit for the next response, if throttles and budgets allow it.
     pub(super) fn response_bytes(&self, config: &MirrorFetchConfig) -> usize {
         let configured = usize::try_from(config.fetch.response_max_bytes).unwrap_or(0);
-        if config.is_response_size_set || self.distance().is_none() {
+        // A link that is not measured yet may be slow.
+        let is_near = self.round_trip().is_some_and(|round_trip| round_trip < DISTANT_FROM);
+        if config.is_response_size_set || is_near {
             return configured;
         }
-        // However slow the source is, a busy fetcher gets the default.
-        let least = self.last_bytes.saturating_mul(4).max(RESPONSE_BYTES_MIN).min(configured);
+        let least = self.floor.max(RESPONSE_BYTES_MIN).min(configured);
         self.capacity.max(least)
     }
 
@@ -205,7 +213,7 @@ mod tests {
     fn fetches_shrink_after_a_failure_and_while_the_source_is_quiet() {
         let [mut failed, mut quiet] = [(); 2].map(|()| catching_up(80, 1_000, 1));
         failed.start_over();
-        assert_eq!(limits(&failed, &defaults()), (10 * MIB, MIB));
+        assert_eq!(limits(&failed, &defaults()), (2 * MIB, MIB));
         (0..6).for_each(|_| quiet.on_response(0, Duration::from_secs(1)));
         assert_eq!(limits(&quiet, &defaults()), (2 * MIB, MIB));
     }
@@ -216,6 +224,17 @@ mod tests {
         assert!(slow.take_saturation() && !slow.take_saturation());
         for (round_trip_ms, rate, partitions) in [(80, 20, 1), (80, 1_000, 12), (1, 20, 12)] {
             assert!(!catching_up(round_trip_ms, rate, partitions).take_saturation());
+        }
+    }
+
+    #[test]
+    fn a_narrow_link_gets_small_fetches_and_no_more_connections() {
+        assert_eq!(limits(&Sizing::default(), &defaults()).0, 2 * MIB);
+        for (seconds, mebibytes, is_saturated) in [(5, 6, true), (20, 2, false)] {
+            let mut sizing = catching_up(80, 2, 12);
+            sizing.on_response(10 * MIB, Duration::from_secs(seconds));
+            assert_eq!(limits(&sizing, &defaults()).0, mebibytes * MIB);
+            assert_eq!(sizing.take_saturation(), is_saturated);
         }
     }
 

@@ -32,6 +32,9 @@ use crate::partition::mirror::services::SourcePartition;
 /// Groups per request.
 const GROUPS_MAX: usize = 1_000;
 
+/// What each group adds to the deadline of a request. Kafka can take 16 ms for one.
+const TIME_PER_GROUP: Duration = Duration::from_millis(50);
+
 /// Kafka can take seconds to find the groups' lag, and surveys must not wait behind that.
 const LANE: u16 = u16::MAX;
 
@@ -104,7 +107,9 @@ pub(in crate::mirrors) async fn fetch(
     let (mut groups, no_floors) = (Vec::new(), Floors::default());
     let floors = floors.unwrap_or(&no_floors);
     for part in names.chunks(GROUPS_MAX) {
-        let describe = || client.call_on(broker, LANE, all_of(part), SOURCE_DEADLINE);
+        let count = u32::try_from(part.len()).unwrap_or(u32::MAX);
+        let deadline = SOURCE_DEADLINE + TIME_PER_GROUP * count;
+        let describe = || client.call_on(broker, LANE, all_of(part), deadline);
         let mut response = expect(describe().await)?;
         let idle = select(&starts(&mut response, is_wanted), |it| it.lag == 0);
         let before = log_ends(client, broker, &idle).await?;

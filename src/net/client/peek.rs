@@ -19,6 +19,12 @@ use crate::{Batcher, Error, IN_FLIGHT_MAX};
 /// The most that a peek returns: the default `batch.size` of Kafka's producer.
 pub const PEEK_BYTES: u16 = 16 * 1024;
 
+/// A response can have 16 MiB, and other requests must not wait behind that.
+const LANE: u16 = u16::MAX - 1;
+
+/// What each partition adds to the deadline: the time for [`PEEK_BYTES`] at 0.5 MB/s.
+const TIME_PER_PARTITION: Duration = Duration::from_millis(32);
+
 /// Where to read a partition from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Position {
@@ -33,7 +39,7 @@ pub(super) type Peeks = BTreeMap<(i32, i8), Arc<Batcher<Position, PartitionData>
 impl Client {
     /// What a Fetch of [`PEEK_BYTES`] returns for a partition; concurrent calls share a request.
     /// `None` if the caller has to fetch by itself: the first batch is larger, or the request
-    /// failed.
+    /// failed. The deadline is extended for each partition in the request.
     pub async fn peek(
         &self,
         leader: i32,
@@ -45,7 +51,9 @@ impl Client {
         let batcher = Arc::clone(self.inner.peeks.lock().entry(key).or_insert_with(new));
         let send = |positions: Vec<Position>| async move {
             let request = FetchRequest { isolation_level, ..request(&positions) };
-            let response = Box::pin(self.call(leader, request, deadline)).await?;
+            let count = u32::try_from(positions.len()).unwrap_or(u32::MAX);
+            let deadline = deadline + TIME_PER_PARTITION * count;
+            let response = Box::pin(self.call_on(leader, LANE, request, deadline)).await?;
             let Response::Fetch(response) = response else { return Ok(Vec::new()) };
             Ok::<_, Error>(results(&positions, &response))
         };
