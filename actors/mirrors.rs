@@ -21,7 +21,7 @@ pub(crate) mod start_parts;
 pub(crate) mod sync;
 pub mod sync_status;
 pub(crate) mod throttled;
-mod unmirrored;
+pub(crate) mod unmirrored;
 pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@
 use config::MirrorConfig;
 use mirror::patterns::TopicPatterns;
 use protocol::ids::TopicName;
-use raft::{Listing, MetadataImage};
+use raft::{Listing, MetadataImage, ResourceKind};
 
 use super::source::survey::{ListedTopic, TopicListing};
 
@@ -27,6 +27,27 @@ pub fn new_topics<'a>(
             && !is_excluded(name)
     });
     new.collect()
+}
+
+/// Removes the names that a mirror that forwards writes would discover. Created here, such a topic
+/// would take writes that never reach the source.
+pub fn remove_reserved(image: &MetadataImage, names: &mut Vec<&TopicName>) {
+    if names.is_empty() {
+        return;
+    }
+    for mirror in image.mirror_names() {
+        if config::forwards_writes(image.configs.settings(ResourceKind::Mirror, &mirror))
+            && let Ok(config) = image.mirror_config(&mirror)
+            && let Ok(patterns) =
+                TopicPatterns::new(&config.topics_include, &config.topics_exclude)
+        {
+            names.retain(|name| {
+                raft::is_internal(name)
+                    || !patterns.matches(name)
+                    || image.mirrors.listing(&mirror, name) == Some(Listing::Excluded)
+            });
+        }
+    }
 }
 
 /// A message for topics that are not mirrored, and one for those that lack partitions.
@@ -55,7 +76,7 @@ pub fn problems(source: &TopicListing, image: &MetadataImage, mirror: &str) -> V
         let names = some_of(&ordinary);
         problems.push(format!(
             "new topics at the source are not mirrored, because others with their names exist \
-             here; exclude them, or delete those here: {names}"
+             here; exclude them, or delete those here, which loses their records: {names}"
         ));
     }
     let lacking = image.active_topics(mirror).filter_map(|topic| {
@@ -220,7 +241,7 @@ mod tests {
         let found = problems(&source, &image, "dr");
         let [mirrored, ordinary] = &found[..] else { panic!("{found:?}") };
         assert!(mirrored.ends_with("names: orders-of-another-mirror (other)"), "{found:?}");
-        assert!(ordinary.ends_with("delete those here: orders-local"), "{found:?}");
+        assert!(ordinary.ends_with("loses their records: orders-local"), "{found:?}");
     }
 
     #[test]

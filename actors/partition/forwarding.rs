@@ -487,12 +487,14 @@ impl PartitionState {
         let pending = forwarding.queues.values().flatten().filter(|write| write.is_sent());
         let recent =
             forwarding.problem.clone().filter(|(_, at)| now.0 - at.0 < PROBLEM_SHOWN_FOR_MS);
-        let too_few = self.check_acks(Acks::All).err().map(|error| error.to_string());
+        let too_few =
+            self.check_acks(Acks::All).err().map(|why| format!("forwarded writes fail: {why}"));
         ForwardingStatus {
             is_enabled: true,
             is_held: self.host.drains.holds_writes(self.shared.topic_id),
             pending_writes: i32::try_from(pending.count()).unwrap_or(i32::MAX),
-            problem: too_few.or(recent.map(|(why, _)| why)),
+            problem: too_few
+                .or(recent.map(|(why, _)| format!("the last forwarded write failed: {why}"))),
             ..forwarding.direct.status(now)
         }
     }

@@ -120,6 +120,10 @@ without duplicates. With --drain it leaves the topics read-only here, until
 --start mirrors them again or --stop allows writes. Its dry run exits with 1 if
 the run would be refused. Details: heliograph guide push-back.
 
+With the mirror setting mirror.writes=forward, mirror topics accept writes and
+forward them to the source. See heliograph guide forward for disasters, and
+heliograph guide rolling for a migration without a pause.
+
 Step by step: heliograph guide migrate, heliograph guide failover.
 
 Exit codes:

@@ -22,6 +22,7 @@ use super::await_topics::wait_until_served;
 use super::listener_view::{ListenerView, VisiblePartition};
 use crate::api::admin;
 use crate::coordinators::locate::automatic_topic;
+use crate::mirrors::unmirrored;
 use crate::request::access::{Access, Denial};
 use crate::request::context::RequestContext;
 
@@ -264,7 +265,7 @@ async fn create_missing(
     image: &MetadataImage,
     topics: &BTreeSet<TopicKey>,
 ) {
-    let missing: Vec<&TopicName> = topics
+    let mut missing: Vec<&TopicName> = topics
         .iter()
         .filter_map(|topic| match topic {
             TopicKey::Name(name) => Some(name),
@@ -272,6 +273,7 @@ async fn create_missing(
         })
         .filter(|name| image.topics.by_name(name).is_none() && name_fault(name).is_none())
         .collect();
+    unmirrored::remove_reserved(image, &mut missing);
     if missing.is_empty() {
         return;
     }

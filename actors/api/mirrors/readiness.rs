@@ -33,6 +33,8 @@ const STORE_INTERVAL_MS: i64 = 5_000;
 /// Problems of topics that a check lists; a description has all.
 const TOPIC_PROBLEMS_MAX: usize = 5;
 
+const ONLY_HERE: &str = "topics here are in no mirror, so their writes are not forwarded";
+
 /// Completes a description of the whole cluster. Without a `timeout` nothing is checked.
 pub(super) async fn add(
     context: &RequestContext,
@@ -100,6 +102,7 @@ pub fn readiness(
     let mut findings = security::local_findings(host, &image, mirror);
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
     findings.extend(partial_copies(&image, described));
+    findings.extend(only_here(&image, mirror));
     // Otherwise most of these only repeat the reason.
     if protection.state == ProtectionState::Protected {
         findings.extend(problems(described));
@@ -123,6 +126,20 @@ fn partial_copies(image: &raft::MetadataImage, described: &DescribedMirror) -> O
     });
     let text = "topics may lack older records, by their start position or local retention";
     Subject::Topics.finding(Severity::Warning, text).about(partial.map(|it| &it.topic_name))
+}
+
+/// The topics that clients of a mirror that forwards writes may wrongly take for protected.
+fn only_here(image: &raft::MetadataImage, mirror: &str) -> Option<Finding> {
+    if !image.mirror_topics(mirror).any(|topic| image.forwards_writes(topic.id)) {
+        return None;
+    }
+    let ignored = comparison::patterns(image, mirror, config::CHECK_EXCLUDE);
+    let local = image.topics.iter_by_name().filter(|topic| topic.mirror.is_none());
+    let names = local.map(|topic| topic.name.as_str());
+    Subject::Topics
+        .finding(Severity::Warning, ONLY_HERE)
+        .advise(format!("If that is intended, add them to {}.", config::CHECK_EXCLUDE))
+        .about(names.filter(|name| !raft::is_internal(name) && !ignored.matches(name)))
 }
 
 /// Compares the clusters, and has the controller keep the result.
@@ -190,7 +207,7 @@ fn failing_writes(described: &DescribedMirror) -> Option<Finding> {
         let problem = topic.partitions.iter().find_map(|row| row.forwarding.problem.as_ref())?;
         Some(format!("{} ({problem})", topic.topic_name))
     });
-    Subject::Writes.finding(Severity::Warning, "forwarded writes fail").about(failing)
+    Subject::Writes.finding(Severity::Warning, "topics have had problems").about(failing)
 }
 
 /// Leaves the names that the caller could list if they existed here. The others are only counted.
@@ -204,6 +221,7 @@ fn hide_names(access: &Access<'_>, mirror: &str, finding: &mut Finding) {
             let topic = name.split(' ').next().unwrap_or_default();
             access.allows(Operation::DescribeConfigs, ResourceType::Topic, topic)
         }
+        Subject::Topics if finding.text == ONLY_HERE => describes(ResourceType::Topic, name),
         Subject::Topics => may_stop || describes(ResourceType::Topic, name),
         Subject::Groups => may_stop || describes(ResourceType::Group, name),
         Subject::Transactions => describes(ResourceType::TransactionalId, name),

@@ -65,8 +65,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     let mut affected: BTreeMap<(&str, String), Vec<&PartitionRow>> = BTreeMap::new();
     for row in rows {
         if let Some(problem) = row.forwarding.as_ref().and_then(|it| it.problem.as_ref()) {
-            let text = format!("forwarded writes fail: {problem}");
-            affected.entry((row.mirror.as_str(), text)).or_default().push(row);
+            affected.entry((row.mirror.as_str(), problem.clone())).or_default().push(row);
         }
         let text = match &row.reason {
             Some(reason) => format!("{}: {reason}{}", row.state, retry(row)),
@@ -291,7 +290,7 @@ mod tests {
         let mut row = PartitionRow { reason: Some("throttled".to_owned()), ..row("a", 0, 0) };
         row.forwarding.get_or_insert_default().problem = Some("no leader".to_owned());
         let found = lines(&[row], &BTreeMap::new());
-        assert_eq!(found[1], "Mirror my-mirror, a 0: forwarded writes fail: no leader");
+        assert_eq!(found[1], "Mirror my-mirror, a 0: no leader");
     }
 
     #[test]

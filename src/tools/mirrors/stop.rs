@@ -58,6 +58,9 @@ fn show_drain(progress: DrainProgress) {
                 "Draining. Stop the source's producers and consumers, or cancel with Ctrl-C."
             );
         }
+        DrainProgress::Forwards => {
+            eprintln!("The mirror forwards writes, so clients of this cluster can keep running.");
+        }
         DrainProgress::WaitingFor(active) => {
             let lines =
                 active.iter().map(|line| paragraph(&format!("- {line}"), terminal_width()));

@@ -179,6 +179,20 @@ def test_reports_name_direct_writers_and_count_their_records(source, destination
     assert [scrape.values(f"mirror_{name}", mirror=topic) for name in names] == [[0], [5], [7]]
 
 
+def test_topic_that_the_mirror_would_discover_is_not_created_here(source, destination, unique):
+    topic, local = harness.create_topic(source, unique("pattern"), 1), unique("local")
+    cli = destination.mirrors()
+    cli.create(topic, source.bootstrap, **FORWARD)
+    cli.must("--start", "--mirror", topic, "--topics", f"{topic}.*", "--wait")
+    producer = Producer({"bootstrap.servers": destination.bootstrap})
+    # A producer's request for metadata creates the topic.
+    for name in (f"{topic}-new", local):
+        producer.list_topics(name, timeout=30)
+    harness.eventually(lambda: local in producer.list_topics(timeout=30).topics)
+    assert f"{topic}-new" not in producer.list_topics(timeout=30).topics
+    assert "topics here are in no mirror" in cli.run("--check", "--mirror", topic).stdout
+
+
 @pytest.mark.long
 def test_transactional_producer_gets_a_final_error(source, destination, unique):
     topic = harness.create_topic(source, unique("transactional"), 1)

@@ -45,6 +45,8 @@ const HOLD_LAG_MAX_MS: i64 = 1_000;
 pub enum DrainProgress {
     /// The topics can be drained, and the source's clients should leave now.
     Began,
+    /// The mirror forwards writes, so this cluster's clients can stay. Reported once.
+    Forwards,
     /// What is still active. Reported every few seconds, and sooner after a change.
     WaitingFor(Vec<String>),
 }
@@ -95,7 +97,7 @@ async fn poll(
     on_progress(DrainProgress::Began);
     let mut drain = Drain { periods: QuietPeriods::new(quiet_period), ..Drain::default() };
     let (mut reported, mut reported_at) = (Vec::new(), Instant::now());
-    let mut copy_offsets = false;
+    let (mut copy_offsets, mut forwards_reported) = (false, false);
     loop {
         let sent = Instant::now();
         let gap_topics = drain.periods.topics_to_measure();
@@ -112,6 +114,9 @@ async fn poll(
         }
         let mut found = drain.update(&status, &rows, sent, Instant::now());
         let forwards = rows.iter().any(|row| row.forwarding.is_some());
+        if forwards && !std::mem::replace(&mut forwards_reported, true) {
+            on_progress(DrainProgress::Forwards);
+        }
         if found.is_empty() && copy_offsets && forwards {
             *active = vec!["the last forwarded writes".to_owned()];
             hold_writes.send_replace(true);
