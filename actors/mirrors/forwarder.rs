@@ -171,7 +171,8 @@ fn outcome(batch: &ForwardedBatch, row: &PartitionProduceResponse) -> ForwardOut
         ErrorCode::NotEnoughReplicas => ForwardError::NotWritten(at_source),
         ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
             let hint = " (it may require a producer that is new to it to begin with sequence 0)";
-            ForwardError::OutOfSequence(refusal(hint))
+            let is_known = code != ErrorCode::UnknownProducerId;
+            ForwardError::OutOfSequence { error: refusal(hint), is_known }
         }
         // Clients take both for a success.
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => {

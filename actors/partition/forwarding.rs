@@ -12,7 +12,6 @@ use std::sync::Arc;
 use ::mirror::{MirroringState, WriteAccess};
 use bytes::Bytes;
 use protocol::batch::{self, BatchHeader, RecordBatch};
-use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, TimestampMs};
 use protocol::messages::describe_mirrors_response::ForwardingStatus;
 use raft::{MetadataImage, MirrorName, ResourceKind};
@@ -304,8 +303,8 @@ impl Forwarding {
             (Stage::Responded(Err(ForwardError::Refused(error))), _) => {
                 return Some(Verdict::Fail(error.clone()));
             }
-            (Stage::Responded(Err(ForwardError::OutOfSequence(error))), _) => {
-                return Some(Verdict::Fail(sequence_error(partition, write, error)));
+            (Stage::Responded(Err(ForwardError::OutOfSequence { error, is_known })), _) => {
+                return Some(Verdict::Fail(sequence_error(partition, write, error, *is_known)));
             }
             (
                 Stage::Responded(Err(ForwardError::NotWritten(why) | ForwardError::InDoubt(why))),
@@ -380,10 +379,15 @@ fn judge_local(partition: &PartitionState, write: &Write) -> Verdict {
 
 /// A sequence error is not the producer's fault if its batch fits the copy. But no retry helps
 /// if the source has forgotten the producer.
-fn sequence_error(partition: &PartitionState, write: &Write, error: &Error) -> Error {
+fn sequence_error(
+    partition: &PartitionState,
+    write: &Write,
+    error: &Error,
+    is_known: bool,
+) -> Error {
     let logged = partition.lease.view.sequence_state(&write.header);
     let is_next = logged.next == Some(write.header.base_sequence);
-    if logged.duplicate.is_some() || is_next && error.code() != ErrorCode::UnknownProducerId {
+    if logged.duplicate.is_some() || is_next && is_known {
         return write.retriable("the source lacked an earlier batch of its producer");
     }
     error.clone()

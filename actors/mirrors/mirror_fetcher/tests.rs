@@ -104,6 +104,9 @@ impl Fetcher {
     async fn event(&mut self, expected: FetchEvent) {
         loop {
             let message = next(&mut self.appends).await;
+            if matches!(message, PartitionMsg::Mirror(MirrorInput::SourceEnd(_))) {
+                continue;
+            }
             let PartitionMsg::Mirror(MirrorInput::Event { event, .. }) = message else {
                 panic!("another message: {message:?}");
             };

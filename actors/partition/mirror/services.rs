@@ -80,7 +80,12 @@ pub enum ForwardError {
     /// The source's verdict on the batch or its producer.
     Refused(Error),
     /// The same for its sequence, which a source that has lost records misjudges.
-    OutOfSequence(Error),
+    OutOfSequence {
+        /// The source's verdict.
+        error: Error,
+        /// Whether the source remembers the producer.
+        is_known: bool,
+    },
     /// A fault of the source or the mirror, which a retry may outlast.
     NotWritten(String),
     /// The same, but the source may have the batch.
