@@ -53,15 +53,16 @@ const SETTINGS: [(Option<&str>, &str, &str); 22] = [
 
 /// Settings without an effect on this workload. Controllers read the first from the metadata at
 /// each election. The second needs several replicas: actors/partition/min_isr/tests.rs changes it.
-/// The others limit mirrors and connections: tests/interop/mirroring/test_throttles.py and
-/// tests/interop/security/test_quotas.py change them. The next needs transactions:
-/// tests/it/transactions/writes.rs changes it. The rest limit replication:
-/// tests/sim/replication/throttles.rs changes them.
-const OTHERS: [&str; 12] = [
+/// The others limit mirrors and connections: tests/interop/mirroring/test_throttles.py,
+/// tests/interop/tools/test_configs_tool.py and tests/interop/security/test_quotas.py change them.
+/// The next needs transactions: tests/it/transactions/writes.rs changes it. The rest limit
+/// replication: tests/sim/replication/throttles.rs changes them.
+const OTHERS: [&str; 13] = [
     "unclean.leader.election.enable",
     "min.insync.replicas",
     "mirror.replication.throttled.rate",
     "mirror.replication.throttled.replicas",
+    "max.connections",
     "max.connections.per.ip",
     "max.connections.per.ip.overrides",
     "transaction.partition.verification.enable",
