@@ -196,8 +196,8 @@ pub(super) fn run_large<T>(
     // Boxed, so that small requests and idle connections do not hold the space.
     let (mut work, mut turn) = (Box::pin(work), None);
     poll_fn(move |waker| {
-        let acquire =
-            turn.get_or_insert_with(|| Box::pin(broker.large_requests.acquire(owner.clone())));
+        let acquire = turn
+            .get_or_insert_with(|| Box::pin(broker.large_requests.acquire_only(owner.clone())));
         let _permit = std::task::ready!(acquire.as_mut().poll(waker));
         turn = None;
         let mut polled = Poll::Pending;
@@ -234,6 +234,15 @@ mod tests {
             .handles()
             .spawn_data(async move { run_large(&node, Owner::Process, work).await });
         tokio::time::timeout(PATIENCE, large).await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn large_requests_of_one_account_leave_a_thread_to_the_others() {
+        let nodes = TestNodes::start(1, "").await;
+        let (node, user) = (nodes.node(1), |name: &str| Owner::Principal(name.into()));
+        let runs_at_once = |name| run_large(node, user(name), async {}).now_or_never().is_some();
+        let meanwhile = run_large(node, user("a"), async { ["a", "b"].map(runs_at_once) }).await;
+        assert_eq!(meanwhile, [false, true]);
     }
 
     #[tokio::test]

@@ -23,7 +23,7 @@ pub(crate) const BROKER_REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Maximum bytes of records and other large responses that one account has yet to read.
 pub(crate) const NODE_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Maximum number of threads that work on large requests at a time.
+/// Maximum number of threads that work on large requests at a time; each account gets one.
 pub(crate) const LARGE_REQUEST_THREADS_MAX: usize = 2;
 
 /// Maximum bytes of settings in one response; a client that needs more describes fewer resources

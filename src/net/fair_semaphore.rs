@@ -24,7 +24,7 @@ struct Waiter(Queues, Owner);
 
 /// A permit whose holder stays first in its account's line.
 #[derive(Debug)]
-pub(crate) struct OnlyPermit {
+pub struct OnlyPermit {
     permit: OwnedSemaphorePermit,
     _first: OwnedSemaphorePermit,
     _waiter: Waiter,
@@ -42,7 +42,7 @@ impl FairSemaphore {
     }
 
     /// The same, but the account gets no other permit while it has this one.
-    pub(crate) async fn acquire_only(&self, owner: Owner) -> OnlyPermit {
+    pub async fn acquire_only(&self, owner: Owner) -> OnlyPermit {
         let queue = {
             let mut queues = self.queues.lock();
             let new = || (0, Arc::new(Semaphore::new(1)));

@@ -40,7 +40,7 @@ pub use client::peek::{PEEK_BYTES, Position};
 pub use client::{BrokerAddress, Client, ClientOptions, ClusterView, EndpointType};
 pub use connection::{Connection, ConnectionOptions, IN_FLIGHT_MAX};
 pub use error::Error;
-pub use fair_semaphore::FairSemaphore;
+pub use fair_semaphore::{FairSemaphore, OnlyPermit};
 pub use faulty_link::{Faults, FaultyLink};
 pub use framing::{Frame, FrameReader};
 pub use http::serve_http;
