@@ -32,6 +32,8 @@ pub struct MirrorFetchConfig {
     pub is_partition_size_set: bool,
     /// The same for `mirror.fetch.response.max.bytes`.
     pub is_response_size_set: bool,
+    /// Whether `mirror.writes` is `forward`, so that producers wait for its fetches.
+    pub forwards_writes: bool,
 }
 
 impl BrokerConfig {
@@ -54,6 +56,7 @@ impl BrokerConfig {
             fetch,
             is_partition_size_set: is_set("mirror.fetch.max.bytes"),
             is_response_size_set: is_set("mirror.fetch.response.max.bytes"),
+            forwards_writes: settings.is_some_and(crate::forwards_writes),
         }
     }
 }

@@ -66,10 +66,12 @@ impl MirrorFetcherState {
     pub(super) fn limits(&mut self, allowance: usize) -> FetchLimits {
         let response = self.reserve(self.sizing.response_bytes(&self.config).min(allowance));
         let partition = self.sizing.partition_bytes(&self.config, response);
+        let (min_bytes, wait_max_ms) = self.sizing.wait(&self.config);
         FetchLimits {
+            min_bytes,
+            wait_max_ms,
             response_max_bytes: i32::try_from(response).unwrap_or(i32::MAX),
             partition_max_bytes: i32::try_from(partition).unwrap_or(i32::MAX),
-            ..FetchLimits::from(&self.config.fetch)
         }
     }
 

@@ -36,6 +36,13 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a connection has to be the limit before more are opened.
 const SATURATED_AFTER: Duration = Duration::from_secs(1);
 
+/// After a response of this size, forwarding producers may have had all their requests in flight.
+/// It is two batches of the Java client's default size.
+const LINGER_FROM_BYTES: usize = 32 << 10;
+
+/// Enough to commit a response here, and for producers to send their next batches.
+const LINGER_MAX: Duration = Duration::from_millis(10);
+
 /// What one fetcher has measured of its link.
 #[derive(Debug, Default)]
 pub(super) struct Sizing {
@@ -142,6 +149,23 @@ impl Sizing {
         }
         configured.max(self.capacity.min(response / 8 * 7) / self.behind.len().max(1))
     }
+
+    /// How many bytes the source should wait for, and for how many milliseconds.
+    ///
+    /// A response acknowledges forwarded writes, and their producers send more at once. Those
+    /// reach the source just after the next fetch, and lose a round trip unless it lingers there.
+    pub(super) fn wait(&self, config: &MirrorFetchConfig) -> (i32, i32) {
+        let (min_bytes, wait_max_ms) = (config.fetch.min_bytes, config.fetch.wait_max_ms);
+        let lingers = config.forwards_writes
+            && min_bytes == 1
+            && self.last_bytes >= LINGER_FROM_BYTES
+            && self.behind.is_empty();
+        let Some(round_trip) = self.distance().filter(|_| lingers) else {
+            return (min_bytes, wait_max_ms);
+        };
+        let linger_ms = i32::try_from((round_trip / 4).min(LINGER_MAX).as_millis()).unwrap_or(0);
+        (i32::try_from(2 * self.last_bytes).unwrap_or(i32::MAX), linger_ms.min(wait_max_ms))
+    }
 }
 
 #[cfg(test)]
@@ -161,7 +185,12 @@ mod tests {
             backoff: Duration::ZERO,
             request_timeout: Duration::ZERO,
         };
-        MirrorFetchConfig { fetch, is_partition_size_set: false, is_response_size_set: false }
+        MirrorFetchConfig {
+            fetch,
+            is_partition_size_set: false,
+            is_response_size_set: false,
+            forwards_writes: false,
+        }
     }
 
     fn limits(sizing: &Sizing, config: &MirrorFetchConfig) -> (usize, usize) {
@@ -236,6 +265,25 @@ mod tests {
             assert_eq!(limits(&sizing, &defaults()).0, mebibytes * MIB);
             assert_eq!(sizing.take_saturation(), is_saturated);
         }
+    }
+
+    #[test]
+    fn fetch_lingers_only_for_busy_producers_that_write_through_a_distant_mirror() {
+        let wait = |config, round_trip_ms, behind, bytes| {
+            let mut sizing = catching_up(round_trip_ms, 100, behind);
+            sizing.on_response(bytes, Duration::from_millis(round_trip_ms));
+            sizing.wait(config)
+        };
+        let (read_only, mut tuned) = (defaults(), defaults());
+        let forwarding = MirrorFetchConfig { forwards_writes: true, ..defaults() };
+        (tuned.forwards_writes, tuned.fetch.min_bytes) = (true, 7);
+        assert_eq!(wait(&forwarding, 12, 0, 50_000), (100_000, 3));
+        assert_eq!(wait(&forwarding, 80, 0, 50_000), (100_000, 10));
+        assert_eq!(wait(&forwarding, 1, 0, 50_000), (1, 1_000), "near");
+        assert_eq!(wait(&forwarding, 80, 1, 50_000), (1, 1_000), "behind");
+        assert_eq!(wait(&forwarding, 80, 0, 500), (1, 1_000), "quiet");
+        assert_eq!(wait(&read_only, 80, 0, 50_000), (1, 1_000));
+        assert_eq!(wait(&tuned, 80, 0, 50_000), (7, 1_000));
     }
 
     #[test]
