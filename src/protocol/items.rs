@@ -100,9 +100,10 @@ pub struct Refusal<'a> {
 impl Refusal<'_> {
     /// Whether clients expect the code in a group's partitions, and not in the group.
     fn is_for_topics(self) -> bool {
-        self.by_item
+        let code = ErrorCode::from_code(self.code);
+        self.by_item && code != ErrorCode::GroupAuthorizationFailed
             || matches!(
-                ErrorCode::from_code(self.code),
+                code,
                 ErrorCode::UnstableOffsetCommit
                     | ErrorCode::UnknownTopicOrPartition
                     | ErrorCode::UnknownTopicId
