@@ -29,23 +29,24 @@ pub fn new_topics<'a>(
     new.collect()
 }
 
-/// Removes the names that a mirror that forwards writes would discover. Created here, such a topic
-/// would take writes that never reach the source.
+/// Removes the names that match the patterns of a mirror that forwards writes. Created here, such
+/// a topic would take writes that never reach the source.
 pub fn remove_reserved(image: &MetadataImage, names: &mut Vec<&TopicName>) {
     if names.is_empty() {
         return;
     }
+    let has_failed_over = |mirror: &str| {
+        let mut topics = image.mirror_topics(mirror).peekable();
+        topics.peek().is_some() && !topics.any(|topic| image.forwards_writes(topic.id))
+    };
     for mirror in image.mirror_names() {
         if config::forwards_writes(image.configs.settings(ResourceKind::Mirror, &mirror))
+            && !has_failed_over(&mirror)
             && let Ok(config) = image.mirror_config(&mirror)
             && let Ok(patterns) =
                 TopicPatterns::new(&config.topics_include, &config.topics_exclude)
         {
-            names.retain(|name| {
-                raft::is_internal(name)
-                    || !patterns.matches(name)
-                    || image.mirrors.listing(&mirror, name) == Some(Listing::Excluded)
-            });
+            names.retain(|name| raft::is_internal(name) || !patterns.matches(name));
         }
     }
 }
@@ -143,16 +144,30 @@ mod tests {
 
     use super::*;
 
+    fn setting(key: &str, value: &str) -> MetadataRecord {
+        MetadataRecord::Config(ConfigRecord {
+            resource: ResourceKind::Mirror,
+            name: "dr".to_owned(),
+            key: key.to_owned(),
+            value: Some(value.to_owned()),
+        })
+    }
+
+    fn state_of_orders(desired: MirrorDesired) -> MetadataRecord {
+        MetadataRecord::MirrorTopicState(MirrorTopicState {
+            topic_id: TopicId(Uuid::from_u128(1)),
+            mirror: MirrorName::from("dr"),
+            desired,
+            adopted: false,
+            incarnation: MirrorIncarnation(1),
+            log_incarnation: MirrorIncarnation(1),
+            keeps_local_records: false,
+            is_drained: false,
+        })
+    }
+
     /// A mirror of `orders`, which has two partitions here, with the pattern `orders.*`.
     fn image() -> MetadataImage {
-        let setting = |key: &str, value: &str| {
-            MetadataRecord::Config(ConfigRecord {
-                resource: ResourceKind::Mirror,
-                name: "dr".to_owned(),
-                key: key.to_owned(),
-                value: Some(value.to_owned()),
-            })
-        };
         let topic_id = TopicId(Uuid::from_u128(1));
         let mirror = MirrorName::from("dr");
         let partition = |index| {
@@ -174,16 +189,7 @@ mod tests {
             MetadataRecord::Topic(TopicRecord { name: TopicName::from("orders"), topic_id }),
             partition(0),
             partition(1),
-            MetadataRecord::MirrorTopicState(MirrorTopicState {
-                topic_id,
-                mirror: mirror.clone(),
-                desired: MirrorDesired::Active,
-                adopted: false,
-                incarnation: MirrorIncarnation(1),
-                log_incarnation: MirrorIncarnation(1),
-                keeps_local_records: false,
-                is_drained: false,
-            }),
+            state_of_orders(MirrorDesired::Active),
             MetadataRecord::MirrorTopicListing(MirrorTopicListing {
                 mirror,
                 topic: TopicName::from("orders-deleted-here"),
@@ -213,6 +219,21 @@ mod tests {
         let more = problems(&listing(&[("orders", 5), ("orders-eu", 1)]), &image, "dr");
         assert!(more[0].ends_with("not mirrored yet: orders-eu"), "{more:?}");
         assert!(more[1].ends_with("not mirrored yet: orders (2 of 5)"), "{more:?}");
+    }
+
+    #[test]
+    fn forwarding_mirror_reserves_even_deleted_names_until_all_its_topics_are_stopped() {
+        let mut image = image();
+        let names = ["orders-new", "orders-deleted-here", "payments"].map(TopicName::from);
+        let mut free_after = |record| {
+            image.replay(&record).unwrap();
+            let mut free = Vec::from_iter(&names);
+            remove_reserved(&image, &mut free);
+            free
+        };
+        assert_eq!(free_after(setting("mirror.writes", "forward")), [&names[2]]);
+        assert_eq!(free_after(state_of_orders(MirrorDesired::Paused)), [&names[2]]);
+        assert_eq!(free_after(state_of_orders(MirrorDesired::Stopped)), names.each_ref());
     }
 
     #[test]

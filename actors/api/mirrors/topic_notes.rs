@@ -36,8 +36,6 @@ impl TopicNotes {
     /// What this node knows. Only a mirror's coordinator knows about settings and offsets.
     pub(super) fn here(host: &Host, image: &MetadataImage, mirror: &MirrorShared) -> TopicNotes {
         let settings = host.settings();
-        let forwards =
-            config::forwards_writes(image.configs.settings(ResourceKind::Mirror, &mirror.name));
         // Most topics have the same settings.
         let mut values: BTreeMap<&ExplicitSettings, ExplicitSettings> = BTreeMap::new();
         let mut notes = TopicNotes::default();
@@ -48,8 +46,7 @@ impl TopicNotes {
                     "offsets were not copied for groups that had members here: {groups}"
                 ));
             }
-            // With forwarding, groups are meant to move here before the stop.
-            if !forwards && let Err(groups) = join_errors(Vec::from_iter(status.groups_ahead)) {
+            if let Err(groups) = join_errors(Vec::from_iter(status.groups_ahead)) {
                 problems.push(format!(
                     "groups have read further here than at the source; unless they have moved \
                      here, reset their offsets or they will skip records: {groups}"
