@@ -52,6 +52,8 @@ public final class TransactionRate {
     private static void commitOne(KafkaProducer<String, String> producer) {
         producer.beginTransaction();
         producer.send(new ProducerRecord<>("orders", VALUE));
+        // Otherwise this client sometimes sends EndTxn before its only batch, which is fatal.
+        producer.flush();
         producer.commitTransaction();
     }
 }
