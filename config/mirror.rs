@@ -35,6 +35,10 @@ pub struct MirrorConfig {
     pub groups_include: Vec<String>,
     /// `mirror.groups.exclude`, patterns.
     pub groups_exclude: Vec<String>,
+    /// `mirror.groups.sync.after.records`.
+    pub offsets_wait_for_records: bool,
+    /// `mirror.offset.topics`, patterns.
+    pub offset_topics: Vec<String>,
     /// `mirror.start.position`.
     pub start_position: StartPosition,
     /// `mirror.replication.factor`.
@@ -64,6 +68,12 @@ impl MirrorConfig {
                        source has lost; set it to false";
             faults.push(Fault::invalid(keys::MIRROR_WRITES, "forward", why));
         }
+        let offsets_wait_for_records = is_true(settings.get(keys::AFTER_RECORDS));
+        let offset_topics = offset_topics(settings);
+        if !offset_topics.is_empty() && !offsets_wait_for_records {
+            let why = format!("it needs {}=true; set that, or unset this", keys::AFTER_RECORDS);
+            faults.push(Fault::invalid(keys::OFFSET_TOPICS, &offset_topics.join(","), why));
+        }
         // Settings that are invalid by themselves are reported once.
         let combined = if faults.is_empty() {
             combined_security(settings)
@@ -92,6 +102,8 @@ impl MirrorConfig {
             replication_factor: text("mirror.replication.factor").parse().ok(),
             groups_include: list("mirror.groups.include"),
             groups_exclude: list("mirror.groups.exclude"),
+            offsets_wait_for_records,
+            offset_topics,
             security,
         };
         Error::from_faults(faults).map(|()| config)
@@ -143,6 +155,11 @@ pub fn groups_sync_interval(settings: &BTreeMap<String, String>) -> Option<Durat
     let key = find("mirror.groups.sync.interval.ms")?;
     let raw = settings.get(key.name).map(String::as_str).or(key.default)?;
     raw.trim().parse().ok().map(Duration::from_millis)
+}
+
+/// `mirror.offset.topics` in a mirror's validated settings.
+pub fn offset_topics(settings: &BTreeMap<String, String>) -> Vec<String> {
+    settings.get(keys::OFFSET_TOPICS).map(|raw| split_list(raw)).unwrap_or_default()
 }
 
 /// `mirror.deletion.delay.ms` in a mirror's validated settings.
@@ -299,6 +316,14 @@ mod tests {
         MirrorConfig::from_settings(&all).unwrap();
         all.insert("mirror.follow.truncation".to_owned(), "true".to_owned());
         MirrorConfig::from_settings(&all).unwrap_err();
+    }
+
+    #[test]
+    fn offset_topics_need_offsets_that_wait_for_records() {
+        let mut all = settings(&[("bootstrap.servers", "a:1"), (keys::OFFSET_TOPICS, "offsets")]);
+        MirrorConfig::from_settings(&all).unwrap_err();
+        all.insert(keys::AFTER_RECORDS.to_owned(), "true".to_owned());
+        assert_eq!(MirrorConfig::from_settings(&all).unwrap().offset_topics, ["offsets"]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::mirror::{EpochQuery, MirrorMsg, UnfetchedPartition};
 use super::shared::MirrorShared;
 use super::source::survey::TopicListing;
 use super::source::{CallError, TopicSettings, check_cluster};
-use super::sync_status::UncopiedOffsets;
+use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use super::unmirrored;
 use crate::error::Error;
 use crate::host::Host;
@@ -161,8 +161,12 @@ impl MirrorHandle {
     ///
     /// # Errors
     /// Why not all other offsets were copied. Only the mirror's coordinator copies any.
-    pub async fn copy_offsets(&self, deadline: Duration) -> Result<UncopiedOffsets, String> {
-        let message = |reply| MirrorMsg::CopyOffsets { reply };
+    pub async fn copy_offsets(
+        &self,
+        purpose: CopyPurpose,
+        deadline: Duration,
+    ) -> Result<UncopiedOffsets, String> {
+        let message = |reply| MirrorMsg::CopyOffsets { purpose, reply };
         match mailbox::call(&self.actor, Some(deadline), message).await {
             Ok(result) => result,
             Err(NoReply::Gone) => Err("the mirror is restarting".to_owned()),

@@ -36,7 +36,7 @@ use super::shared::MirrorShared;
 use super::shared_budget::SharedBudget;
 use super::source::survey::{Survey, TopicListing};
 use super::source::{self, CallError, TopicSettings};
-use super::sync_status::UncopiedOffsets;
+use super::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::host::Host;
 use crate::limits::throttled_rate::ThrottledRate;
 use crate::partition::Partitions;
@@ -114,7 +114,7 @@ pub enum MirrorMsg {
     /// Time for the periodic copy of the groups' offsets.
     OffsetCopyTimeout,
     /// See [`super::handle::MirrorHandle::copy_offsets`].
-    CopyOffsets { reply: RpcReplyPort<Result<UncopiedOffsets, String>> },
+    CopyOffsets { purpose: CopyPurpose, reply: RpcReplyPort<Result<UncopiedOffsets, String>> },
     /// Topics of this mirror were started: it syncs more often for a while.
     TopicsStarted,
     /// Time for one of these syncs, unless topics were started since.
@@ -256,7 +256,7 @@ impl Supervisor for MirrorState {
             MirrorMsg::SurveyTimeout => self.on_survey_timeout(),
             MirrorMsg::RefreshTimeout => self.on_refresh_timeout(),
             MirrorMsg::OffsetCopyTimeout => self.on_offset_copy_timeout(),
-            MirrorMsg::CopyOffsets { reply } => self.on_copy_offsets(reply),
+            MirrorMsg::CopyOffsets { purpose, reply } => self.on_copy_offsets(purpose, reply),
             MirrorMsg::TopicsStarted => self.on_topics_started(),
             MirrorMsg::EarlySyncTimeout { start, pause } => {
                 self.on_early_sync_timeout(start, pause);

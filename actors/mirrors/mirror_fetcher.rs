@@ -13,6 +13,7 @@ mod contact;
 mod epoch_check;
 mod history_check;
 mod obstacles;
+mod offset_topics;
 mod pacing;
 mod positions;
 mod request;
@@ -54,6 +55,7 @@ use crate::supervision::worker::{Worker, WorkerActor};
 use contact::{Contact, ContactReports};
 use epoch_check::EpochCheck;
 use history_check::HistoryCheck;
+use offset_topics::{AwaitedLimit, OffsetTopics};
 use request::SourceResponse;
 use responses::Outstanding;
 use sizing::Sizing;
@@ -144,6 +146,8 @@ pub enum MirrorFetcherMsg {
     BackoffTimeout(u64),
     /// A partition's pause is over.
     PartitionTimeout(TopicIdPartition, u64),
+    /// A partition's copy limit may have risen.
+    CopyLimitTimeout(AwaitedLimit),
 }
 
 /// A fetcher's start arguments.
@@ -209,6 +213,7 @@ pub struct MirrorFetcherState {
     client_id: String,
     /// The settings as of the last request.
     config: MirrorFetchConfig,
+    offset_topics: OffsetTopics,
     sizing: Sizing,
     session: FetchSession,
     /// The next request opens a new session. The source reports a change, such as a new log start,
@@ -311,6 +316,7 @@ impl Worker for MirrorFetcherState {
             short_until: Instant::now(),
             retries: pacing::link_retries(&config),
             config,
+            offset_topics: OffsetTopics::default(),
             sizing: Sizing::default(),
             failing: false,
             was_interrupted: false,
@@ -338,6 +344,7 @@ impl Worker for MirrorFetcherState {
             MirrorFetcherMsg::PartitionTimeout(id, valid_from) => {
                 self.on_partition_timeout(id, valid_from);
             }
+            MirrorFetcherMsg::CopyLimitTimeout(awaited) => self.on_copy_limit_timeout(awaited),
         }
         Ok(())
     }

@@ -257,7 +257,7 @@ fn copy_errors(uncopied: &UncopiedOffsets, topics: &Topics) -> Vec<String> {
              or timed out: {list}"
         )
     });
-    partitions.into_iter().chain(groups).collect()
+    partitions.into_iter().chain(groups).chain(uncopied.holdup.clone()).collect()
 }
 
 fn list_offsets_request(
@@ -292,6 +292,7 @@ mod tests {
         let uncopied = UncopiedOffsets {
             partitions: [partition].into(),
             groups_in_use: [(in_use, ["billing".to_owned()].into())].into(),
+            holdup: None,
         };
         let errors = |id| copy_errors(&uncopied, &[(TopicName::from("t"), id)].into()).concat();
         assert!(errors(failed).ends_with("MIRRORING: t-0"));

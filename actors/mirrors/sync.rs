@@ -16,6 +16,7 @@ mod offset_copy;
 mod offsets;
 mod partitions;
 mod quotas;
+pub(super) mod rounds;
 pub(crate) mod settings;
 pub(super) mod share_groups;
 mod topics;
@@ -34,7 +35,7 @@ use protocol::api::Response;
 use super::shared::MirrorShared;
 use super::source::survey::Survey;
 use super::source::{self, CallError, SurveyPlan, check_cluster};
-use super::sync_status::{Step, StepResult, UncopiedOffsets};
+use super::sync_status::{CopyPurpose, Step, StepResult, UncopiedOffsets};
 use crate::controller::requests::ForController;
 use crate::host::Host;
 use crate::host::controller_client::{self, Forwarding};
@@ -89,7 +90,7 @@ pub async fn run(context: SyncContext) {
     );
     let result = settings::sync(&context, &config, &copied).await;
     record(Step::Settings, Box::pin(group_settings::sync(&context, result, false)).await);
-    drop(copy_offsets(&context).await);
+    drop(copy_offsets(&context, &CopyPurpose::Periodic).await);
     record(Step::Epochs, epochs::sync(&context, &survey).await.map(|()| None));
     Box::pin(write_rights::note(&context)).await;
 }
@@ -99,7 +100,10 @@ pub async fn run(context: SyncContext) {
 ///
 /// # Errors
 /// The source does not respond, or as [`copy_offsets`].
-pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, String> {
+pub async fn before_stop(
+    context: &SyncContext,
+    purpose: &CopyPurpose,
+) -> Result<UncopiedOffsets, String> {
     let permit = context.shared.offset_copies.acquire().await;
     let (config, _survey) = survey_source(context).await?;
     Box::pin(acls::sync(context, Ok(()))).await;
@@ -108,7 +112,7 @@ pub async fn before_stop(context: &SyncContext) -> Result<UncopiedOffsets, Strin
     let result = settings::sync(context, &config, &copied).await;
     drop(permit);
     // This also finds the share groups that are new.
-    let uncopied = copy_offsets(context).await;
+    let uncopied = copy_offsets(context, purpose).await;
     let _permit = context.shared.offset_copies.acquire().await;
     let result = Box::pin(group_settings::sync(context, result, true)).await;
     let now = context.host.clock.wall_time();

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mirror::patterns::PatternSet;
 use parking_lot::Mutex;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::ExplicitSettings;
 
 use super::offset_changes::OffsetChanges;
 use super::sync::delayed_settings::DelayedSettings;
+use super::sync::rounds::Round;
 use super::sync::share_groups::Floors;
 
 /// One kind of data that is kept in sync with the source.
@@ -78,6 +80,8 @@ pub struct TopicStatus {
     pub groups_ahead: BTreeSet<String>,
     /// The groups whose copied offsets are kept here, although the source no longer reports them.
     pub groups_vanished: BTreeSet<String>,
+    /// The groups that are at the log start here, because their offsets wait for records.
+    pub groups_at_log_start: BTreeSet<String>,
     /// The source's values of the settings that are not copied, or why they are unknown.
     pub uncopied_settings: Option<Result<ExplicitSettings, String>>,
     /// The source's settings that wait for the mirror's deletion delay.
@@ -93,6 +97,30 @@ pub struct UncopiedOffsets {
     pub partitions: BTreeSet<TopicIdPartition>,
     /// Groups with members here, for each topic in which their offsets were to change.
     pub groups_in_use: BTreeMap<TopicId, BTreeSet<String>>,
+    /// The records that the newest offsets still wait for, as a sentence.
+    pub holdup: Option<String>,
+}
+
+/// Why offsets are copied. It decides which records they wait for, and for how long.
+#[derive(Debug)]
+pub enum CopyPurpose {
+    /// The interval has passed. Offsets that have to wait are left to a later copy.
+    Periodic,
+    /// An operator waits for topics that were just started.
+    Start,
+    /// These topics are about to be stopped, so the records of others do not matter.
+    Drain { names: BTreeSet<String>, patterns: PatternSet },
+}
+
+impl CopyPurpose {
+    pub(super) fn covers(&self, topic: &str) -> bool {
+        match self {
+            CopyPurpose::Periodic | CopyPurpose::Start => true,
+            CopyPurpose::Drain { names, patterns } => {
+                names.contains(topic) || patterns.matches(topic)
+            }
+        }
+    }
 }
 
 /// The results of all steps that have run.
@@ -101,6 +129,8 @@ pub struct SyncStatus {
     steps: Mutex<BTreeMap<Step, StepStatus>>,
     topics: Mutex<BTreeMap<TopicId, TopicStatus>>,
     pub(super) offset_changes: Mutex<OffsetChanges>,
+    /// The offsets that wait for their records.
+    pub(super) pending_round: Mutex<Option<Round>>,
     pub(super) share_floors: Floors,
     /// The source's share groups that read the topics, as of the last copy of offsets.
     pub(super) share_readers: Mutex<BTreeSet<String>>,
@@ -119,6 +149,7 @@ impl SyncStatus {
         self.steps.lock().clear();
         self.topics.lock().clear();
         *self.offset_changes.lock() = OffsetChanges::default();
+        *self.pending_round.lock() = None;
     }
 
     /// The results for a topic.
@@ -150,6 +181,13 @@ impl SyncStatus {
         if std::mem::take(&mut status.is_failing) {
             status.error = None;
         }
+    }
+
+    /// The step has not failed, but what it copies is no newer than at its last success.
+    pub(super) fn record_wait(&self, step: Step, left_out: Option<String>) {
+        let mut steps = self.steps.lock();
+        let status = steps.entry(step).or_default();
+        (status.error, status.is_failing) = (left_out, false);
     }
 
     /// The step is turned off.

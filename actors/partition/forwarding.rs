@@ -453,6 +453,8 @@ impl PartitionState {
             let mut queue = forwarding.queues.get_mut(&producer).into_iter().flatten();
             let Some(write) = queue.find(|write| write.number == number) else { return };
             if let Ok(result) = &outcome {
+                // The write is acknowledged only once it is copied, also in an offset topic.
+                this.shared.copy_limit.raise(result.last_offset.next());
                 forwarding.direct.on_written(&write.header, result.last_offset);
                 forwarding.sequences.on_written(&write.header, this.host.clock.now());
             } else if outcome.as_ref().is_err_and(ForwardError::had_no_effect) {

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 use super::follower_ranges::FollowerRanges;
 use super::isr_change::IsrUnchanged;
 use super::mirror::MirrorInput;
+use super::mirror::copy_limit::CopyLimit;
 use super::mirror::totals::MirrorTotals;
 use super::waiters::Waiters;
 use super::{
@@ -53,6 +54,8 @@ pub struct PartitionShared {
     /// Whether deletions of its source are waiting, so that its leader needs every log start that
     /// the source reports, also one that has moved back.
     pub delays_deletion: AtomicBool,
+    /// How far it may be copied, if it belongs to `mirror.offset.topics`.
+    pub copy_limit: CopyLimit,
     /// What its followers hold, while it leads.
     pub follower_ranges: FollowerRanges,
     view: RwLock<Option<Arc<ReadView>>>,
@@ -76,6 +79,7 @@ impl PartitionShared {
             waiters,
             mirror_totals: MirrorTotals::default(),
             delays_deletion: AtomicBool::new(false),
+            copy_limit: CopyLimit::default(),
             follower_ranges: FollowerRanges::default(),
             view: RwLock::default(),
             truncating: Arc::default(),

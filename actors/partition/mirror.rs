@@ -2,6 +2,7 @@
 //! out. The rules are in the `mirror` crate. This file keeps the machine in step with what
 //! happens; `mirror/effects.rs` carries out the effects.
 
+pub(crate) mod copy_limit;
 pub(crate) mod own_log;
 pub(crate) mod preview;
 pub(crate) mod removal;
@@ -131,6 +132,8 @@ pub struct MirrorReport {
     pub log_end: Offset,
     /// One past the last offset that consumers can read.
     pub high_watermark: Offset,
+    /// Where the oldest open transaction begins, or else the high watermark.
+    pub last_stable_offset: Offset,
     /// Why copying failed permanently. The leader remembers it beyond a stop.
     pub failure: Option<String>,
     /// What the source has deleted, and the mirror's deletion delay keeps.
@@ -298,6 +301,7 @@ impl MirrorRunner {
             delayed_deletion: self.delayed_deletion(),
             offsets_at_stop: self.offsets_at_stop.clone(),
             high_watermark: self.lease.view.high_watermark(),
+            last_stable_offset: self.lease.view.last_stable_offset(),
             log_end: self.lease.view.log_end(),
         }
     }
@@ -314,6 +318,7 @@ impl MirrorRunner {
             }
             if matches!(event, MirrorEvent::Log(LogEvent::Truncated { .. })) {
                 self.history_end = None;
+                self.shared.copy_limit.reset();
                 if let Some(forwarding) = &mut partition.forwarding {
                     forwarding.on_truncated(self.host.clock.now());
                 }
@@ -322,6 +327,12 @@ impl MirrorRunner {
             match mirror::next(&self.machine, event, self.host.clock.now()) {
                 Ok((machine, effects)) => {
                     self.machine = machine;
+                    if !matches!(
+                        self.machine.state(),
+                        MirroringState::Mirroring | MirroringState::EpochFencing
+                    ) {
+                        self.shared.copy_limit.reset();
+                    }
                     if self.machine.truncation_epoch().is_none() {
                         self.truncation = None;
                     }

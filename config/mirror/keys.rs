@@ -16,6 +16,11 @@ pub const CHECK_EXCLUDE: &str = "mirror.check.exclude";
 /// The setting that says what happens to writes to mirror topics.
 pub const MIRROR_WRITES: &str = "mirror.writes";
 
+pub(crate) const AFTER_RECORDS: &str = "mirror.groups.sync.after.records";
+
+/// The setting with the topics in which applications keep their positions.
+pub const OFFSET_TOPICS: &str = "mirror.offset.topics";
+
 pub(crate) const START_POSITION: &str = "mirror.start.position";
 
 /// Our name for a mirror's setting, which Apache Kafka is adopting under another.
@@ -100,6 +105,13 @@ pub(crate) const MIRROR: &[Key] = &[
     )
     .valid(Valid::Regex),
     Key::new(
+        AFTER_RECORDS,
+        Boolean,
+        Some("false"),
+        "Whether the offsets of groups are copied only once the records that were written before \
+         them are here. Otherwise an application can skip input whose output a failover has lost.",
+    ),
+    Key::new(
         "mirror.groups.sync.interval.ms",
         Int,
         Some("1000"),
@@ -122,6 +134,15 @@ pub(crate) const MIRROR: &[Key] = &[
         "Whether compaction keeps the tombstones that were written since a stop, until the topic \
          is started again or the mirror is deleted. A push-back cannot delete keys without them.",
     ),
+    Key::new(
+        OFFSET_TOPICS,
+        List,
+        Some(""),
+        "Topics in which applications such as Kafka Connect keep their positions, as regular \
+         expressions. They wait for the other records, as the offsets of groups do. Needs \
+         mirror.groups.sync.after.records.",
+    )
+    .valid(Valid::Regex),
     Key::new(
         "mirror.replication.factor",
         Int,

@@ -121,6 +121,7 @@ pub mod retry;
 pub mod states;
 pub mod stored;
 pub mod truncation;
+pub mod watermarks;
 
 pub use machine::{
     ControllerRecord, FetchEvent, LeadershipEvent, LogEvent, MirrorEffect, MirrorEvent,

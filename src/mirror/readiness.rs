@@ -7,6 +7,7 @@ use protocol::messages::describe_mirrors_response::MirrorSync;
 use serde::{Deserialize, Serialize};
 
 use crate::protection::{Cause, Protection, ProtectionState};
+use crate::watermarks::OFFSETS_WAIT;
 
 /// Names that a finding keeps; the rest are only counted.
 const NAMES_KEPT_MAX: usize = 100;
@@ -210,9 +211,26 @@ impl Readiness {
 #[must_use]
 pub fn of_offset_sync(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let is_stale = sync.last_success_ms < 0 || now_ms - sync.last_success_ms >= BEHIND_MAX_MS;
-    let is_failing = sync.last_error.is_some() && sync.errors > SYNC_ERRORS_MAX;
+    let error = sync.last_error.as_ref().filter(|error| !error.starts_with(OFFSETS_WAIT));
+    let is_failing = error.is_some() && sync.errors > SYNC_ERRORS_MAX;
     let text = "the copy of offsets keeps failing, so groups would resume in the wrong place";
     (is_stale && is_failing).then(|| Subject::Groups.finding(Severity::Blocker, text))
+}
+
+/// The age of the groups' offsets and the partition that holds them back, if they wait for records.
+#[must_use]
+pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
+    let remarks =
+        sync.last_error.as_deref().filter(|remarks| remarks.starts_with(OFFSETS_WAIT))?;
+    let age_ms = (sync.last_success_ms >= 0).then(|| now_ms - sync.last_success_ms);
+    let age = match age_ms {
+        Some(age_ms) => format!("the offsets here are {} s old", age_ms / 1_000),
+        None => "the age of the offsets here is unknown".to_owned(),
+    };
+    let is_stale = age_ms.is_some_and(|age_ms| age_ms >= BEHIND_MAX_MS);
+    let severity = if is_stale { Severity::Blocker } else { Severity::Warning };
+    let finding = Subject::Groups.finding(severity, format!("{age}: {remarks}"));
+    Some(finding.advise("After a failover, groups would repeat their work since then."))
 }
 
 /// A warning if producers bypass a mirror that forwards writes.

@@ -14,6 +14,7 @@ mod model;
 mod moving_clients;
 mod operator;
 mod pair;
+mod processing;
 mod site;
 mod story;
 mod transactions;

@@ -32,12 +32,13 @@ const GROUPS_INCLUDE: &str = "mirror.groups.include";
 const GROUPS_EXCLUDE: &str = "mirror.groups.exclude";
 
 /// The settings that decide which records and settings a mirror writes to its topics, or keeps.
-const CONTENT_KEYS: [&str; 8] = [
+const CONTENT_KEYS: [&str; 9] = [
     "bootstrap.servers",
     "mirror.deletion.delay.ms",
     "mirror.follow.truncation",
     "mirror.keep.tombstones",
     "mirror.local.retention",
+    "mirror.offset.topics",
     "mirror.replication.factor",
     "mirror.start.position",
     "mirror.topic.properties.exclude",

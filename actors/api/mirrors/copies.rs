@@ -27,10 +27,12 @@ pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage>
     row.has_diverged.then_some(Blockage::Diverged)
 }
 
-/// The state of a copy, but `None` after a permanent failure: the source's log may be another one.
-pub async fn state_if_following(broker: &Broker, at: TopicIdPartition) -> Option<MirroringState> {
-    let MirrorReport { state, row, .. } = report_of_copy(broker, at).await?;
-    (state != MirroringState::Failed || row.is_some_and(|row| row.attempt >= 0)).then_some(state)
+/// The report of a copy, but `None` after a permanent failure: the source's log may be another.
+pub async fn report_if_following(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {
+    report_of_copy(broker, at).await.filter(|report| {
+        report.state != MirroringState::Failed
+            || report.row.as_ref().is_some_and(|row| row.attempt >= 0)
+    })
 }
 
 async fn report_of_copy(broker: &Broker, at: TopicIdPartition) -> Option<MirrorReport> {

@@ -29,6 +29,7 @@ use crate::coordinators::{locate, mirror_states};
 use crate::host::Host;
 use crate::host::leader_client;
 use crate::mirrors::MirrorHandle;
+use crate::mirrors::sync::comparison;
 use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
 use crate::partition::min_isr::MinIsr;
@@ -134,15 +135,20 @@ pub async fn led_here(broker: &Arc<Broker>, image: &MetadataImage, mirrors: &[St
     let me = broker.host.node_id();
     let mut reports = Vec::new();
     for mirror in mirrors {
+        let offset_topics = comparison::patterns(image, mirror, config::OFFSET_TOPICS);
         for topic in image.mirror_topics(mirror) {
+            let is_offset_topic = offset_topics.matches(&topic.name);
             for (at, partition) in topic.led_by(me) {
                 let key = (mirror.clone(), topic.name.to_string(), at.partition);
                 let role = topic.mirror_role(partition);
-                reports.push(async move { (key, report(broker, at, role).await) });
+                reports.push(async move {
+                    let row = report(broker, at, role).await?;
+                    Some((key, DescribedMirrorPartition { is_offset_topic, ..row }))
+                });
             }
         }
     }
-    join_all(reports).await.into_iter().filter_map(|(key, row)| Some((key, row?))).collect()
+    join_all(reports).await.into_iter().flatten().collect()
 }
 
 async fn report(

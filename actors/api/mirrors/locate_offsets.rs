@@ -1,10 +1,11 @@
 //! LocateOffsets (key 1006, version 0), which only brokers send: translates offsets of a mirror's
-//! source to positions in the logs led here. It commits nothing.
+//! source to positions in the logs led here. It commits nothing, but may raise copy limits.
 
 use futures_util::future::join_all;
 use mirror::MirroringState;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::messages::locate_offsets_request::LocatePartition;
 use protocol::messages::locate_offsets_response::{LocatedOffset, LocatedPartition, LocatedTopic};
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
 use storage::{ReadView, ServingRole};
@@ -22,29 +23,37 @@ pub async fn locate_offsets(
         let partitions = topic.partitions.iter().map(async |requested| {
             let partition = PartitionIndex(requested.partition);
             let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
-            let state = copies::state_if_following(broker, id).await;
-            let view = state.and_then(|_| broker.partitions.get(&id)?.shared().view());
-            match view.filter(|view| view.serving().role == ServingRole::Leader) {
-                Some(view) => LocatedPartition {
-                    partition: requested.partition,
-                    error_code: 0,
-                    is_mirroring: state == Some(MirroringState::Mirroring),
-                    offsets: requested
-                        .offsets
-                        .iter()
-                        .map(|offset| locate(&view, *offset))
-                        .collect(),
-                },
-                None => LocatedPartition {
-                    partition: requested.partition,
-                    error_code: ErrorCode::NotLeaderOrFollower.code(),
-                    ..LocatedPartition::default()
-                },
-            }
+            locate_in_partition(broker, id, requested).await.unwrap_or_else(|| LocatedPartition {
+                partition: requested.partition,
+                error_code: ErrorCode::NotLeaderOrFollower.code(),
+                ..LocatedPartition::default()
+            })
         });
         LocatedTopic { topic_id: topic.topic_id, partitions: join_all(partitions).await }
     });
     LocateOffsetsResponse { error_code: 0, topics: join_all(topics).await }
+}
+
+async fn locate_in_partition(
+    broker: &Broker,
+    id: TopicIdPartition,
+    requested: &LocatePartition,
+) -> Option<LocatedPartition> {
+    let report = copies::report_if_following(broker, id).await?;
+    let partition = broker.partitions.get(&id)?;
+    let view =
+        partition.shared().view().filter(|view| view.serving().role == ServingRole::Leader)?;
+    let is_mirroring = report.state == MirroringState::Mirroring;
+    if is_mirroring {
+        partition.shared().copy_limit.raise(Offset(requested.copy_limit));
+    }
+    Some(LocatedPartition {
+        partition: requested.partition,
+        error_code: 0,
+        is_mirroring,
+        last_stable_offset: report.last_stable_offset.0,
+        offsets: requested.offsets.iter().map(|offset| locate(&view, *offset)).collect(),
+    })
 }
 
 /// Moves an offset into the committed part of the log. Its epoch is that of the record before it:

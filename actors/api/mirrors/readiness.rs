@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use mirror::DesiredState;
 use mirror::protection::{PartitionFacts, Protection, ProtectionState, assess};
-use mirror::readiness::{Comparison, Finding, Readiness, Severity, Subject, of_offset_sync};
+use mirror::readiness::{
+    Comparison, Finding, Readiness, Severity, Subject, of_offset_sync, of_waiting_offsets,
+};
+use mirror::watermarks::OFFSETS_WAIT;
 use protocol::ids::PartitionIndex;
 use protocol::messages::RecordMirrorStatusRequest;
 use protocol::messages::describe_mirrors_response::DescribedMirror;
@@ -103,11 +106,15 @@ pub fn readiness(
     findings.extend(recommendations(image.configs.settings(ResourceKind::Mirror, mirror)));
     findings.extend(partial_copies(&image, described));
     findings.extend(only_here(&image, mirror));
+    let offsets = described.syncs.iter().find(|it| it.name == Step::Groups.name());
+    if protection.state != ProtectionState::FailedOver {
+        findings
+            .extend(offsets.and_then(|sync| of_waiting_offsets(sync, host.clock.wall_time().0)));
+    }
     // Otherwise most of these only repeat the reason.
     if protection.state == ProtectionState::Protected {
         findings.extend(problems(described));
         findings.extend(failing_writes(described));
-        let offsets = described.syncs.iter().find(|it| it.name == Step::Groups.name());
         findings.extend(offsets.and_then(|it| of_offset_sync(it, host.clock.wall_time().0)));
         let text = "the source could not be checked now, so other findings may be out of date";
         findings.extend(error.as_ref().map(|_| Subject::Copy.finding(Severity::Unknown, text)));
@@ -196,7 +203,8 @@ fn problems(described: &DescribedMirror) -> Vec<Finding> {
     let topics =
         topics.filter_map(|(text, names)| warning(format!("{text}. Topics")).about(names));
     let syncs = described.syncs.iter().filter_map(|sync| {
-        Some(warning(format!("the last sync of {}: {}", sync.name, sync.last_error.as_ref()?)))
+        let error = sync.last_error.as_ref().filter(|error| !error.starts_with(OFFSETS_WAIT))?;
+        Some(warning(format!("the last sync of {}: {error}", sync.name)))
     });
     topics.chain(syncs).collect()
 }

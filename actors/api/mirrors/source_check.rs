@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use mirror::patterns::PatternSet;
+use protocol::messages::describe_mirrors_request::SourceCheck;
 use protocol::messages::describe_mirrors_response::SourceStatus;
 use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
 use raft::MetadataImage;
@@ -12,7 +14,7 @@ use tokio::time::Instant;
 use crate::coordinators::locate::mirror_coordinator;
 use crate::host::leader_client;
 use crate::mirrors::source_check::SourceChecker;
-use crate::mirrors::sync_status::UncopiedOffsets;
+use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::request::context::RequestContext;
 
 /// Upper limit for the timeout in a request.
@@ -61,13 +63,21 @@ async fn try_check(
     let mirror = context.broker.mirrors.get(name.as_str()).ok_or_else(not_running)?;
     let uncopied = match (check.copy_offsets, coordinator == Some(host.node_id())) {
         (false, _) => Ok(UncopiedOffsets::default()),
-        (true, true) => mirror.copy_offsets(timeout).await,
+        (true, true) => mirror.copy_offsets(copy_purpose(check)?, timeout).await,
         (true, false) => Err("the mirror has no coordinator".to_owned()),
     };
     let uncopied =
         uncopied.map_err(|error| format!("not all offsets of groups were copied: {error}"))?;
     let client = mirror.source_client(timeout).await.ok_or_else(not_running)?;
     Ok(SourceChecker { host, shared: mirror.shared(), client, until, uncopied }.run(check).await)
+}
+
+fn copy_purpose(check: &SourceCheck) -> Result<CopyPurpose, String> {
+    if !check.is_drain {
+        return Ok(CopyPurpose::Start);
+    }
+    let patterns = PatternSet::new(&check.patterns).map_err(|error| error.to_string())?;
+    Ok(CopyPurpose::Drain { names: check.topics.iter().cloned().collect(), patterns })
 }
 
 #[cfg(test)]

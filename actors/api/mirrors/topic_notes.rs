@@ -58,6 +58,12 @@ impl TopicNotes {
                      here until they are deleted: {groups}"
                 ));
             }
+            if let Err(groups) = join_errors(Vec::from_iter(status.groups_at_log_start)) {
+                problems.push(format!(
+                    "some groups begin at the log start here and will read all records again, \
+                     because their offsets wait for records that have not been copied: {groups}"
+                ));
+            }
             match status.uncopied_settings {
                 Some(Ok(theirs)) => {
                     let explicit = image.configs.topic_settings(&topic.name);

@@ -18,7 +18,7 @@ use crate::host::controller_client;
 use crate::mirrors::source::check_cluster;
 use crate::mirrors::source::survey::Survey;
 use crate::mirrors::sync::{self, SyncContext};
-use crate::mirrors::sync_status::UncopiedOffsets;
+use crate::mirrors::sync_status::{CopyPurpose, UncopiedOffsets};
 use crate::partition::Partitions;
 use crate::partition::mirror::MirrorInput;
 use crate::runtime::mailbox::{respond, send_after};
@@ -212,7 +212,7 @@ impl MirrorState {
             self.offset_copy = Some(self.spawn(async move {
                 let began_at = Instant::now();
                 if let Some(context) = copy {
-                    drop(sync::copy_offsets(&context).await);
+                    drop(sync::copy_offsets(&context, &CopyPurpose::Periodic).await);
                     let pause = context.shared.syncs.pause_after_offset_copy(began_at.elapsed());
                     tokio::time::sleep(pause.min(sync_interval)).await;
                 }
@@ -224,6 +224,7 @@ impl MirrorState {
 
     pub(super) fn on_copy_offsets(
         &mut self,
+        purpose: CopyPurpose,
         reply: RpcReplyPort<Result<UncopiedOffsets, String>>,
     ) {
         if !self.is_coordinator() {
@@ -234,7 +235,7 @@ impl MirrorState {
             // Requests whose callers have given up must not pile up behind a slow source.
             drop(context.shared.offset_copies.acquire().await);
             if !reply.is_closed() {
-                respond(reply, sync::before_stop(&context).await);
+                respond(reply, sync::before_stop(&context, &purpose).await);
             }
         });
     }

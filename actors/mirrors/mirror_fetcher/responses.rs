@@ -227,7 +227,8 @@ impl MirrorFetcherState {
         let (leader_epoch, source_epoch) = (assigned.leader_epoch, assigned.source_epoch);
         let fetched_from = position.offset;
         let (_, records) = same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
-        let seen = batches::inspect(&records, fetched_from, leader_epoch);
+        let allowed = self.below_copy_limit(id, &records);
+        let seen = batches::inspect(&allowed, fetched_from, leader_epoch);
         let high_watermark = Offset(data.high_watermark);
         // A source that never had the older records has not deleted them.
         let source_start = Offset(if data.is_copy_start { 0 } else { data.log_start_offset });
@@ -237,7 +238,7 @@ impl MirrorFetcherState {
             self.session.mark_served(id);
         }
         let reached = seen.next.map_or(fetched_from, |(offset, _)| offset);
-        self.sizing.set_behind(id, reached < high_watermark);
+        self.sizing.set_behind(id, reached < high_watermark && allowed.len() == records.len());
         if seen.halt.is_some() {
             self.park(id);
         }
@@ -323,6 +324,12 @@ impl MirrorFetcherState {
         log_end: Option<Offset>,
         epoch: LeaderEpoch,
     ) {
+        // An offset topic that has just reached its limit has caught up, as far as it may.
+        if let Some(end) = log_end.filter(|end| self.copy_limit(id) == Some(*end))
+            && epoch != LeaderEpoch::NONE
+        {
+            self.shared.offsets.observe(id, end, end, self.host.clock.now(), &self.last_response);
+        }
         let log_end = log_end.or_else(|| {
             let view = self.running.get(&id)?.shared().view()?;
             Some(view.log_end())

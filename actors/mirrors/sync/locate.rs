@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use mirror::watermarks::{Watermark, Watermarks};
 use protocol::api::Request;
-use protocol::ids::{NodeId, PartitionIndex, TopicId, TopicIdPartition};
+use protocol::ids::{NodeId, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::locate_offsets_request::{LocatePartition, LocateTopic};
 use protocol::messages::locate_offsets_response::LocatedOffset;
 use protocol::messages::{LocateOffsetsRequest, LocateOffsetsResponse};
@@ -16,13 +17,24 @@ use raft::{MetadataImage, TopicImage};
 use super::{CALL_DEADLINE, SyncContext, expect};
 use crate::host::leader_client;
 
+/// Offsets that are located at a log's start, and at its high watermark.
+pub(super) const START: i64 = 0;
+pub(super) const END: i64 = i64::MAX;
+
+/// A partition that is a copy of the source's.
+#[derive(Clone, Copy)]
+pub(super) struct CopyState {
+    pub(super) is_mirroring: bool,
+    pub(super) last_stable: Offset,
+}
+
 /// The responses of the partitions' leaders.
 #[derive(Default)]
 pub(super) struct Located {
     /// Where their logs have the source's offsets.
     pub(super) offsets: BTreeMap<(TopicIdPartition, i64), LocatedOffset>,
-    /// The partitions that are copies of the source's, and whether they are MIRRORING.
-    copies: BTreeMap<TopicIdPartition, bool>,
+    /// The partitions that are copies of the source's.
+    pub(super) copies: BTreeMap<TopicIdPartition, CopyState>,
     /// Why nodes did not respond.
     pub(super) errors: Vec<String>,
 }
@@ -43,11 +55,37 @@ pub(super) async fn copied_topics(context: &SyncContext) -> CopiedTopics {
         image.active_topics(context.mirror()).map(|topic| (topic.id, ids(topic))).collect();
     let wanted = topics.values().flatten().map(|id| (*id, Vec::new())).collect();
     let copies = locate_offsets(context, wanted).await.copies;
-    let having = |holds: fn(Option<&bool>) -> bool| {
+    let having = |holds: fn(Option<&CopyState>) -> bool| {
         let found = topics.iter().filter(|(_, ids)| ids.iter().all(|id| holds(copies.get(id))));
         found.map(|(topic, _)| *topic).collect()
     };
-    CopiedTopics { all: having(|it| it.is_some()), mirroring: having(|it| it == Some(&true)) }
+    CopiedTopics {
+        all: having(|copy| copy.is_some()),
+        mirroring: having(|copy| copy.is_some_and(|copy| copy.is_mirroring)),
+    }
+}
+
+/// Locates [`START`] and [`END`] in all partitions of the active topics.
+pub(super) async fn log_bounds(context: &SyncContext) -> Located {
+    let image = context.host.image();
+    let wanted = image.active_topics(context.mirror()).flat_map(ids);
+    let wanted = wanted.map(|id| (id, vec![START, END])).collect();
+    locate_offsets(context, wanted).await
+}
+
+/// Lets partitions of `mirror.offset.topics` be copied up to these ends. Best effort: every round
+/// raises the limits again.
+pub(super) async fn raise_copy_limits(context: &SyncContext, ends: &Watermarks) {
+    let image = context.host.image();
+    let mut requested = Vec::new();
+    for ((topic, partition), end) in &ends.0 {
+        if let (Some(topic_id), Watermark::At(end)) = (image.topics.id_of(topic), end) {
+            let limit =
+                LocatePartition { partition: partition.0, offsets: Vec::new(), copy_limit: end.0 };
+            requested.push((topic_id, limit));
+        }
+    }
+    call_leaders(context, requested).await;
 }
 
 fn ids(topic: &Arc<TopicImage>) -> Vec<TopicIdPartition> {
@@ -60,15 +98,27 @@ pub(super) async fn locate_offsets(
     context: &SyncContext,
     wanted: BTreeMap<TopicIdPartition, Vec<i64>>,
 ) -> Located {
-    let image = context.host.image();
-    let mut leaders: BTreeMap<NodeId, BTreeMap<TopicId, Vec<LocatePartition>>> = BTreeMap::new();
+    let mut requested = Vec::new();
     for (id, mut offsets) in wanted {
         offsets.sort_unstable();
         offsets.dedup();
+        let partition =
+            LocatePartition { partition: id.partition.0, offsets, ..Default::default() };
+        requested.push((id.topic_id, partition));
+    }
+    call_leaders(context, requested).await
+}
+
+async fn call_leaders(
+    context: &SyncContext,
+    requested: Vec<(TopicId, LocatePartition)>,
+) -> Located {
+    let image = context.host.image();
+    let mut leaders: BTreeMap<NodeId, BTreeMap<TopicId, Vec<LocatePartition>>> = BTreeMap::new();
+    for (topic_id, partition) in requested {
+        let id = TopicIdPartition { topic_id, partition: PartitionIndex(partition.partition) };
         if let Some(leader) = image.topics.partition(id).and_then(|partition| partition.leader) {
-            let topics = leaders.entry(leader).or_default();
-            let partition = LocatePartition { partition: id.partition.0, offsets };
-            topics.entry(id.topic_id).or_default().push(partition);
+            leaders.entry(leader).or_default().entry(topic_id).or_default().push(partition);
         }
     }
     let calls = leaders.into_iter().map(|(leader, topics)| {
@@ -103,7 +153,9 @@ pub(super) async fn locate_offsets(
                 let at = PartitionIndex(partition.partition);
                 let id = TopicIdPartition { topic_id, partition: at };
                 if found.error_code == 0 {
-                    located.copies.insert(id, found.is_mirroring);
+                    let (is_mirroring, last_stable) =
+                        (found.is_mirroring, Offset(found.last_stable_offset));
+                    located.copies.insert(id, CopyState { is_mirroring, last_stable });
                 }
                 let offsets = partition.offsets.into_iter().zip(found.offsets);
                 located.offsets.extend(offsets.map(|(offset, found)| ((id, offset), found)));

@@ -4,25 +4,42 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use config::MirrorConfig;
 use mirror::describe::NO_GROUPS;
 use protocol::ids::{TimestampMs, TopicId, TopicIdPartition};
 use raft::{MetadataImage, MirrorEventKind};
 
 use super::groups::{self, SourceGroups};
 use super::offsets::{self, Committed};
+use super::rounds::{self, Release};
 use super::{SOURCE_DEADLINE, SyncContext, counted, explain, group_settings, join_errors};
 use crate::mirrors::history;
 use crate::mirrors::source::check_cluster;
-use crate::mirrors::sync_status::{Step, StepResult, UncopiedOffsets};
+use crate::mirrors::sync_status::{CopyPurpose, Step, UncopiedOffsets};
 
 /// Partitions that were writable and have had no complete copy since, with the time of their stop.
 type FirstCopies = BTreeMap<TopicIdPartition, TimestampMs>;
+
+/// Offsets that have waited this long for records are reported. Shorter waits are ordinary.
+const WAIT_REPORTED_MS: i64 = 5_000;
+
+/// The result of a copy in which nothing failed.
+struct Copied {
+    uncopied: UncopiedOffsets,
+    /// What the operator should know.
+    remarks: Option<String>,
+    /// When the offsets were read that are here now; `None` if all new ones wait for records.
+    as_of: Option<TimestampMs>,
+}
 
 /// Copies the offsets, and records the result in the mirror's status.
 ///
 /// # Errors
 /// Why some offsets could not be read or committed.
-pub async fn copy_offsets(context: &SyncContext) -> Result<UncopiedOffsets, String> {
+pub async fn copy_offsets(
+    context: &SyncContext,
+    purpose: &CopyPurpose,
+) -> Result<UncopiedOffsets, String> {
     let _permit = context.shared.offset_copies.acquire().await;
     let (image, syncs) = (context.host.image(), &context.shared.syncs);
     if image.active_topics(context.mirror()).next().is_none() {
@@ -31,31 +48,45 @@ pub async fn copy_offsets(context: &SyncContext) -> Result<UncopiedOffsets, Stri
         return Ok(UncopiedOffsets::default());
     }
     let began_at = context.host.clock.wall_time();
-    let copied = copy(context, &image, began_at).await;
-    let result: StepResult = match &copied {
-        Ok((_, remarks)) => Ok(remarks.clone()),
-        Err(error) => Err(error.clone()),
-    };
-    syncs.record(context.mirror(), Step::Groups, began_at, result);
-    copied.map(|(uncopied, _)| uncopied)
+    let copied = Box::pin(copy(context, &image, began_at, purpose)).await;
+    match &copied {
+        Ok(Copied { remarks, as_of: Some(time), .. }) => {
+            syncs.record(context.mirror(), Step::Groups, *time, Ok(remarks.clone()));
+        }
+        Ok(Copied { remarks, as_of: None, .. }) => {
+            syncs.record_wait(Step::Groups, remarks.clone())
+        }
+        Err(error) => syncs.record(context.mirror(), Step::Groups, began_at, Err(error.clone())),
+    }
+    copied.map(|copied| copied.uncopied)
 }
 
-/// Returns what is left to copy, and remarks for the operator.
 async fn copy(
     context: &SyncContext,
     image: &MetadataImage,
     began_at: TimestampMs,
-) -> Result<(UncopiedOffsets, Option<String>), String> {
+    purpose: &CopyPurpose,
+) -> Result<Copied, String> {
+    let config = image.mirror_config(context.mirror()).map_err(|error| error.to_string())?;
     let (mut partitions, first_copies) = begin(context, image);
-    let source = read(context, image).await?;
+    let source = read(context, image, &config).await?;
     Box::pin(group_settings::note_readers(context, &source)).await;
-    let committed = offsets::commit(context, &source.offsets, &source.shares).await;
+    let release = if config.offsets_wait_for_records {
+        Some(Box::pin(rounds::advance(context, &config, &source, began_at, purpose)).await?)
+    } else {
+        *context.shared.syncs.pending_round.lock() = None;
+        None
+    };
+    let as_of = release.as_ref().map_or(Some(began_at), Release::offsets_read_at);
+    let committed =
+        offsets::commit(context, &source.offsets, &source.shares, release.as_ref()).await;
+    note_groups_at_log_start(context, image, &committed, source.errors.is_empty());
     if source.errors.is_empty() {
         note_vanished(context, &source, &partitions).await;
         partitions.retain(|id| !committed.incomplete.contains(id));
         let now = context.host.clock.now();
         context.shared.syncs.offset_changes.lock().complete(&partitions, now);
-        note_topics(context, image, &source, &committed, began_at);
+        note_topics(context, image, &source, &committed, as_of, purpose);
         // The next coordinator must repeat a first copy whose rewinds are still due.
         partitions.retain(|id| !context.shared.syncs.offset_changes.lock().has_deferrals(*id));
         let done = first_copies.into_iter().filter(|(id, _)| partitions.contains(id));
@@ -67,15 +98,18 @@ async fn copy(
         Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
     };
     let waiting = committed.incomplete.iter().filter_map(name).collect();
+    let holdup = release.as_ref().and_then(|release| Some(release.holdup.as_ref()?.to_string()));
+    let waits_since = as_of.or(release.and_then(|release| release.pending_since));
+    let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
     let skipped = ["group of another type is", "groups of other types are"];
     let partitions = ["partition gets", "partitions get"];
     let remarks = join([
+        holdup.clone().filter(|_| is_long),
         sentence(skipped, "skipped", source.skipped),
         sentence(partitions, "no offsets before the state MIRRORING", waiting),
     ]);
-    let uncopied =
-        UncopiedOffsets { partitions: committed.incomplete, groups_in_use: committed.refused };
-    Ok((uncopied, remarks))
+    let (partitions, groups_in_use) = (committed.incomplete, committed.refused);
+    Ok(Copied { uncopied: UncopiedOffsets { partitions, groups_in_use, holdup }, remarks, as_of })
 }
 
 /// The partitions that take part, and those of them for which this is the first copy.
@@ -104,15 +138,40 @@ fn begin(
     (partitions, first_copies)
 }
 
-async fn read(context: &SyncContext, image: &MetadataImage) -> Result<SourceGroups, String> {
-    let config = image.mirror_config(context.mirror()).map_err(|error| error.to_string())?;
+/// Fails only if the source cannot be used. Offset topics are copied also without any group.
+async fn read(
+    context: &SyncContext,
+    image: &MetadataImage,
+    config: &MirrorConfig,
+) -> Result<SourceGroups, String> {
     let cluster = context.client.refresh(SOURCE_DEADLINE).await;
     let cluster = cluster.map_err(|error| explain(error.into()))?;
     check_cluster(&context.host, context.mirror(), cluster.cluster_id.as_deref())
         .map_err(|error| error.to_string())?;
     let topics: BTreeMap<&str, TopicId> =
         image.active_topics(context.mirror()).map(|topic| (&*topic.name, topic.id)).collect();
-    groups::read(&context.client, &config, &topics, Some(&context.shared.syncs.share_floors)).await
+    let floors = Some(&context.shared.syncs.share_floors);
+    let groups = groups::read(&context.client, config, &topics, floors).await;
+    Ok(groups.unwrap_or_else(|error| SourceGroups { errors: vec![error], ..Default::default() }))
+}
+
+/// Groups that could not be read this time stay on the list, so that a disaster does not clear it.
+fn note_groups_at_log_start(
+    context: &SyncContext,
+    image: &MetadataImage,
+    committed: &Committed,
+    has_all_groups: bool,
+) {
+    for id in image.active_topics(context.mirror()).map(|topic| topic.id) {
+        context.shared.syncs.edit_topic(id, |topic| {
+            if has_all_groups && committed.errors.is_empty() {
+                topic.groups_at_log_start.clear();
+            }
+            topic
+                .groups_at_log_start
+                .extend(committed.at_log_start.get(&id).into_iter().flatten().cloned());
+        });
+    }
 }
 
 /// Records the groups that have copied offsets here, but none at the source any more. They are
@@ -150,17 +209,20 @@ fn note_topics(
     image: &MetadataImage,
     source: &SourceGroups,
     committed: &Committed,
-    began_at: TimestampMs,
+    as_of: Option<TimestampMs>,
+    purpose: &CopyPurpose,
 ) {
     let incomplete: BTreeSet<TopicId> =
         committed.incomplete.iter().map(|id| id.topic_id).collect();
     let consumed: BTreeSet<TopicId> =
         source.offsets.values().flatten().map(|(id, _)| id.topic_id).collect();
-    for id in image.active_topics(context.mirror()).map(|topic| topic.id) {
-        let time = if consumed.contains(&id) { began_at } else { NO_GROUPS };
+    for mirrored in image.active_topics(context.mirror()) {
+        let (id, as_of) = (mirrored.id, as_of.filter(|_| purpose.covers(&mirrored.name)));
+        let time = if consumed.contains(&id) { as_of } else { Some(NO_GROUPS) };
         context.shared.syncs.edit_topic(id, |topic| {
             if !incomplete.contains(&id) {
-                topic.offsets_copied_at = Some(time);
+                let earlier = topic.offsets_copied_at.filter(|at| *at != NO_GROUPS);
+                topic.offsets_copied_at = time.or(earlier);
             }
             topic.groups_in_use = committed.refused.get(&id).cloned().unwrap_or_default();
             topic.groups_ahead = committed.ahead.get(&id).cloned().unwrap_or_default();

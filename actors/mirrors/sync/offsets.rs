@@ -20,7 +20,8 @@ use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::groups::all_of;
-use super::locate::locate_offsets;
+use super::locate::{START, locate_offsets};
+use super::rounds::Release;
 use super::{CALL_DEADLINE, SyncContext, expect, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
@@ -56,6 +57,8 @@ pub(super) struct Committed {
     pub(super) refused: BTreeMap<TopicId, BTreeSet<String>>,
     /// Groups that stay ahead of the source's, by topic.
     pub(super) ahead: BTreeMap<TopicId, BTreeSet<String>>,
+    /// Groups that are at the log start while their offsets wait for records, by topic.
+    pub(super) at_log_start: BTreeMap<TopicId, BTreeSet<String>>,
     /// Partitions in which an offset is still to be copied.
     pub(super) incomplete: BTreeSet<TopicIdPartition>,
 }
@@ -69,11 +72,13 @@ impl Committed {
     }
 }
 
-/// Commits what has changed. The groups in `shares` are share groups.
+/// Commits what has changed. The groups in `shares` are share groups. With a `release`, groups
+/// move forward only as far as that allows.
 pub(super) async fn commit(
     context: &SyncContext,
     groups: &GroupOffsets,
     shares: &BTreeSet<String>,
+    release: Option<&Release>,
 ) -> Committed {
     let mut committed = Committed::default();
     if groups.is_empty() {
@@ -81,7 +86,10 @@ pub(super) async fn commit(
     }
     let names = Vec::from_iter(groups.keys().map(|it| (it, shares.contains(it))));
     let known = load_offsets(context, &names, &mut committed.errors).await;
-    let due = due_offsets(context, groups, &known);
+    let mut due = due_offsets(context, groups, &known);
+    if let Some(release) = release {
+        committed.at_log_start = hold_back(&mut due, &known, release);
+    }
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
         wanted.entry(*id).or_default().push(found.offset);
@@ -118,8 +126,9 @@ pub(super) async fn commit(
     for (group, offsets) in groups {
         let is_in_use = committed.in_use.contains(group);
         for (id, found) in offsets {
-            let is_sent =
-                !failed.contains(group) && located.offsets.contains_key(&(*id, found.offset));
+            let sent = due.get(group).and_then(|due| due.get(id));
+            let is_sent = !failed.contains(group)
+                && sent.is_some_and(|sent| located.offsets.contains_key(&(*id, sent.offset)));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
                 let is_refused = is_in_use && due[group].contains_key(id);
                 match known[group].get(id).filter(|here| is_refused && **here > found.offset) {
@@ -158,6 +167,37 @@ fn due_offsets(
         Some((group.clone(), offsets))
     });
     due.collect()
+}
+
+/// Limits the offsets that move a group forward to those of the released round. A group without
+/// any offset gets the log start, since `auto.offset.reset=latest` would skip all records. Returns
+/// the groups that have nothing better than that.
+fn hold_back(
+    due: &mut GroupOffsets,
+    known: &LocalOffsets,
+    release: &Release,
+) -> BTreeMap<TopicId, BTreeSet<String>> {
+    let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
+    for (group, offsets) in due {
+        let released = release.round.as_ref().and_then(|round| round.offsets.get(group));
+        offsets.retain(|id, found| {
+            let here = known[group].get(id).copied();
+            if here.is_some_and(|here| found.offset < here) {
+                return true;
+            }
+            if let Some(released) = released.and_then(|offsets| offsets.get(id)) {
+                found.clone_from(released);
+                return here.is_none_or(|here| here < found.offset);
+            }
+            let start = release.log_starts.get(id).map_or(START, |start| start.0);
+            if here.is_none_or(|here| here <= start) && start < found.offset {
+                at_log_start.entry(id.topic_id).or_default().insert(group.clone());
+            }
+            *found = SourceOffset { offset: START, metadata: String::new() };
+            here.is_none()
+        });
+    }
+    at_log_start
 }
 
 /// Like [`known_offsets`], but waits for coordinators that are loading.

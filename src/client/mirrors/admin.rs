@@ -505,6 +505,7 @@ fn partition_row(
         copy_incomplete: partition.copy_incomplete,
         push_back: mirror::push_back::PushPhase::from_code(partition.push_back_phase),
         write_gap_ms: partition.write_gap_ms,
+        is_offset_topic: partition.is_offset_topic,
         round_trip_ms: partition.round_trip_ms.try_into().ok(),
         high_watermark: partition.high_watermark,
         log_start_offset: partition.log_start_offset,

@@ -112,7 +112,9 @@ struct CatchUp {
 
 impl CatchUp {
     fn status(&mut self, topics: &[&str], rows: &[PartitionRow], now: Instant) -> WaitStatus {
-        let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && row.lag == 0);
+        // An offset topic that is written to stays behind on purpose.
+        let is_level = |row: &PartitionRow| row.lag == 0 || row.is_offset_topic && row.lag > 0;
+        let level = rows.iter().filter(|row| row.is(MirroringState::Mirroring) && is_level(row));
         for row in level {
             let target =
                 self.targets.entry((row.topic.clone(), row.partition)).or_insert(i64::MAX);

@@ -46,6 +46,9 @@ pub struct PartitionRow {
     /// The longest time between two of the latest batches; -1 unless it was requested.
     #[serde(skip)]
     pub write_gap_ms: i64,
+    /// Whether it belongs to `mirror.offset.topics`, whose copy waits for the other topics.
+    #[serde(skip)]
+    pub is_offset_topic: bool,
     /// The first offset that consumers cannot read here yet; -1 if unknown.
     pub high_watermark: i64,
     /// The log start here; -1 if unknown.

@@ -182,12 +182,17 @@ impl Site {
 
     /// The group's offset, if it has one.
     pub async fn committed(&self, partition: i32) -> Option<i64> {
+        self.committed_by(GROUP, partition).await
+    }
+
+    /// The offset of any group, if it has one.
+    pub async fn committed_by(&self, name: &str, partition: i32) -> Option<i64> {
         retry("the group's offset", async || {
-            let group_id = GROUP.to_owned();
+            let group_id = name.to_owned();
             let group = OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() };
             let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
             let response: OffsetFetchResponse =
-                self.call(self.coordinator().await?, request).await?;
+                self.call(self.coordinator_of(name).await?, request).await?;
             accepted(response.groups[0].error_code)?;
             let mut offsets = response.groups[0].topics.iter().flat_map(|topic| &topic.partitions);
             let found = offsets.find(|found| found.partition_index == partition);

@@ -205,8 +205,13 @@ async fn sample(
     let names = select(request.topics, Scope::All, &rows)?.names;
     rows.retain(|row| names.binary_search(&row.topic).is_ok());
     let timeout_ms = if copy_offsets { COPY_TIMEOUT_MS } else { CHECK_TIMEOUT_MS };
-    let check =
-        SourceCheck { timeout_ms, include_groups: true, copy_offsets, ..Default::default() };
+    let check = SourceCheck {
+        timeout_ms,
+        include_groups: true,
+        copy_offsets,
+        is_drain: true,
+        ..Default::default()
+    };
     Ok((admin.check_source(request, check).await?, rows))
 }
 
@@ -254,6 +259,8 @@ impl Drain {
             Some(it) if is_within(it.observed_ms, period(here)) => Some("with a new leader here"),
             Some(_) => forwarding_activity(there, here),
             None if is_written(here) => Some("that are written to"),
+            // The last copy of offsets lets it catch up, and waits for that.
+            None if here.is_offset_topic => source_activity(there),
             None => copy_activity(there, here),
         });
         let writers = running().flat_map(|row| direct_writers(row, period(row)));
@@ -357,13 +364,17 @@ fn activity(
 
 /// Why the copy of a partition that no longer grows is not complete.
 fn copy_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&'static str> {
+    source_activity(there)
+        .or((here.high_watermark != there.high_watermark).then_some("that have not caught up"))
+}
+
+/// Why a partition that no longer grows is not final at the source.
+fn source_activity(there: &SourcePartitionStatus) -> Option<&'static str> {
     // A follower that has died stays in the ISR for a while.
     if there.high_watermark < end(there) {
         Some("whose followers at the source are behind")
-    } else if there.last_stable_offset < there.high_watermark {
-        Some("with open transactions")
     } else {
-        (here.high_watermark != there.high_watermark).then_some("that have not caught up")
+        (there.last_stable_offset < there.high_watermark).then_some("with open transactions")
     }
 }
 

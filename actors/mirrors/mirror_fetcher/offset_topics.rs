@@ -1,0 +1,109 @@
+//! Keeps the partitions of `mirror.offset.topics` below their copy limits. A partition that has
+//! reached its limit leaves the fetch session until the limit rises.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mirror::patterns::PatternSet;
+use protocol::batch::BatchHeader;
+use protocol::ids::{Offset, TopicIdPartition};
+use tokio::time::Instant;
+
+use super::{MirrorFetcherMsg, MirrorFetcherState, Stage};
+use crate::host::Host;
+
+/// How often a waiting partition's limit is checked.
+const CHECK_PAUSE: Duration = Duration::from_millis(20);
+
+/// A waiting partition is fetched this often all the same, so that its lag stays known.
+const REFETCH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long fetches stay short after a partition began to wait. A forwarded write can be fetched
+/// just before the response arrives that raises the limit, and its producer is waiting.
+const SHORT_WAITS_FOR: Duration = Duration::from_millis(200);
+
+/// The patterns of `mirror.offset.topics`, compiled again when the setting changes.
+#[derive(Debug, Default)]
+pub(super) struct OffsetTopics {
+    setting: Vec<String>,
+    patterns: PatternSet,
+}
+
+impl OffsetTopics {
+    pub(super) fn reload(&mut self, host: &Host, mirror: &str) {
+        let image = host.image();
+        let setting = image.configs.mirror(mirror).map(|all| config::offset_topics(all));
+        if let Some(setting) = setting.filter(|setting| *setting != self.setting) {
+            // The controller has validated the patterns.
+            self.patterns = PatternSet::new(&setting).unwrap_or_default();
+            self.setting = setting;
+        }
+    }
+}
+
+/// A partition whose next batch lies above its copy limit.
+#[derive(Debug, Clone, Copy)]
+pub struct AwaitedLimit {
+    partition: TopicIdPartition,
+    /// The `valid_from` of the assignment that it belongs to.
+    valid_from: u64,
+    /// The limit that was too low.
+    limit: Offset,
+    since: Instant,
+}
+
+impl MirrorFetcherState {
+    /// The copy limit of a partition, if it has one.
+    pub(super) fn copy_limit(&self, id: TopicIdPartition) -> Option<Offset> {
+        let topic = &self.partitions.get(&id)?.partition.topic;
+        self.offset_topics.patterns.matches(topic).then(|| {
+            self.running.get(&id).map_or(Offset::ZERO, |running| running.shared().copy_limit.get())
+        })
+    }
+
+    /// Leaves out the batches above the partition's limit. If there are any, the partition waits.
+    pub(super) fn below_copy_limit(&mut self, id: TopicIdPartition, records: &Bytes) -> Bytes {
+        let (Some(limit), Some(assigned)) = (self.copy_limit(id), self.partitions.get(&id)) else {
+            return records.clone();
+        };
+        let Some(length) = first_batch_above(records, limit) else { return records.clone() };
+        let (valid_from, since) = (assigned.valid_from, Instant::now());
+        self.session.hold(id, true);
+        self.short_until = self.short_until.max(since + SHORT_WAITS_FOR);
+        self.check_limit_soon(AwaitedLimit { partition: id, valid_from, limit, since });
+        records.slice(..length)
+    }
+
+    fn check_limit_soon(&self, awaited: AwaitedLimit) {
+        self.myself.send_after(CHECK_PAUSE, move || MirrorFetcherMsg::CopyLimitTimeout(awaited));
+    }
+
+    pub(super) fn on_copy_limit_timeout(&mut self, awaited: AwaitedLimit) {
+        let id = awaited.partition;
+        let assigned = self.partitions.get(&id);
+        if assigned.is_none_or(|assigned| assigned.valid_from != awaited.valid_from) {
+            return;
+        }
+        if self.copy_limit(id) == Some(awaited.limit) && awaited.since.elapsed() < REFETCH_INTERVAL
+        {
+            return self.check_limit_soon(awaited);
+        }
+        self.session.hold(id, false);
+        // Abandoning a request in flight would cost all other partitions their session.
+        if matches!(self.stage, Stage::Idle) {
+            self.send_request();
+        }
+    }
+}
+
+/// The position in `records` of the first batch that ends above `limit`.
+fn first_batch_above(records: &[u8], limit: Offset) -> Option<usize> {
+    let mut position = 0;
+    loop {
+        let header = BatchHeader::parse(records.get(position..)?).ok()?;
+        if header.next_offset() > limit {
+            return Some(position);
+        }
+        position += header.size_in_bytes();
+    }
+}

@@ -1,0 +1,316 @@
+//! Holds back the offsets of groups until the records that were written before them are here
+//! (`mirror.groups.sync.after.records`). `mirror::watermarks` has the rule.
+//!
+//! A round is the groups' offsets, and the source's high watermarks from just after them. Every
+//! copy of offsets reads a new round. One older round stays pending until it is released, since a
+//! copy that lags would never reach the newest watermarks.
+//!
+//! The topics of `mirror.offset.topics` hold offsets themselves. A round reads their ends together
+//! with the groups' offsets, and its release lets their copies go that far.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use config::MirrorConfig;
+use futures_util::future::join_all;
+use mirror::patterns::{PatternSet, TopicPatterns};
+use mirror::watermarks::{CopyProgress, Holdup, PartitionName, Watermark, Watermarks};
+use protocol::ids::{Offset, PartitionIndex, TimestampMs, TopicIdPartition, TopicName};
+use raft::{Listing, MetadataImage, MirrorDesired, TopicImage};
+use tokio::time::{Instant, sleep};
+
+use super::groups::SourceGroups;
+use super::locate::{self, Located};
+use super::offsets::GroupOffsets;
+use super::{SOURCE_DEADLINE, SyncContext, explain};
+use crate::mirrors::source::survey::{Survey, TopicListing};
+use crate::mirrors::source::{self, SurveyPlan};
+use crate::mirrors::sync_status::CopyPurpose;
+use crate::partition::mirror::services::SourcePartition;
+
+/// How long a copy that an operator has requested waits for its round, and how often it checks.
+const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_PAUSE: Duration = Duration::from_millis(50);
+
+/// Offsets of groups, and what must be copied before them.
+#[derive(Debug, Clone)]
+pub(in crate::mirrors) struct Round {
+    /// The wall time before the offsets were read.
+    began_at: TimestampMs,
+    pub(super) offsets: GroupOffsets,
+    /// Whether all groups could be read.
+    is_complete: bool,
+    /// The ends of the partitions of `mirror.offset.topics`.
+    offset_topic_ends: Watermarks,
+    watermarks: Watermarks,
+    /// The number of the last truncation of each partition here.
+    truncations: BTreeMap<TopicIdPartition, i32>,
+}
+
+/// What one copy of offsets may commit.
+pub(super) struct Release {
+    /// The newest round whose records are here.
+    pub(super) round: Option<Round>,
+    /// What keeps the newest round from being released.
+    pub(super) holdup: Option<Holdup>,
+    /// When the round began that is pending now.
+    pub(super) pending_since: Option<TimestampMs>,
+    /// Where the logs here begin.
+    pub(super) log_starts: BTreeMap<TopicIdPartition, Offset>,
+}
+
+impl Release {
+    /// When the released offsets were read, if they are those of all groups.
+    pub(super) fn offsets_read_at(&self) -> Option<TimestampMs> {
+        self.round.as_ref().filter(|round| round.is_complete).map(|round| round.began_at)
+    }
+}
+
+/// Reads a new round for offsets that were just read, and releases what has been copied.
+///
+/// # Errors
+/// The source does not list its topics.
+pub(super) async fn advance(
+    context: &SyncContext,
+    config: &MirrorConfig,
+    groups: &SourceGroups,
+    began_at: TimestampMs,
+    purpose: &CopyPurpose,
+) -> Result<Release, String> {
+    let pending = &context.shared.syncs.pending_round;
+    if let Some(round) = pending.lock().as_mut() {
+        round.lower_to(&groups.offsets);
+    }
+    let newest = Round::read(context, config, groups, began_at).await?;
+    let (copies, mut holdup) = await_copies(context, &newest.watermarks, purpose).await;
+    let image = context.host.image();
+    let progress =
+        |partition: &PartitionName| copies.progress(&image, context.mirror(), partition);
+    let (round, pending_since) = {
+        let mut pending = pending.lock();
+        pending.take_if(|round| !round.watermarks.update(&newest.watermarks));
+        pending.take_if(|round| round.was_truncated(&image));
+        let older = pending.take_if(|round| round.watermarks.holdup(|_| true, progress).is_none());
+        let is_released = holdup.is_none() && !newest.was_truncated(&image);
+        let released = match purpose {
+            // Other topics may still be behind, so their round stays pending.
+            CopyPurpose::Drain { .. } => is_released.then(|| newest.restricted(&image, purpose)),
+            CopyPurpose::Periodic | CopyPurpose::Start if is_released => {
+                *pending = None;
+                Some(newest)
+            }
+            CopyPurpose::Periodic | CopyPurpose::Start => {
+                pending.get_or_insert(newest);
+                None
+            }
+        };
+        (released.or(older), pending.as_ref().map(|round| round.began_at))
+    };
+    if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
+        locate::raise_copy_limits(context, &round.offset_topic_ends).await;
+        if holdup.is_none() && matches!(purpose, CopyPurpose::Drain { .. }) {
+            holdup = await_copies(context, &round.offset_topic_ends, purpose).await.1;
+        }
+    }
+    Ok(Release { round, holdup, pending_since, log_starts: copies.log_starts() })
+}
+
+/// Queries how far the mirror's partitions are copied. Unless the copy of offsets is periodic, it
+/// waits a little for those of its topics to reach their watermarks.
+async fn await_copies(
+    context: &SyncContext,
+    watermarks: &Watermarks,
+    purpose: &CopyPurpose,
+) -> (Located, Option<Holdup>) {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let copies = locate::log_bounds(context).await;
+        let image = context.host.image();
+        let holdup = watermarks.holdup(
+            |topic| purpose.covers(topic),
+            |partition| copies.progress(&image, context.mirror(), partition),
+        );
+        if holdup.is_none() || matches!(purpose, CopyPurpose::Periodic) || Instant::now() >= until
+        {
+            return (copies, holdup);
+        }
+        sleep(CHECK_PAUSE).await;
+    }
+}
+
+impl Round {
+    /// The order matters: first all offsets, then the list of partitions, then their ends.
+    async fn read(
+        context: &SyncContext,
+        config: &MirrorConfig,
+        groups: &SourceGroups,
+        began_at: TimestampMs,
+    ) -> Result<Round, String> {
+        let image = context.host.image();
+        let offset_topics =
+            PatternSet::new(&config.offset_topics).map_err(|error| error.to_string())?;
+        let running = image.mirror_topics(context.mirror()).filter(|topic| !is_stopped(topic));
+        let (with_offsets, with_output): (Vec<&TopicImage>, Vec<&TopicImage>) =
+            running.map(AsRef::as_ref).partition(|topic| offset_topics.matches(&topic.name));
+        let names = |topics: &[&TopicImage]| topics.iter().map(|one| one.name.clone()).collect();
+
+        let mut offset_topic_ends = Watermarks::default();
+        if !with_offsets.is_empty() {
+            let survey = survey(context, Some(names(&with_offsets))).await?;
+            offset_topic_ends = query_ends(context, &survey, &with_offsets).await;
+        }
+
+        let discovers = !config.topics_include.is_empty();
+        let survey = survey(context, (!discovers).then(|| names(&with_output))).await?;
+        let mut watermarks = query_ends(context, &survey, &with_output).await;
+        let patterns = TopicPatterns::new(&config.topics_include, &config.topics_exclude)
+            .map_err(|error| error.to_string())?;
+        let is_output = |topic: &str| patterns.matches(topic) && !offset_topics.matches(topic);
+        let absent = absent_partitions(&survey.listing(), &image, context.mirror(), is_output);
+        watermarks.0.extend(absent.into_iter().map(|partition| (partition, Watermark::Unknown)));
+
+        let partitions = with_offsets.iter().chain(&with_output).flat_map(|topic| {
+            topic.partitions.iter().map(|(index, partition)| {
+                let id = TopicIdPartition { topic_id: topic.id, partition: *index };
+                (id, partition.history.last_truncation())
+            })
+        });
+        Ok(Round {
+            began_at,
+            offsets: groups.offsets.clone(),
+            is_complete: groups.errors.is_empty(),
+            offset_topic_ends,
+            watermarks,
+            truncations: partitions.collect(),
+        })
+    }
+
+    /// A group that was reset at the source must not get its old offset here.
+    fn lower_to(&mut self, newer: &GroupOffsets) {
+        for (group, offsets) in &mut self.offsets {
+            for (id, found) in offsets {
+                let now = newer.get(group).and_then(|offsets| offsets.get(id));
+                if let Some(now) = now.filter(|now| now.offset < found.offset) {
+                    found.clone_from(now);
+                }
+            }
+        }
+    }
+
+    /// Whether a partition was truncated, stopped or deleted here since the round began. Its
+    /// history counts a stop as a truncation.
+    fn was_truncated(&self, image: &MetadataImage) -> bool {
+        self.truncations.iter().any(|(id, number)| {
+            let partition = image.topics.partition(*id);
+            partition.is_none_or(|partition| partition.history.last_truncation() != *number)
+                || image.topics.by_id(id.topic_id).is_none_or(|topic| is_stopped(topic))
+        })
+    }
+
+    /// Leaves out the offsets in topics that a drain does not stop.
+    fn restricted(mut self, image: &MetadataImage, purpose: &CopyPurpose) -> Round {
+        for offsets in self.offsets.values_mut() {
+            offsets.retain(|id, _| {
+                image.topics.by_id(id.topic_id).is_some_and(|topic| purpose.covers(&topic.name))
+            });
+        }
+        self.offset_topic_ends.0.retain(|(topic, _), _| purpose.covers(topic));
+        self
+    }
+}
+
+fn is_stopped(topic: &TopicImage) -> bool {
+    topic.mirror.as_ref().is_none_or(|member| member.desired == MirrorDesired::Stopped)
+}
+
+async fn survey(context: &SyncContext, topics: Option<Vec<TopicName>>) -> Result<Survey, String> {
+    let plan = SurveyPlan { topics, mirrors_of: None };
+    source::survey(context.client.clone(), plan, SOURCE_DEADLINE).await.map_err(explain)
+}
+
+/// The high watermarks of all partitions that the source has of these mirror topics.
+async fn query_ends(context: &SyncContext, survey: &Survey, topics: &[&TopicImage]) -> Watermarks {
+    let (listing, mut watermarks) = (survey.listing(), Watermarks::default());
+    let mut by_leader: BTreeMap<i32, Vec<SourcePartition>> = BTreeMap::new();
+    for topic in topics {
+        let (count, mark) = match listing.topics.get(&topic.name) {
+            Some(listed) => (listed.partitions, Watermark::Unknown),
+            None => (topic.partition_count(), Watermark::Unlisted),
+        };
+        for partition in (0..count).map(PartitionIndex) {
+            watermarks.0.insert((topic.name.clone(), partition), mark);
+            let partition =
+                SourcePartition { topic: topic.name.clone(), topic_id: topic.id, partition };
+            if let Some(leader) = survey.leader(&partition).ok().and_then(|leader| leader.broker) {
+                by_leader.entry(leader).or_default().push(partition);
+            }
+        }
+    }
+    let mut queries = Vec::new();
+    for (leader, led) in &by_leader {
+        queries.push(async move {
+            let led = Vec::from_iter(led);
+            // The ends stay unknown if the leader does not respond, which holds the round back.
+            source::log_ends(&context.client, &led, *leader, SOURCE_DEADLINE).await.ok()
+        });
+    }
+    let ends: BTreeMap<_, _> = join_all(queries).await.into_iter().flatten().flatten().collect();
+    for partition in by_leader.into_values().flatten() {
+        if let Some(end) = ends.get(&partition.id()).filter(|end| **end >= Offset::ZERO) {
+            watermarks.0.insert((partition.topic, partition.partition), Watermark::At(*end));
+        }
+    }
+    watermarks
+}
+
+/// The partitions of the source's topics that may hold output, but are not in the mirror yet.
+fn absent_partitions(
+    listing: &TopicListing,
+    image: &MetadataImage,
+    mirror: &str,
+    is_output: impl Fn(&str) -> bool,
+) -> Vec<PartitionName> {
+    let mirrored: BTreeSet<&TopicName> =
+        image.mirror_topics(mirror).map(|topic| &topic.name).collect();
+    let absent = listing.topics.iter().filter(|(name, listed)| {
+        !listed.internal
+            && !mirrored.contains(name)
+            && is_output(name)
+            && image.mirrors.listing(mirror, name) != Some(Listing::Excluded)
+    });
+    let partitions = absent.flat_map(|(name, listed)| {
+        (0..listed.partitions).map(|index| (name.clone(), PartitionIndex(index)))
+    });
+    partitions.collect()
+}
+
+impl Located {
+    /// How far a partition of the source is copied. The bounds of its log must have been located.
+    fn progress(
+        &self,
+        image: &MetadataImage,
+        mirror: &str,
+        (topic, partition): &PartitionName,
+    ) -> CopyProgress {
+        let topic = image.topics.by_name(topic).filter(|topic| {
+            topic.mirror.as_ref().is_some_and(|member| *member.mirror == *mirror)
+                && topic.partitions.contains_key(partition)
+        });
+        let Some(topic) = topic else { return CopyProgress::Absent };
+        let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
+        match (self.copies.get(&id), self.offsets.get(&(id, locate::END))) {
+            (Some(copy), Some(end)) if copy.is_mirroring => CopyProgress::Mirroring {
+                last_stable: copy.last_stable,
+                high_watermark: Offset(end.offset),
+            },
+            (Some(_), _) => CopyProgress::Halted,
+            (None, _) if !topic.is_active_in(mirror) => CopyProgress::Halted,
+            (None, _) => CopyProgress::NoCopy,
+        }
+    }
+
+    fn log_starts(&self) -> BTreeMap<TopicIdPartition, Offset> {
+        let starts = self.offsets.iter().filter(|((_, offset), _)| *offset == locate::START);
+        starts.map(|((id, _), start)| (*id, Offset(start.offset))).collect()
+    }
+}

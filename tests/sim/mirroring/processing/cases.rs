@@ -1,0 +1,156 @@
+//! Single rules for offsets that wait for their records.
+
+use std::time::Duration;
+
+use protocol::batch::BatchBuilder;
+use protocol::messages::describe_mirrors_request::SourceCheck;
+use protocol::messages::{DescribeMirrorsRequest, DescribeMirrorsResponse};
+use tokio::time::sleep;
+
+use super::application::{POSITIONS, visible_values, write};
+use super::{INVOICES, Offsets, Processing};
+use crate::mirroring::operator::MIRROR;
+use crate::mirroring::pair;
+use crate::mirroring::site::{TOPIC, retry};
+
+/// Enough for several copies of offsets.
+const A_WHILE: Duration = Duration::from_secs(3);
+
+fn run(offsets: Offsets, case: impl AsyncFnOnce(&mut Processing<'_>)) {
+    pair::run_unstarted(1, async |pair| {
+        let mut processing = Box::pin(Processing::begin(pair, offsets, true)).await;
+        Box::pin(case(&mut processing)).await;
+    });
+}
+
+impl Processing<'_> {
+    async fn wait_for_offset(&self, offset: i64) {
+        retry("the copy of the offset", async || {
+            let found = self.pair.standby.committed(0).await;
+            (found == Some(offset)).then_some(()).ok_or(format!("{found:?}"))
+        })
+        .await;
+    }
+
+    /// Requests the last copy of a drain of these topics, and returns what it still waits for.
+    async fn drain(&self, topics: &[&str]) -> String {
+        let source_check = SourceCheck {
+            timeout_ms: 10_000,
+            topics: topics.iter().map(|topic| (*topic).to_owned()).collect(),
+            copy_offsets: true,
+            is_drain: true,
+            ..Default::default()
+        };
+        let mirror_names = vec![MIRROR.to_owned()];
+        let request = DescribeMirrorsRequest { mirror_names, source_check, ..Default::default() };
+        let response: DescribeMirrorsResponse = self.pair.standby.call_any(request).await.unwrap();
+        response.source.errors.concat()
+    }
+}
+
+/// With the KIP's default the input is skipped, which shows that the check can find that.
+#[test]
+fn delayed_output_is_skipped_only_if_offsets_do_not_wait() {
+    for (offsets, skipped) in [(Offsets::AtOnce, &[0][..]), (Offsets::AfterRecords, &[])] {
+        run(offsets, async |processing| {
+            processing.commit_with_delayed_output().await;
+            sleep(A_WHILE).await;
+            assert_eq!(processing.fail_over().await, skipped);
+        });
+    }
+}
+
+#[test]
+fn output_with_a_delayed_marker_is_skipped_only_if_offsets_do_not_wait() {
+    for (offsets, skipped) in [(Offsets::AtOnce, &[0][..]), (Offsets::AfterRecords, &[])] {
+        run(offsets, async |processing| {
+            processing.commit_with_delayed_marker().await;
+            sleep(A_WHILE).await;
+            assert_eq!(processing.fail_over().await, skipped);
+        });
+    }
+}
+
+#[test]
+fn describe_and_check_name_the_partition_that_holds_the_offsets_back() {
+    run(Offsets::AfterRecords, async |processing| {
+        processing.commit_with_delayed_marker().await;
+        sleep(3 * A_WHILE).await;
+        let request = DescribeMirrorsRequest {
+            mirror_names: vec![MIRROR.to_owned()],
+            whole_cluster: true,
+            check_timeout_ms: 0,
+            ..Default::default()
+        };
+        let standby = &processing.pair.standby;
+        let response: DescribeMirrorsResponse = standby.call_any(request).await.unwrap();
+        let described = &response.mirrors[0];
+        let holdup = "newer offsets of groups wait for partition invoices-1";
+        assert!(format!("{:?}", described.syncs).contains(holdup), "{:?}", described.syncs);
+        let check = String::from_utf8_lossy(&described.readiness);
+        assert!(check.contains(&format!(" s old: {holdup}")), "{check}");
+    });
+}
+
+#[test]
+fn reset_at_the_source_lowers_the_stored_offset_and_the_waiting_one() {
+    run(Offsets::AfterRecords, async |processing| {
+        for _ in 0..2 {
+            processing.process(&(INVOICES.to_owned(), 0)).await;
+        }
+        processing.commit().await;
+        processing.wait_for_offset(2).await;
+        processing.delay_partition_1().await;
+        processing.process(&(INVOICES.to_owned(), 1)).await;
+        processing.commit().await;
+        sleep(A_WHILE).await;
+        processing.pair.source.commit(0, 1).await;
+        processing.wait_for_offset(1).await;
+        processing.end_delay().await;
+        for _ in 0..60 {
+            sleep(Duration::from_millis(50)).await;
+            assert_eq!(processing.pair.standby.committed(0).await, Some(1));
+        }
+    });
+}
+
+#[test]
+fn new_group_gets_the_log_start_while_its_offset_waits_and_the_stop_names_it() {
+    run(Offsets::AfterRecords, async |processing| {
+        processing.set("mirror.groups.include", "").await;
+        processing.pair.source.delete_records(0, 3).await;
+        processing.commit_with_delayed_output().await;
+        processing.pair.source.commit_for("new", 0, 20).await;
+        processing.set("mirror.groups.include", "new").await;
+        sleep(A_WHILE).await;
+        processing.fail_over().await;
+        assert_eq!(processing.pair.standby.committed_by("new", 0).await, Some(3));
+        let problems = processing.pair.standby.topic_problems().await.unwrap();
+        assert!(problems.contains("records that have not been copied: new"), "{problems}");
+    });
+}
+
+#[test]
+fn drain_waits_only_for_the_records_of_its_own_topics() {
+    run(Offsets::AfterRecords, async |processing| {
+        processing.commit_with_delayed_output().await;
+        let errors = processing.drain(&[TOPIC, POSITIONS, INVOICES]).await;
+        assert!(errors.contains("wait for partition invoices-1"), "{errors}");
+        assert_eq!(processing.positions().await, [Some(0); 2]);
+        assert_eq!(processing.drain(&[TOPIC]).await, "");
+        assert_eq!(processing.positions().await, [Some(1), Some(0)]);
+        assert_eq!(processing.drain(&[POSITIONS]).await, "");
+        assert_eq!(processing.positions().await, [Some(1); 2]);
+    });
+}
+
+#[test]
+fn forwarded_write_to_an_offset_topic_is_acknowledged_while_offsets_wait() {
+    run(Offsets::AfterRecords, async |processing| {
+        processing.set("mirror.writes", "forward").await;
+        processing.commit_with_delayed_output().await;
+        let (standby, positions) = (&processing.pair.standby, (POSITIONS.to_owned(), 0));
+        write(standby, &positions, BatchBuilder::new(), 77, false).await;
+        assert!(visible_values(standby, &positions).contains(&77));
+    });
+}
