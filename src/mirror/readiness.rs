@@ -225,12 +225,12 @@ pub fn of_waiting_offsets(sync: &MirrorSync, now_ms: i64) -> Option<Finding> {
     let age_ms = (sync.last_success_ms >= 0).then(|| now_ms - sync.last_success_ms);
     let age = match age_ms {
         Some(age_ms) => format!("the offsets here are {} s old", age_ms / 1_000),
-        None => "the age of the offsets here is unknown".to_owned(),
+        None => "no copy of the offsets is on record".to_owned(),
     };
-    let is_stale = age_ms.is_some_and(|age_ms| age_ms >= BEHIND_MAX_MS);
+    let is_stale = age_ms.is_none_or(|age_ms| age_ms >= BEHIND_MAX_MS);
     let severity = if is_stale { Severity::Blocker } else { Severity::Warning };
     let finding = Subject::Groups.finding(severity, format!("{age}: {remarks}"));
-    Some(finding.advise("After a failover, groups would repeat their work since then."))
+    Some(finding.advise("After a failover, groups would repeat their work."))
 }
 
 /// A warning if producers bypass a mirror that forwards writes.

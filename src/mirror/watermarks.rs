@@ -32,6 +32,8 @@ pub enum Watermark {
 pub enum CopyProgress {
     /// The mirror does not have the partition.
     Absent,
+    /// A topic with its name exists here outside the mirror, which never takes that over.
+    NameTaken,
     /// It has no leader, has not been compared with the source yet, or has failed for good.
     NoCopy,
     /// It is a copy, but not MIRRORING. Its last stable offset may be the work of a stop.
@@ -100,6 +102,10 @@ fn why_not_reached(mark: Watermark, progress: CopyProgress) -> Option<&'static s
         (_, CopyProgress::Absent) => {
             Some("which is not mirrored yet; if it should not be, add it to mirror.topics.exclude")
         }
+        (_, CopyProgress::NameTaken) => Some(
+            "which is never mirrored, because a topic with its name exists here; start that \
+             topic, or add it to mirror.topics.exclude",
+        ),
         (_, CopyProgress::NoCopy | CopyProgress::Halted) => Some("which is not MIRRORING"),
         (Watermark::Unknown, _) => Some("whose end the source does not report"),
         (Watermark::At(end), CopyProgress::Mirroring { last_stable, high_watermark }) => {
@@ -140,6 +146,7 @@ mod tests {
             (AT_NINE, CopyProgress::Halted, "not MIRRORING"),
             (AT_NINE, CopyProgress::NoCopy, "not MIRRORING"),
             (Watermark::Unknown, CopyProgress::Absent, "not mirrored yet"),
+            (Watermark::Unknown, CopyProgress::NameTaken, "never mirrored"),
             (Watermark::Unknown, mirroring(9, 9), "does not report"),
             (Watermark::Unlisted, mirroring(9, 9), "does not list"),
         ] {

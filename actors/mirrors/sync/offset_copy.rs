@@ -49,7 +49,10 @@ pub async fn copy_offsets(
     }
     let began_at = context.host.clock.wall_time();
     let copied = Box::pin(copy(context, &image, began_at, purpose)).await;
+    let covers_all = image.active_topics(context.mirror()).all(|one| purpose.covers(&one.name));
     match &copied {
+        // A drain of some topics says nothing about the age of the offsets in the others.
+        Ok(_) if !covers_all => {}
         Ok(Copied { remarks, as_of: Some(time), .. }) => {
             syncs.record(context.mirror(), Step::Groups, *time, Ok(remarks.clone()));
         }
@@ -93,18 +96,21 @@ async fn copy(
         let events = done.map(|(id, stop)| MirrorEventKind::OffsetCopy.event(id, stop)).collect();
         history::report(Arc::clone(&context.host), events).await;
     }
-    join_errors([source.errors, committed.errors].concat())?;
+    let holdup = release.as_ref().and_then(|release| Some(release.holdup.as_ref()?.to_string()));
+    let waits_since = as_of.or(release.and_then(|release| release.pending_since));
+    let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
+    let long_holdup = holdup.clone().filter(|_| is_long);
+    if let Err(errors) = join_errors([source.errors, committed.errors].concat()) {
+        return Err(join([long_holdup, Some(errors)]).unwrap_or_default());
+    }
     let name = |id: &TopicIdPartition| {
         Some(format!("{}-{}", image.topics.name_of(id.topic_id)?, id.partition))
     };
     let waiting = committed.incomplete.iter().filter_map(name).collect();
-    let holdup = release.as_ref().and_then(|release| Some(release.holdup.as_ref()?.to_string()));
-    let waits_since = as_of.or(release.and_then(|release| release.pending_since));
-    let is_long = waits_since.is_some_and(|since| began_at.0 - since.0 >= WAIT_REPORTED_MS);
     let skipped = ["group of another type is", "groups of other types are"];
     let partitions = ["partition gets", "partitions get"];
     let remarks = join([
-        holdup.clone().filter(|_| is_long),
+        long_holdup,
         sentence(skipped, "skipped", source.skipped),
         sentence(partitions, "no offsets before the state MIRRORING", waiting),
     ]);

@@ -108,7 +108,7 @@ pub(super) async fn advance(
     };
     if let Some(round) = round.as_ref().filter(|round| !round.offset_topic_ends.0.is_empty()) {
         locate::raise_copy_limits(context, &round.offset_topic_ends).await;
-        if holdup.is_none() && matches!(purpose, CopyPurpose::Drain { .. }) {
+        if holdup.is_none() && !matches!(purpose, CopyPurpose::Periodic) {
             holdup = await_copies(context, &round.offset_topic_ends, purpose).await.1;
         }
     }
@@ -292,11 +292,13 @@ impl Located {
         mirror: &str,
         (topic, partition): &PartitionName,
     ) -> CopyProgress {
-        let topic = image.topics.by_name(topic).filter(|topic| {
-            topic.mirror.as_ref().is_some_and(|member| *member.mirror == *mirror)
-                && topic.partitions.contains_key(partition)
-        });
-        let Some(topic) = topic else { return CopyProgress::Absent };
+        let Some(topic) = image.topics.by_name(topic) else { return CopyProgress::Absent };
+        if topic.mirror.as_ref().is_none_or(|member| *member.mirror != *mirror) {
+            return CopyProgress::NameTaken;
+        }
+        if !topic.partitions.contains_key(partition) {
+            return CopyProgress::Absent;
+        }
         let id = TopicIdPartition { topic_id: topic.id, partition: *partition };
         match (self.copies.get(&id), self.offsets.get(&(id, locate::END))) {
             (Some(copy), Some(end)) if copy.is_mirroring => CopyProgress::Mirroring {

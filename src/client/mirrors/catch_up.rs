@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use mirror::MirroringState;
+use mirror::watermarks::OFFSETS_WAIT;
 use protocol::messages::describe_mirrors_request::SourceCheck;
 
 use super::admin::MirrorAdmin;
@@ -92,6 +93,13 @@ fn has_ended(row: &PartitionRow) -> bool {
     .any(|state| row.is(state))
 }
 
+/// Whether an offset topic is held back by another partition. If that one is among those that are
+/// awaited, it keeps the wait going by itself. Otherwise the last copy of offsets names it.
+fn waits_for_other_topics(row: &PartitionRow) -> bool {
+    let mut remarks = row.syncs.iter().filter_map(|sync| sync.last_error.as_deref());
+    row.is_offset_topic && remarks.any(|remark| remark.starts_with(OFFSETS_WAIT))
+}
+
 fn lag(rows: &[PartitionRow]) -> Count {
     rows.iter().map(|row| Count::new(row.lag, !row.has_left_source())).sum()
 }
@@ -152,6 +160,9 @@ impl CatchUp {
     /// Whether the replicas have the records too, so that consumers can read them. Brokers other
     /// than Heliograph's report no high watermark.
     fn is_done(&self, row: &PartitionRow) -> bool {
+        if row.is(MirroringState::Mirroring) && waits_for_other_topics(row) {
+            return true;
+        }
         let target = self.targets.get(&(row.topic.clone(), row.partition));
         row.is(MirroringState::Mirroring)
             && target.is_some_and(|target| !(0..*target).contains(&row.high_watermark))

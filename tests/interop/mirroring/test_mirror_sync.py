@@ -95,6 +95,43 @@ def catalog(source, synced, unique):
     return Catalog(source, synced, unique)
 
 
+@pytest.mark.long
+def test_offsets_and_offset_topics_wait_for_the_output(source, synced, catalog, unique):
+    """The output is in a paused topic, and the application commits both ways after writing it."""
+    orders, invoices = catalog.add("orders", 10), catalog.add("invoices", 1)
+    positions, group = catalog.add("connect-offsets", 1), unique("billing")
+    commit(source, group, **{orders: 1})
+    catalog.cli.create(catalog.mirror, source.bootstrap, **{
+        "mirror.groups.sync.after.records": "true", "mirror.groups.include": group,
+        "mirror.offset.topics": ".*connect-offsets.*"})
+
+    def command(action, topics, *options):
+        return catalog.cli.must(action, "--mirror", catalog.mirror, "--topics", topics, *options)
+
+    def position():
+        return committed(synced, orders, group), catalog.count(positions)
+    command("--start", f"{catalog.stem}-.*", "--wait")
+    assert position() == (1, 1)
+
+    command("--pause", invoices)
+    catalog.cli.wait_state(catalog.mirror, invoices, "PAUSED")
+    produce(source, invoices, 9)
+    commit(source, group, **{orders: 10})
+    produce(source, positions, 1)
+    holdup = f"wait for partition {invoices}-0, which is not MIRRORING"
+
+    def reports(action):
+        done = catalog.cli.run(action, "--mirror", catalog.mirror)
+        return holdup in " ".join((done.stdout + done.stderr).split())
+    harness.eventually(lambda: reports("--describe"), what="the holdup", interval=0.5)
+    assert reports("--check")
+    assert position() == (1, 1)
+
+    command("--resume", invoices)
+    command("--stop", f"{catalog.stem}-.*", "--drain", "--quiet-period", "1s")
+    assert (position(), catalog.count(invoices)) == ((10, 2), 10)
+
+
 def test_include_patterns_discover_topics_even_when_added_later(catalog):
     """Topics are discovered without a start, also by a pattern that is added later."""
     us, click = catalog.add("orders-us", 30), catalog.add("events-click", 20)
