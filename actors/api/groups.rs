@@ -98,7 +98,15 @@ async fn call_coordinator(
 ) -> Result<GroupResponse, ErrorCode> {
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    shard.call(command, deadline).await.map_err(|error| error.code())
+    match shard.call(command, deadline).await.map_err(|error| error.code())? {
+        GroupResponse::TooEarly => Err(ErrorCode::CoordinatorLoadInProgress),
+        response => Ok(response),
+    }
+}
+
+/// Whether a request for offsets comes from a mirror. Brokers send them for no other reason.
+fn is_from_mirror(context: &RequestContext) -> bool {
+    context.peer.is_some() || context.is_from_node()
 }
 
 /// Only groups with a name have members.

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use coordinator::MirroredPartitions;
 use coordinator::groups::{ClusterMetadata, GroupKind, GroupTiming, StreamsSettings};
 use coordinator::transactions::TransactionMetadata;
+use mirror::patterns::TopicPatterns;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicIdPartition, TopicPartition};
+use protocol::offset_origin::OffsetOrigin;
 use raft::ResourceKind;
 use uuid::Uuid;
 
@@ -43,6 +45,24 @@ impl MirroredPartitions for CurrentImage {
         if self.is_mirrored(id) {
             return now;
         }
+        self.stopped_at(id)
+    }
+
+    fn awaits_pushed_offset(
+        &self,
+        id: TopicIdPartition,
+        group_id: &str,
+        origin: OffsetOrigin,
+    ) -> bool {
+        let image = self.0.image();
+        let Some(mirror) = image.mirror_owing_offset(id, origin) else { return false };
+        image.mirror_config(mirror).is_ok_and(|config| {
+            TopicPatterns::new(&config.groups_include, &config.groups_exclude)
+                .is_ok_and(|copied| copied.matches(group_id))
+        })
+    }
+
+    fn stopped_at(&self, id: TopicIdPartition) -> TimestampMs {
         let image = self.0.image();
         image.topics.partition(id).map_or(TimestampMs::NONE, |found| found.history.stopped_at)
     }

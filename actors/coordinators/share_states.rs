@@ -9,6 +9,7 @@ use protocol::api::{Request, Response};
 use protocol::error_code::ErrorCode;
 use protocol::ids::NodeId;
 use protocol::messages::read_share_group_state_request::EpochStart;
+use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
@@ -30,7 +31,7 @@ pub async fn call(shards: &Shards, key: &ShareKey, operation: Operation) -> Shar
     let host = &shards.host;
     let timeout = host.config.groups.share.write_timeout;
     let (end, mut retries) = (Instant::now() + timeout, RETRIES);
-    if matches!(operation, Operation::Initialize { .. }) {
+    if matches!(operation, Operation::Initialize { .. } | Operation::Copy { .. }) {
         let created = Box::pin(locate::ensure_topic(host, ShardKind::Share, timeout)).await;
         created.or(Err(ErrorCode::CoordinatorNotAvailable))?;
     }
@@ -124,10 +125,12 @@ fn request(key: &ShareKey, operation: &Operation) -> Request {
     }
     let start = |&(epoch, start_offset): &(i32, i64)| EpochStart { epoch, start_offset };
     match operation {
-        Operation::Initialize { state_epoch, start_offset } => {
+        Operation::Initialize { state_epoch, start_offset }
+        | Operation::Copy { state_epoch, start_offset } => {
             request!(InitializeShareGroupStateRequest {
                 state_epoch: *state_epoch,
-                start_offset: *start_offset
+                start_offset: *start_offset,
+                is_copy: matches!(operation, Operation::Copy { .. })
             })
         }
         Operation::Read { leader_epoch, epoch_starts } => request!(ReadShareGroupStateRequest {
@@ -166,6 +169,7 @@ fn result(response: Response) -> Option<ShareResult> {
             (state.state_epoch, state.start_offset) = (it.state_epoch, it.start_offset);
             (state.leader_epoch, state.complete_count) =
                 (it.leader_epoch, it.delivery_complete_count);
+            state.origin = OffsetOrigin::decode(&it.origin);
             it.error_code
         }
         _ => return None,

@@ -1,6 +1,7 @@
 //! Decides when a copied offset may move backwards: at the first copy after a start, which undoes
 //! what a drill has left behind, and when the source's offset changes. An idle source never
-//! rewinds consumers that have moved here.
+//! rewinds consumers that have moved here, and in a mirror that forwards writes, neither does a
+//! start (`sync/origins.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +55,12 @@ impl OffsetChanges {
         self.partitions.get(&id).is_some_and(|known| {
             known.groups.get(group).map_or(known.rewinds_new_groups, |(last, _)| *last != offset)
         })
+    }
+
+    /// Whether this broker has seen another offset of the group at the source since the start.
+    pub(super) fn has_changed(&self, id: TopicIdPartition, group: &str, offset: i64) -> bool {
+        let last = self.partitions.get(&id).and_then(|known| known.groups.get(group));
+        last.is_some_and(|(last, _)| *last != offset)
     }
 
     /// Members kept a group at `here`, above the source's `offset`, which is yet to be noted.

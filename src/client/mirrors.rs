@@ -17,6 +17,7 @@ pub mod outcome;
 pub mod problems;
 pub mod push_back;
 pub mod request;
+pub mod rewinds;
 pub mod rows;
 pub mod selection;
 pub mod syncs;

@@ -48,7 +48,7 @@ pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;
 use offset_store::OffsetStore;
-use offsets::Commit;
+use offsets::{Commit, Sender};
 pub use records::GroupRecord;
 use refusals::join_refusal;
 use removal::{Removal, RemovalReply};
@@ -387,6 +387,7 @@ impl Machine for GroupMachine {
     ) -> Effects<Self> {
         let reply = |response| vec![Effect::Reply { to: request, response }];
         match command {
+            _ if self.is_too_early(&command) => reply(GroupResponse::TooEarly),
             GroupCommand::JoinGroup { request: body, api_version, client, fresh_id } => {
                 let join = Join { to: request, request: body, api_version, client, fresh_id };
                 self.on_join(now, join)
@@ -407,10 +408,13 @@ impl Machine for GroupMachine {
             GroupCommand::StreamsHeartbeat(body) => self.on_streams_heartbeat(now, request, *body),
             GroupCommand::DescribeStreamsGroup(id) => reply(self.describe_streams_group(now, &id)),
             GroupCommand::CommitOffsets { request: body, api_version } => {
-                self.on_commit(now, request, body, api_version, None)
+                self.on_commit(now, request, body, api_version, Sender::Client)
+            }
+            GroupCommand::CopyOffsets(body) => {
+                self.on_commit(now, request, body, i16::MAX, Sender::Mirror)
             }
             GroupCommand::CommitInTransaction { request: body, producer } => {
-                self.on_commit(now, request, body, i16::MAX, Some(producer))
+                self.on_commit(now, request, body, i16::MAX, Sender::Transaction(producer))
             }
             GroupCommand::EndTransaction { marker, guard } => {
                 self.on_end_transaction(now, request, marker, guard)

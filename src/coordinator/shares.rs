@@ -14,6 +14,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
+use protocol::messages::initialize_share_group_state_request::PartitionData;
+use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use crate::groups::MirroredPartitions;
@@ -74,6 +76,8 @@ pub struct ShareState {
     pub complete_count: i32,
     /// The offsets from there on that are finished or were delivered, in order.
     pub batches: Vec<StateBatch>,
+    /// Who has set the start offset. Only the coordinator knows that.
+    pub origin: OffsetOrigin,
 }
 
 impl ShareState {
@@ -96,6 +100,13 @@ pub enum Operation {
         /// −1 keeps existing state, and otherwise leaves the choice to the leader.
         start_offset: i64,
     },
+    /// Like `Initialize`, with a start offset that a mirror has copied from its source.
+    Copy {
+        /// −1 for the next one.
+        state_epoch: i32,
+        /// The source's start offset.
+        start_offset: i64,
+    },
     /// Loads it for a leader, and fences earlier ones.
     Read {
         /// −1 fences nobody.
@@ -110,6 +121,18 @@ pub enum Operation {
     Summarize,
     /// Removes it, if there is any.
     Delete,
+}
+
+impl Operation {
+    /// The operation for a partition of an InitializeShareGroupState request.
+    pub fn initialize(requested: &PartitionData) -> Operation {
+        let &PartitionData { state_epoch, start_offset, .. } = requested;
+        if requested.is_copy {
+            Operation::Copy { state_epoch, start_offset }
+        } else {
+            Operation::Initialize { state_epoch, start_offset }
+        }
+    }
 }
 
 /// A request to a share coordinator.

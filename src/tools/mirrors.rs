@@ -184,6 +184,9 @@ pub struct Arguments {
     /// Let --push-back give up equal offsets, which is much faster with many small transactions
     #[arg(long)]
     shift_offsets: bool,
+    /// Whose offsets --push-back keeps for groups that have committed on both clusters
+    #[arg(long, value_name = "CLUSTER")]
+    prefer_offsets: Option<push_back::Cluster>,
     /// Name of the mirror; required except with --list and --describe
     #[arg(long, value_name = "NAME")]
     mirror: Option<String>,

@@ -11,6 +11,7 @@ mod group_offsets;
 mod late_start;
 mod lost_tail;
 mod model;
+mod moved_groups;
 mod moving_clients;
 mod operator;
 mod pair;

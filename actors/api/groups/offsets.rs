@@ -29,7 +29,7 @@ use raft::acl::{Operation, ResourceType};
 use raft::{MetadataImage, StopState};
 use uuid::Uuid;
 
-use super::{CALL_DEADLINE, call_coordinator};
+use super::{CALL_DEADLINE, call_coordinator, is_from_mirror};
 use crate::api::merging;
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::EARLIEST;
@@ -49,7 +49,10 @@ pub async fn commit(
     let (api_version, by_id) = (context.version, context.version >= TOPIC_IDS_VERSION);
     let command = |request| {
         dismiss_if_displaced(context, &request);
-        ready(Ok(GroupCommand::CommitOffsets { request, api_version }))
+        ready(Ok(match is_from_mirror(context) {
+            true => GroupCommand::CopyOffsets(request),
+            false => GroupCommand::CommitOffsets { request, api_version },
+        }))
     };
     let topics = commit_existing(context, by_id, request, command).await;
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
@@ -155,10 +158,16 @@ pub async fn fetch(context: &RequestContext, request: OffsetFetchRequest) -> Off
         true => GroupCommand::FetchStableOffsets,
         false => GroupCommand::FetchOffsets,
     };
+    let includes_origins = request.include_origins;
     let groups = merging::groups(groups_of(request, context.version));
     let fetches = groups.map(|group| fetch_group(context, group, command));
     let results = stream::iter(fetches).buffered(CONCURRENT_GROUPS_MAX).boxed();
-    response_of(results.collect().await, context.version)
+    let mut groups: Vec<OffsetFetchResponseGroup> = results.collect().await;
+    if !includes_origins {
+        let topics = groups.iter_mut().flat_map(|group| &mut group.topics);
+        topics.flat_map(|topic| &mut topic.partitions).for_each(|offset| offset.origin.clear());
+    }
+    response_of(groups, context.version)
 }
 
 async fn fetch_group(
@@ -231,7 +240,7 @@ async fn raise_to_log_starts(
     mirrored: &BTreeSet<TopicIdPartition>,
 ) -> bool {
     // The mirror's sync compares the source's offsets with the stored ones.
-    if mirrored.is_empty() || context.peer.is_some() || context.is_from_node() {
+    if mirrored.is_empty() || is_from_mirror(context) {
         return true;
     }
     let (host, image) = (&context.broker.host, context.broker.host.image());
@@ -274,6 +283,7 @@ fn failed_topic(topic: &OffsetFetchRequestTopics, code: ErrorCode) -> OffsetFetc
         committed_leader_epoch: -1,
         metadata: Some(String::new()),
         error_code: code.code(),
+        ..OffsetFetchResponsePartitions::default()
     });
     OffsetFetchResponseTopics {
         name: topic.name.clone(),

@@ -85,10 +85,7 @@ pub(super) async fn initialize_state(
     for topic in &request.topics {
         for it in &topic.partitions {
             let (topic_id, partition) = (topic.topic_id, it.partition);
-            let operation = Operation::Initialize {
-                state_epoch: it.state_epoch,
-                start_offset: it.start_offset,
-            };
+            let operation = Operation::initialize(it);
             partitions.push((topic_id, partition));
             calls.push((ShareKey { group: Arc::clone(&group), topic_id, partition }, operation));
         }

@@ -30,7 +30,7 @@ use raft::acl::ResourceType;
 use uuid::Uuid;
 
 use super::share::{call, check_enabled, delete_state, initialize_state};
-use super::{GroupError, check_group_id};
+use super::{GroupError, check_group_id, is_from_mirror};
 use crate::api::records::leader_offsets;
 use crate::api::records::list_offsets::LATEST;
 use crate::coordinators::share_states;
@@ -56,7 +56,9 @@ pub async fn describe(
             continue;
         }
         let mut group = Group { group_id: requested.group_id, ..Group::default() };
-        match describe_group(context, &group.group_id, requested.topics).await {
+        match describe_group(context, &group.group_id, requested.topics, request.include_origins)
+            .await
+        {
             Ok(topics) => group.topics = topics,
             Err(GroupError(code, message)) => {
                 (group.error_code, group.error_message) = (code.code(), message)
@@ -71,6 +73,7 @@ async fn describe_group(
     context: &RequestContext,
     group_id: &str,
     requested: Option<Vec<RequestedTopic>>,
+    includes_origins: bool,
 ) -> Result<Vec<Topic>, GroupError> {
     check_enabled(context)?;
     check_group_id(group_id)?;
@@ -130,6 +133,9 @@ async fn describe_group(
                 let finished = state.start_offset.saturating_add(state.complete_count.into());
                 let end = ends.get(&id).filter(|_| state.start_offset >= 0);
                 it.lag = end.map_or(-1, |end| (end - finished).max(0));
+                if includes_origins {
+                    it.origin = state.origin.encode();
+                }
             }
             Err(code) => it.error_code = code.code(),
         }
@@ -178,7 +184,12 @@ async fn try_alter(
         topics.push(AlteredTopic { topic_name: topic.topic_name.clone(), topic_id, partitions });
     }
     match call(context, &group_id, ShareCommand::AlterOffsets(request)).await? {
-        GroupResponse::ResetShareState(request) => initialize_state(context, request).await?,
+        GroupResponse::ResetShareState(mut request) => {
+            for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                partition.is_copy = is_from_mirror(context);
+            }
+            initialize_state(context, request).await?;
+        }
         other => return Err(other.into()),
     }
     Ok(topics)

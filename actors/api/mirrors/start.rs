@@ -5,6 +5,7 @@
 //! KIP-1279's own tool does. Its patterns are then stored but not resolved again.
 
 mod position;
+mod rewinds;
 mod settings;
 pub(crate) mod truncations;
 
@@ -136,6 +137,7 @@ async fn run(
     ranges.report(&mut response.topics);
     if validate_only {
         truncations::add(context, &mirror, &mut response.topics).await;
+        Box::pin(rewinds::add(context, &mirror, &mut response.topics)).await;
         response.topics.extend(prepared.refused);
         return Ok(response);
     }

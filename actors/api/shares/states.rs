@@ -40,7 +40,7 @@ macro_rules! handler {
 
 handler! {
     initialize(InitializeShareGroupStateRequest) -> InitializeShareGroupStateResponse,
-    |it| Operation::Initialize { state_epoch: it.state_epoch, start_offset: it.start_offset },
+    |it| Operation::initialize(it),
     |_state| {}
 }
 
@@ -65,6 +65,7 @@ handler! {
         start_offset: it.start_offset,
         complete_count: it.delivery_complete_count,
         batches: state_batches!(it.state_batches => share_snapshot_value),
+        ..ShareState::default()
     }),
     |_state| {}
 }
@@ -82,6 +83,7 @@ handler! {
         state_epoch: state.state_epoch,
         leader_epoch: state.leader_epoch,
         start_offset: state.start_offset,
-        delivery_complete_count: state.complete_count
+        delivery_complete_count: state.complete_count,
+        origin: state.origin.encode()
     }
 }

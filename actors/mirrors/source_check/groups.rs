@@ -1,7 +1,8 @@
 //! Finds the source's groups that use some topics. Groups that the mirror excludes are left out.
 //!
 //! If the source does not describe what the members of a group read, they count unless all its
-//! committed offsets belong to other topics.
+//! committed offsets belong to other topics. The workers of Kafka Connect always count, because
+//! their group reveals neither their own topics nor those that their connectors write to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,12 +27,12 @@ use protocol::messages::{
 use protocol::{Message, Reader};
 use tokio::time::timeout_at;
 
-use super::{SourceChecker, Topics};
+use super::{OFFSETS_TOPIC, SourceChecker, Topics};
 use crate::mirrors::sync::groups::fetch;
 use crate::mirrors::sync::share_groups;
 
-/// The leaders of this topic's partitions coordinate the groups.
-pub(super) const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The protocol type of the workers of a Kafka Connect cluster.
+const CONNECT: &str = "connect";
 
 /// The protocol types of groups that read topics. One that never had members has none.
 const PROTOCOL_TYPES: [&str; 4] = ["", "consumer", "streams", "share"];
@@ -47,16 +48,13 @@ impl SourceChecker<'_> {
         let config = config.map_err(|error| error.to_string())?;
         let included = TopicPatterns::new(&config.groups_include, &config.groups_exclude)
             .map_err(|error| error.to_string())?;
-        if included.include.is_empty() {
-            return Ok(Vec::new());
-        }
         if lacks_coordinator(metadata) {
             return Err("some of the source's groups have no coordinator".to_owned());
         }
         let queries: Vec<_> = metadata
             .brokers
             .iter()
-            .map(|broker| self.groups_of(broker.node_id, &included, topics))
+            .map(|broker| self.groups_of(broker.node_id, &included, metadata, topics))
             .collect();
         let groups = timeout_at(self.until, try_join_all(queries)).await;
         Ok(groups.map_err(|_| "the source did not describe its groups in time")??.concat())
@@ -66,6 +64,7 @@ impl SourceChecker<'_> {
         &self,
         broker: i32,
         included: &TopicPatterns,
+        metadata: &MetadataResponse,
         topics: &Topics,
     ) -> Result<Vec<SourceGroupStatus>, String> {
         let list: ListGroupsResponse =
@@ -75,6 +74,7 @@ impl SourceChecker<'_> {
             return Err(format!("the source did not list its groups: {reason}"));
         }
         let mut listed = list.groups;
+        let mut statuses = self.connect_groups(broker, &listed, &included.exclude).await?;
         listed.retain(|group| {
             PROTOCOL_TYPES.contains(&group.protocol_type.as_str())
                 && included.matches(&group.group_id)
@@ -88,13 +88,46 @@ impl SourceChecker<'_> {
         listed.retain(|group| !group.group_state.eq_ignore_ascii_case("Empty"));
         let subscribed = self.subscribed(broker, listed, topics).await?;
         let mut committed = fetch(&self.client, broker, &names).await?;
+        let pending = self.with_pending_offsets(broker, &committed, metadata, topics).await?;
         let is_selected = |name: &str| topics.contains_key(name);
         committed
             .extend(share_groups::fetch(&self.client, broker, &shares, &is_selected, None).await?);
         let ids: BTreeSet<TopicId> = topics.values().copied().collect();
-        let statuses = committed.into_iter().filter_map(|group| {
+        statuses.extend(committed.into_iter().filter_map(|group| {
             let subscribed = subscribed.get(&group.group_id).copied().unwrap_or(Some(false));
-            status(group, subscribed, topics, &ids)
+            let has_pending_offsets = pending.contains(&group.group_id);
+            status(group, subscribed, has_pending_offsets, topics, &ids)
+        }));
+        Ok(statuses)
+    }
+
+    /// The groups of Kafka Connect that have workers. They have no offsets to copy, so it does not
+    /// matter whether the mirror includes them.
+    async fn connect_groups(
+        &self,
+        broker: i32,
+        listed: &[ListedGroup],
+        excluded: &PatternSet,
+    ) -> Result<Vec<SourceGroupStatus>, String> {
+        let candidates = listed.iter().filter(|group| {
+            group.protocol_type == CONNECT
+                && !group.group_state.eq_ignore_ascii_case("Empty")
+                && !excluded.matches(&group.group_id)
+        });
+        let groups = Vec::from_iter(candidates.map(|group| group.group_id.clone()));
+        if groups.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request = DescribeGroupsRequest { groups, ..DescribeGroupsRequest::default() };
+        let described: DescribeGroupsResponse = self.call(broker, request.into()).await?;
+        let described = described.groups.into_iter();
+        let running = described.filter(|group| group.error_code != 0 || !group.members.is_empty());
+        let statuses = running.map(|group| SourceGroupStatus {
+            group_id: group.group_id,
+            has_members: true,
+            offset_sum: -1,
+            has_pending_offsets: false,
+            is_connect: true,
         });
         Ok(statuses.collect())
     }
@@ -230,6 +263,7 @@ fn subscription(mut metadata: Bytes) -> Option<Vec<String>> {
 fn status(
     group: OffsetFetchResponseGroup,
     subscribed: Option<bool>,
+    has_pending_offsets: bool,
     topics: &Topics,
     ids: &BTreeSet<TopicId>,
 ) -> Option<SourceGroupStatus> {
@@ -240,10 +274,12 @@ fn status(
     let offsets = selected.flat_map(|topic| &topic.partitions).map(|it| it.committed_offset);
     let offset_sum = offsets.reduce(i64::wrapping_add);
     let has_members = subscribed.unwrap_or(offset_sum.is_some() || group.topics.is_empty());
-    (has_members || offset_sum.is_some()).then_some(SourceGroupStatus {
+    (has_members || has_pending_offsets || offset_sum.is_some()).then_some(SourceGroupStatus {
         group_id: group.group_id,
         has_members,
         offset_sum: offset_sum.unwrap_or(-1),
+        has_pending_offsets,
+        is_connect: false,
     })
 }
 

@@ -32,7 +32,7 @@ const GROUPS_MAX: usize = 100;
 const GROUPS_IN_FLIGHT: usize = 1_600;
 
 /// First version with several groups in a request.
-const MANY_GROUPS_VERSION: i16 = 8;
+pub(in crate::mirrors) const MANY_GROUPS_VERSION: i16 = 8;
 
 /// The protocol types of groups that commit offsets; groups that never had members have none.
 const COMMITTING: [&str; 3] = ["", "consumer", "streams"];
@@ -197,7 +197,10 @@ pub(super) fn all_of(names: &[String]) -> Vec<OffsetFetchRequestGroup> {
 }
 
 /// The response of an older version, in the form of newer ones.
-fn of_one(name: &str, response: OffsetFetchResponse) -> OffsetFetchResponseGroup {
+pub(in crate::mirrors) fn of_one(
+    name: &str,
+    response: OffsetFetchResponse,
+) -> OffsetFetchResponseGroup {
     let topics = response.topics.into_iter().map(|topic| OffsetFetchResponseTopics {
         name: topic.name,
         partitions: topic
@@ -209,6 +212,7 @@ fn of_one(name: &str, response: OffsetFetchResponse) -> OffsetFetchResponseGroup
                 committed_leader_epoch: partition.committed_leader_epoch,
                 metadata: partition.metadata,
                 error_code: partition.error_code,
+                ..OffsetFetchResponsePartitions::default()
             })
             .collect(),
         ..OffsetFetchResponseTopics::default()

@@ -13,14 +13,16 @@ use protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use protocol::messages::{
-    AlterShareGroupOffsetsResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest,
-    OffsetFetchResponse,
+    AlterShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest, OffsetCommitRequest,
+    OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse,
 };
+use protocol::offset_origin::OffsetOrigin;
 use raft::MetadataImage;
 use tokio::time::Instant;
 
 use super::groups::all_of;
 use super::locate::locate_offsets;
+use super::origins::Origins;
 use super::{CALL_DEADLINE, SyncContext, expect, share_groups};
 use crate::coordinators::{ShardId, ShardKind, locate};
 use crate::host::leader_client;
@@ -44,6 +46,13 @@ pub(super) type GroupOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, Sourc
 
 /// The offsets that groups have committed here.
 pub(super) type LocalOffsets = BTreeMap<String, BTreeMap<TopicIdPartition, i64>>;
+
+/// The offsets here, and where they come from.
+#[derive(Default)]
+pub(super) struct StoredOffsets {
+    pub(super) offsets: LocalOffsets,
+    pub(super) origins: Origins,
+}
 
 /// The result of the commits.
 #[derive(Default)]
@@ -80,46 +89,43 @@ pub(super) async fn commit(
         return committed;
     }
     let names = Vec::from_iter(groups.keys().map(|it| (it, shares.contains(it))));
-    let known = load_offsets(context, &names, &mut committed.errors).await;
-    let due = due_offsets(context, groups, &known);
+    let StoredOffsets { offsets: mut known, origins } =
+        load_stored(context, &names, &mut committed.errors).await;
+    let image = context.host.image();
+    for (group, offsets) in &mut known {
+        offsets.retain(|id, _| !origins.awaits_pushed_offset(&image, group, *id));
+    }
+    let due = due_offsets(context, groups, &known, &origins);
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
         wanted.entry(*id).or_default().push(found.offset);
     }
     let located = locate_offsets(context, wanted).await;
     committed.errors.extend(located.errors);
-    let mut commits: Vec<(&String, OffsetCommitRequest)> = due
+    let mut ready = due.clone();
+    for (group, offsets) in &mut ready {
+        // Consumers begin as soon as an awaited offset is stored, so it must not be clamped.
+        offsets.retain(|id, found| {
+            located.offsets.get(&(*id, found.offset)).is_some_and(|here| {
+                here.offset >= found.offset || !origins.awaits_pushed_offset(&image, group, *id)
+            })
+        });
+    }
+    let commits = ready
         .iter()
         .filter_map(|(group, offsets)| {
             let request = commit_request(group, offsets, &known[group], &located.offsets);
             (!request.topics.is_empty()).then_some((group, request))
         })
         .collect();
-    // Commits that reach a shard together are replicated together.
-    let image = context.host.image();
-    commits.sort_by_cached_key(|(group, _)| locate::group_partition(&image, group));
-    let mut failed = BTreeSet::new();
-    for part in commits.chunks(COMMITS_MAX) {
-        let sent =
-            part.iter().map(|(group, request)| send(context, group, shares, request.clone()));
-        for ((group, request), sent) in part.iter().zip(join_all(sent).await) {
-            match sent {
-                Ok(true) => {}
-                Ok(false) => committed.note_in_use(group, request),
-                Err(error) => {
-                    committed.errors.push(error);
-                    failed.insert(*group);
-                }
-            }
-        }
-    }
+    let failed = send_all(context, commits, shares, &mut committed).await;
     let (mut changes, now) =
         (context.shared.syncs.offset_changes.lock(), context.host.clock.now());
     for (group, offsets) in groups {
         let is_in_use = committed.in_use.contains(group);
         for (id, found) in offsets {
-            let is_sent =
-                !failed.contains(group) && located.offsets.contains_key(&(*id, found.offset));
+            let is_sent = !failed.contains(group)
+                && ready.get(group).is_some_and(|sent| sent.contains_key(id));
             if due.get(group).is_some_and(|due| is_sent || !due.contains_key(id)) {
                 let is_refused = is_in_use && due[group].contains_key(id);
                 match known[group].get(id).filter(|here| is_refused && **here > found.offset) {
@@ -139,19 +145,54 @@ pub(super) async fn commit(
     committed
 }
 
+/// Sends each group's commit, and returns the groups that got an error.
+async fn send_all<'a>(
+    context: &SyncContext,
+    mut commits: Vec<(&'a String, OffsetCommitRequest)>,
+    shares: &BTreeSet<String>,
+    committed: &mut Committed,
+) -> BTreeSet<&'a String> {
+    // Commits that reach a shard together are replicated together.
+    let image = context.host.image();
+    commits.sort_by_cached_key(|(group, _)| locate::group_partition(&image, group));
+    let mut failed = BTreeSet::new();
+    for part in commits.chunks(COMMITS_MAX) {
+        let sent =
+            part.iter().map(|(group, request)| send(context, group, shares, request.clone()));
+        for ((group, request), sent) in part.iter().zip(join_all(sent).await) {
+            match sent {
+                Ok(true) => {}
+                Ok(false) => committed.note_in_use(group, request),
+                Err(error) => {
+                    committed.errors.push(error);
+                    failed.insert(*group);
+                }
+            }
+        }
+    }
+    failed
+}
+
 /// The source's offsets that replace those here, for each group whose offsets here are known.
 fn due_offsets(
     context: &SyncContext,
     groups: &GroupOffsets,
     known: &LocalOffsets,
+    origins: &Origins,
 ) -> GroupOffsets {
+    let image = context.host.image();
     let changes = context.shared.syncs.offset_changes.lock();
     let due = groups.iter().filter_map(|(group, offsets)| {
         let (known, mut offsets) = (known.get(group)?, offsets.clone());
         offsets.retain(|id, found| match known.get(id) {
             Some(here) if found.offset < *here => {
-                changes.may_rewind(*id, group, found.offset)
-                    || changes.is_deferred(*id, group, *here)
+                let has_moved =
+                    origins.has_moved(group, *id) && image.forwards_writes(id.topic_id);
+                let may_rewind = match has_moved {
+                    true => changes.has_changed(*id, group, found.offset),
+                    false => changes.may_rewind(*id, group, found.offset),
+                };
+                may_rewind || changes.is_deferred(*id, group, *here)
             }
             here => here != Some(&found.offset),
         });
@@ -160,16 +201,25 @@ fn due_offsets(
     due.collect()
 }
 
-/// Like [`known_offsets`], but waits for coordinators that are loading.
+/// Like [`load_stored`], without the origins.
 pub(super) async fn load_offsets(
     context: &SyncContext,
     groups: &[(&String, bool)],
     errors: &mut Vec<String>,
 ) -> LocalOffsets {
+    load_stored(context, groups, errors).await.offsets
+}
+
+/// Like [`known_offsets`], but waits for coordinators that are loading.
+pub(super) async fn load_stored(
+    context: &SyncContext,
+    groups: &[(&String, bool)],
+    errors: &mut Vec<String>,
+) -> StoredOffsets {
     let host = &context.host;
     if let Err(refusal) = locate::ensure_topic(host, ShardKind::Group, CALL_DEADLINE).await {
         errors.push(refusal.to_string());
-        return LocalOffsets::new();
+        return StoredOffsets::default();
     }
     let until = Instant::now() + LOADING_PATIENCE;
     loop {
@@ -200,7 +250,7 @@ struct Refused {
 /// not known, so both are tried.
 pub(super) async fn stored(context: &SyncContext, groups: &BTreeSet<String>) -> LocalOffsets {
     let groups = groups.iter().flat_map(|it| [(it, false), (it, true)]).collect();
-    known_offsets(context, groups, &mut Refused::default()).await
+    known_offsets(context, groups, &mut Refused::default()).await.offsets
 }
 
 /// What the groups have committed here. A group whose coordinator does not respond is left out.
@@ -209,7 +259,7 @@ async fn known_offsets(
     context: &SyncContext,
     groups: Vec<(&String, bool)>,
     refused: &mut Refused,
-) -> LocalOffsets {
+) -> StoredOffsets {
     let errors = &mut refused.errors;
     let mut coordinators: BTreeMap<(NodeId, bool), Vec<String>> = BTreeMap::new();
     for (group, is_share) in groups {
@@ -218,11 +268,14 @@ async fn known_offsets(
             None => errors.push(format!("group {group} has no coordinator here")),
         }
     }
-    let mut known = LocalOffsets::new();
+    let mut known = StoredOffsets::default();
     for ((node, is_share), names) in coordinators {
-        let request = match is_share {
-            true => share_groups::all_of(&names).into(),
-            false => OffsetFetchRequest { groups: all_of(&names), ..Default::default() }.into(),
+        let request = if is_share {
+            let all = share_groups::all_of(&names);
+            DescribeShareGroupOffsetsRequest { include_origins: true, ..all }.into()
+        } else {
+            let groups = all_of(&names);
+            OffsetFetchRequest { groups, include_origins: true, ..Default::default() }.into()
         };
         let leads = |image: &MetadataImage| {
             names.iter().any(|group| coordinator(image, group) == Some(node))
@@ -247,14 +300,16 @@ async fn known_offsets(
                 errors.push(refusal(&group.group_id, code));
                 continue;
             }
-            let offsets = group.topics.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|found| {
-                    let (topic_id, partition) =
-                        (TopicId(topic.topic_id), PartitionIndex(found.partition_index));
-                    (TopicIdPartition { topic_id, partition }, found.committed_offset)
-                })
-            });
-            known.entry(group.group_id.clone()).or_default().extend(offsets);
+            let origins = known.origins.of_group(&group.group_id);
+            let offsets = known.offsets.entry(group.group_id).or_default();
+            for topic in &group.topics {
+                for found in &topic.partitions {
+                    let partition = PartitionIndex(found.partition_index);
+                    let id = TopicIdPartition { topic_id: TopicId(topic.topic_id), partition };
+                    offsets.insert(id, found.committed_offset);
+                    origins.insert(id, OffsetOrigin::decode(&found.origin));
+                }
+            }
         }
     }
     known

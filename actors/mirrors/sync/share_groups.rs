@@ -191,7 +191,8 @@ pub(super) fn all_of(names: &[String]) -> DescribeShareGroupOffsetsRequest {
         group_id: name.clone(),
         topics: None,
     };
-    DescribeShareGroupOffsetsRequest { groups: names.iter().map(group).collect() }
+    let groups = names.iter().map(group).collect();
+    DescribeShareGroupOffsetsRequest { groups, include_origins: false }
 }
 
 /// Each partition has a coordinator of its own. If one fails, so does the group: otherwise the
@@ -211,6 +212,7 @@ pub(super) fn as_commits(
                     partitions.push(OffsetFetchResponsePartitions {
                         partition_index: it.partition_index,
                         committed_offset: it.start_offset,
+                        origin: it.origin,
                         ..Default::default()
                     });
                 }

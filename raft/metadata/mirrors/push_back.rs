@@ -5,16 +5,19 @@
 use std::collections::BTreeSet;
 
 use mirror::push_back::{PushPhase, PushedRange};
-use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
 use protocol::messages::stop_mirror_topics_response::{MirrorTopicResult, StoredPushBack};
 use protocol::messages::{StopMirrorTopicsRequest, StopMirrorTopicsResponse};
+use protocol::offset_origin::OffsetOrigin;
 
 use crate::metadata::decision::Decision;
 use crate::metadata::error::Error;
 use crate::metadata::image::{MetadataImage, MirrorRole, StopState, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
-use crate::metadata::records::{MetadataRecord, MirrorPartitionStopped, MirrorStop, PushBack};
+use crate::metadata::records::{
+    MetadataRecord, MirrorPartitionStopped, MirrorStop, PushBack, ResourceKind,
+};
 
 /// Every node keeps the checkpoints in memory.
 const CHECKPOINT_BYTES_MAX: usize = 16 << 10;
@@ -81,6 +84,24 @@ impl TopicImage {
 }
 
 impl MetadataImage {
+    /// The mirror that has yet to replace an offset of this origin with the one that a finished
+    /// push-back has committed at the source, if there is one. It must forward writes: only then
+    /// do consumers stay on this cluster.
+    pub fn mirror_owing_offset(
+        &self,
+        id: TopicIdPartition,
+        origin: OffsetOrigin,
+    ) -> Option<&MirrorName> {
+        let mirror = &self.topics.by_id(id.topic_id)?.mirror.as_ref()?.mirror;
+        let partition = self.topics.partition(id)?;
+        let is_owed = partition.stop.last()?.push_back.as_ref()?.phase == PushPhase::Finished
+            && !partition.history.has_copied_offsets
+            && !origin.is_copy()
+            && origin.stopped_at != partition.history.stopped_at
+            && config::forwards_writes(self.configs.settings(ResourceKind::Mirror, mirror));
+        is_owed.then_some(mirror)
+    }
+
     /// Decides a StopMirrorTopics request with IsPushBack.
     pub(super) fn decide_push_back(
         &self,

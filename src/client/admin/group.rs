@@ -2,6 +2,7 @@
 
 pub mod commits;
 pub mod description;
+pub mod origins;
 mod start_offsets;
 
 use std::sync::Arc;

@@ -69,6 +69,8 @@ pub struct TopicPreview {
     pub deletions: BTreeMap<i32, Range<i64>>,
     /// The other records of the logs that would be emptied, to be copied again.
     pub copied_again: Count,
+    /// The groups that would be set back, or why they are not known.
+    pub rewinds: std::result::Result<Vec<start_mirror_topics_response::GroupRewind>, String>,
     /// What the source has to copy of a new topic; see [`MirrorAdmin::estimate_start`].
     pub offsets_to_copy: Option<u64>,
     /// Their estimated size in one replica.
@@ -143,6 +145,7 @@ impl From<start_mirror_topics_response::MirrorTopicResult> for TopicPreview {
             deleted_at_source: count(topic.records_deleted_at_source),
             deletions: deletions.collect(),
             copied_again: count(topic.records_copied_again),
+            rewinds: topic.rewinds_error.clone().map_or_else(|| Ok(topic.rewinds.clone()), Err),
             offsets_to_copy: topic.offsets_to_copy.try_into().ok(),
             bytes_to_copy: topic.bytes_to_copy.try_into().ok(),
             outcome: outcome!(topic),

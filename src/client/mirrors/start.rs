@@ -13,11 +13,11 @@ use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
 
 use super::admin::{MirrorAdmin, NOT_COMPARABLE_NOW, TopicOutcome, TopicPreview};
-use super::dialect;
 use super::outcome::{Change, OperationError, Outcome, succeeded};
 use super::problems::some_of;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
 use super::timestamp::utc;
+use super::{dialect, rewinds};
 use crate::Result;
 use crate::text::plural;
 
@@ -70,13 +70,13 @@ pub async fn run(
         Verdict::Blocked(previews) => return Ok(OperationError::Blocked(previews, policy).into()),
     };
     if policy == LocalRecordsPolicy::Keep {
-        return Ok(outcome(request.topics, &admin.start(request, policy).await?));
+        return Ok(outcome_after(&previews, request.topics, &admin.start(request, policy).await?));
     }
     // Only for the note below. If the mirror itself is at fault, the request fails and says so.
     let before = tokio::time::timeout(NOTE_PATIENCE, admin.describe(Some(request.mirror))).await;
     let before = before.ok().and_then(Result::ok).unwrap_or_default();
     let outcomes = admin.start(request, policy).await?;
-    let mut outcome = outcome(request.topics, &outcomes);
+    let mut outcome = outcome_after(&previews, request.topics, &outcomes);
     let names = succeeded(&outcomes);
     let started = previews.iter().filter(|it| names.contains(&it.outcome.topic.as_str()));
     let discarded =
@@ -166,6 +166,19 @@ pub fn outcome(topics: &TopicSelector, outcomes: &[TopicOutcome]) -> Outcome {
         return Outcome { change, ..Outcome::default() };
     }
     Outcome { notes: notes(outcomes), ..Outcome::of(Change::Started, outcomes) }
+}
+
+/// Like [`outcome`], and names the groups that the previews of the started topics set back.
+pub fn outcome_after<'a>(
+    previews: impl IntoIterator<Item = &'a TopicPreview>,
+    topics: &TopicSelector,
+    outcomes: &[TopicOutcome],
+) -> Outcome {
+    let (mut outcome, names) =
+        (outcome(topics, outcomes), BTreeSet::from_iter(succeeded(outcomes)));
+    let started = previews.into_iter().filter(|one| names.contains(one.outcome.topic.as_str()));
+    outcome.notes.extend(rewinds::notes(started, "sets"));
+    outcome
 }
 
 /// The server's notes on topics that start. Topics with the same note share a line.

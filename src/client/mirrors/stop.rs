@@ -3,6 +3,7 @@
 
 mod discovery;
 pub mod drain;
+mod groups;
 mod lease;
 mod quiet_periods;
 mod removals;

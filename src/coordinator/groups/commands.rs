@@ -80,6 +80,8 @@ pub enum GroupCommand {
         /// Its version: from 9 on a missing group has a code of its own.
         api_version: i16,
     },
+    /// A mirror's copy of the source's offsets, in the form of `CommitOffsets`.
+    CopyOffsets(OffsetCommitRequest),
     /// TxnOffsetCommit, in the form of `CommitOffsets` and with the response and the codes of its
     /// newest version.
     CommitInTransaction {
@@ -137,6 +139,8 @@ pub enum GroupCommand {
 /// A group coordinator's response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
+    /// To a consumer whose group waits for its offsets after a push-back. It has to retry.
+    TooEarly,
     /// To JoinGroup.
     JoinGroup(JoinGroupResponse),
     /// To SyncGroup.

@@ -2,13 +2,18 @@
 //! the discarded ones, and a group that resumed above it would skip them. So each commit stores
 //! the number of its partition's last truncation, and later ones lower it when it is read. A
 //! stop counts as one, so the number also shows which commits were made before it.
+//!
+//! Each commit also stores its origin, by which a start and a push-back tell the progress that a
+//! group has made here from a copy.
 
 use std::fmt::Debug;
 
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId, TopicIdPartition};
+use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use super::offset_store::CommittedOffset;
+use super::{GroupCommand, GroupMachine, ShareCommand};
 
 /// What the cluster's metadata says about the mirroring of partitions.
 pub trait MirroredPartitions: Debug + Send {
@@ -30,6 +35,76 @@ pub trait MirroredPartitions: Debug + Send {
 
     /// The current leader epoch of any partition, if it is known.
     fn leader_epoch(&self, _partition: TopicIdPartition) -> Option<LeaderEpoch> {
+        None
+    }
+
+    /// The wall time of its last stop, even if it is mirrored again; `NONE` without one.
+    fn stopped_at(&self, _partition: TopicIdPartition) -> TimestampMs {
+        TimestampMs::NONE
+    }
+
+    /// Whether the mirror has yet to replace a group's offset of this origin with the one that a
+    /// push-back has committed at the source.
+    fn awaits_pushed_offset(
+        &self,
+        _partition: TopicIdPartition,
+        _group_id: &str,
+        _origin: OffsetOrigin,
+    ) -> bool {
+        false
+    }
+
+    /// The origin of an offset that a client commits in place of one with the `previous` origin.
+    fn origin_after_commit(
+        &self,
+        partition: TopicIdPartition,
+        previous: OffsetOrigin,
+    ) -> OffsetOrigin {
+        if self.is_mirrored(partition) {
+            previous.after_commit_while_mirrored(self.stopped_at(partition))
+        } else {
+            previous.after_commit_while_writable()
+        }
+    }
+}
+
+impl GroupMachine {
+    /// Whether a consumer that wants to join its group, or to fetch its position, has to wait
+    /// until the mirror has stored the group's offsets after a push-back. It would otherwise read
+    /// the pushed records again, and as a member keep the mirror from committing.
+    pub(super) fn is_too_early(&self, command: &GroupCommand) -> bool {
+        let Some(group_id) = consuming_group(command) else { return false };
+        if self.groups.has_members(group_id) {
+            return false;
+        }
+        let committed = self.offsets.of(group_id).map(|((_, partition), committed)| {
+            (partition_id(committed.topic_id, *partition), committed.origin)
+        });
+        // Only the share coordinators know the origins of start offsets.
+        let share_group = self.groups.share.get(group_id).into_iter();
+        let shared = share_group.flat_map(|group| group.partitions_with_state());
+        let shared = shared.map(|(id, index)| (partition_id(id, index), OffsetOrigin::default()));
+        let mut offsets = committed.chain(shared);
+        offsets.any(|(id, origin)| self.mirrored.awaits_pushed_offset(id, group_id, origin))
+    }
+}
+
+/// The group, if this is a request with which a consumer can begin to read. Tools and mirrors
+/// fetch all offsets of a group, while a consumer names its partitions.
+fn consuming_group(command: &GroupCommand) -> Option<&str> {
+    if let GroupCommand::JoinGroup { request, .. } = command {
+        Some(&request.group_id)
+    } else if let GroupCommand::ConsumerHeartbeat(heartbeat) = command {
+        Some(&heartbeat.request.group_id)
+    } else if let GroupCommand::StreamsHeartbeat(heartbeat) = command {
+        Some(&heartbeat.request.group_id)
+    } else if let GroupCommand::Share(group_id, ShareCommand::Heartbeat(..)) = command {
+        Some(group_id)
+    } else if let GroupCommand::FetchOffsets(request) | GroupCommand::FetchStableOffsets(request) =
+        command
+    {
+        request.topics.is_some().then_some(request.group_id.as_str())
+    } else {
         None
     }
 }

@@ -128,6 +128,7 @@ fn partition_response(
         committed_leader_epoch: committed.map_or(-1, |committed| committed.leader_epoch),
         metadata: Some(committed.map_or_else(String::new, |committed| committed.metadata.clone())),
         error_code: 0,
+        origin: committed.map(|committed| committed.origin.encode()).unwrap_or_default(),
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::control::TransactionEnd;
 use protocol::ids::ProducerId;
+use protocol::offset_origin::OffsetOrigin;
 use uuid::Uuid;
 
 use super::OffsetName;
@@ -22,6 +23,7 @@ pub(super) struct CommittedOffset {
     pub topic_id: Uuid,
     /// The number of the partition's last truncation before the commit; 0 without one.
     pub truncation: i32,
+    pub origin: OffsetOrigin,
 }
 
 impl CommittedOffset {

@@ -9,6 +9,7 @@ use protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use protocol::offset_origin::OffsetOrigin;
 use protocol::transaction::TransactionGuard;
 
 use super::commands::Committer;
@@ -19,6 +20,23 @@ use crate::machine::{
     Effect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
 };
 use crate::record_form::KEY_STRING_BYTES_MAX;
+
+/// Who sends a commit.
+#[derive(Clone, Copy)]
+pub(super) enum Sender {
+    Client,
+    Transaction(TransactionalProducer),
+    Mirror,
+}
+
+impl Sender {
+    fn producer(self) -> Option<TransactionalProducer> {
+        match self {
+            Sender::Transaction(producer) => Some(producer),
+            Sender::Client | Sender::Mirror => None,
+        }
+    }
+}
 
 /// A commit that is being appended.
 #[derive(Debug)]
@@ -57,8 +75,9 @@ impl GroupMachine {
         to: RequestId,
         request: OffsetCommitRequest,
         api_version: i16,
-        producer: Option<TransactionalProducer>,
+        sender: Sender,
     ) -> Effects<Self> {
+        let producer = sender.producer();
         let (groups, mut cx) = self.split(now);
         let committer = Committer {
             group_id: &request.group_id,
@@ -78,7 +97,7 @@ impl GroupMachine {
             return cx.out;
         }
         let group_id = request.group_id.clone();
-        let commit = take(&cx, request, producer.map(|producer| producer.id));
+        let commit = take(&cx, request, sender);
         if commit.offsets.is_empty() {
             cx.reply(to, GroupResponse::CommitOffsets(commit.response));
         } else {
@@ -138,11 +157,7 @@ fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {
 }
 
 /// Selects the offsets to store. Metadata that is too long is refused for its partition only.
-fn take(
-    cx: &Context<'_>,
-    request: OffsetCommitRequest,
-    producer_id: Option<ProducerId>,
-) -> Commit {
+fn take(cx: &Context<'_>, request: OffsetCommitRequest, sender: Sender) -> Commit {
     let mut response = accept_all(&request);
     let mut offsets = Vec::new();
     for (topic, result) in request.topics.into_iter().zip(&mut response.topics) {
@@ -154,6 +169,15 @@ fn take(
                 result.error_code = ErrorCode::UnknownTopicOrPartition.code();
             } else {
                 let id = partition_id(topic.topic_id, partition.partition_index);
+                let place = (topic.name.clone(), partition.partition_index);
+                let origin = if matches!(sender, Sender::Mirror) {
+                    OffsetOrigin::of_copy(partition.committed_offset, cx.mirrored.stopped_at(id))
+                } else {
+                    let previous = cx.offsets.get(&request.group_id, &place);
+                    let previous = previous.filter(|offset| offset.belongs_to(topic.topic_id));
+                    let previous = previous.map(|offset| offset.origin).unwrap_or_default();
+                    cx.mirrored.origin_after_commit(id, previous)
+                };
                 let committed = CommittedOffset {
                     offset: partition.committed_offset,
                     leader_epoch: partition.committed_leader_epoch,
@@ -161,12 +185,13 @@ fn take(
                     commit_timestamp: cx.now.0,
                     truncation: cx.mirrored.last_truncation(id),
                     topic_id: topic.topic_id,
+                    origin,
                 };
-                offsets.push(((topic.name.clone(), partition.partition_index), committed));
+                offsets.push((place, committed));
             }
         }
     }
-    Commit { response, offsets, producer_id }
+    Commit { response, offsets, producer_id: sender.producer().map(|producer| producer.id) }
 }
 
 pub(super) fn on_appended(

@@ -12,6 +12,7 @@ use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::{
     GroupMetadataKey, GroupMetadataValue, Message, OffsetCommitKey, OffsetCommitValue,
 };
+use protocol::offset_origin::OffsetOrigin;
 
 use super::Groups;
 use super::group::{Group, GroupState, Member, Waiting};
@@ -82,6 +83,7 @@ pub(super) fn offset(
         commit_timestamp: committed.commit_timestamp,
         topic_id: committed.topic_id,
         truncation: committed.truncation,
+        origin: committed.origin.encode(),
         ..OffsetCommitValue::default()
     };
     let version = *OffsetCommitValue::VERSIONS.end();
@@ -199,6 +201,7 @@ fn committed(value: OffsetCommitValue) -> CommittedOffset {
         commit_timestamp: value.commit_timestamp,
         topic_id: value.topic_id,
         truncation: value.truncation,
+        origin: OffsetOrigin::decode(&value.origin),
     }
 }
 

@@ -145,6 +145,7 @@ impl Deliveries {
             start_offset: self.start(),
             complete_count,
             batches,
+            ..ShareState::default()
         }
     }
 }

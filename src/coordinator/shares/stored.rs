@@ -7,6 +7,7 @@ use bytes::Bytes;
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
+use protocol::offset_origin::OffsetOrigin;
 
 use super::deliveries::Deliveries;
 use super::{NO_STATE, Operation, ShareKey, ShareState};
@@ -32,11 +33,13 @@ pub(super) struct Stored {
     deliveries: Deliveries,
     /// The number of the last truncation by a mirror that `deliveries` reflect.
     truncation: i32,
+    origin: OffsetOrigin,
 }
 
 impl Stored {
     pub(super) fn state(&self) -> ShareState {
-        self.deliveries.state(self.state_epoch, self.leader_epoch)
+        let state = self.deliveries.state(self.state_epoch, self.leader_epoch);
+        ShareState { origin: self.origin, ..state }
     }
 
     /// Forgets the records that a mirror has discarded, because others take their offsets. This
@@ -63,6 +66,7 @@ impl Stored {
             write_timestamp: now.0,
             state_batches: state.batches,
             truncation: self.truncation,
+            origin: self.origin.encode(),
         };
         record_form::value(0, &value)
     }
@@ -76,6 +80,29 @@ impl Stored {
             state_batches: state_batches!(change.batches => share_update_value),
         };
         record_form::value(0, &value)
+    }
+}
+
+/// The origin of the start offset once an operation has changed it.
+fn origin_after(
+    operation: &Operation,
+    key: &ShareKey,
+    stored: Option<&Stored>,
+    mirrored: Option<&dyn MirroredPartitions>,
+) -> OffsetOrigin {
+    let previous = stored.map(|stored| stored.origin).unwrap_or_default();
+    let Some(mirrored) = mirrored else { return previous };
+    match operation {
+        Operation::Copy { start_offset, .. } => {
+            OffsetOrigin::of_copy(*start_offset, mirrored.stopped_at(key.id()))
+        }
+        Operation::Initialize { start_offset: 0.., .. } | Operation::Write(_) => {
+            mirrored.origin_after_commit(key.id(), previous)
+        }
+        Operation::Initialize { .. }
+        | Operation::Read { .. }
+        | Operation::Summarize
+        | Operation::Delete => previous,
     }
 }
 
@@ -97,13 +124,18 @@ pub(super) fn decide(
         let key = ShareSnapshotKey { group_id, topic_id, partition };
         Ok(Some(CoordinatorRecord { key: record_form::key(record_type, 0, &key), value }))
     };
+    let origin = origin_after(operation, key, stored, mirrored);
     let next = match (operation, stored.cloned()) {
         (Operation::Summarize, _) | (Operation::Delete, None) => return Ok(None),
         (Operation::Delete, Some(_)) => return record(SNAPSHOT, None),
         (Operation::Read { .. } | Operation::Write(_), None) => return Err(NO_STATE),
         (Operation::Initialize { start_offset: ..0, .. }, Some(stored))
         | (Operation::Read { leader_epoch: ..0, .. }, Some(stored)) => stored,
-        (&Operation::Initialize { state_epoch, start_offset }, stored) => {
+        (
+            &Operation::Initialize { state_epoch, start_offset }
+            | &Operation::Copy { state_epoch, start_offset },
+            stored,
+        ) => {
             let (snapshot_epoch, before) =
                 stored.map_or((-1, -1), |it| (it.snapshot_epoch, it.state_epoch));
             if (0..before).contains(&state_epoch) {
@@ -119,6 +151,7 @@ pub(super) fn decide(
                 updates: 0,
                 deliveries: Deliveries::new(start_offset, &[]),
                 truncation: mirrored.map_or(0, |it| it.last_truncation(key.id())),
+                origin,
             }
         }
         (
@@ -141,11 +174,12 @@ pub(super) fn decide(
             {
                 return Err(ErrorCode::FencedStateEpoch);
             }
-            if stored.updates < updates_per_snapshot {
+            // Only a snapshot stores the origin.
+            if stored.updates < updates_per_snapshot && stored.origin == origin {
                 return record(UPDATE, Some(stored.update(change)));
             }
             stored.deliveries.merge(change.start_offset, &change.batches);
-            stored
+            Stored { origin, ..stored }
         }
     };
     record(SNAPSHOT, Some(next.snapshot(now)))
@@ -177,6 +211,7 @@ pub(super) fn replay(
                 updates: 0,
                 deliveries,
                 truncation,
+                origin: OffsetOrigin::decode(&value.origin),
             };
             states.insert(key, stored);
         }

@@ -140,6 +140,7 @@ impl Coordinator {
             start_offset,
             complete_count: 0,
             batches,
+            ..ShareState::default()
         }))
     }
 

@@ -6,6 +6,7 @@ use client::mirrors::admin::{MirrorAdmin, TopicPreview};
 use client::mirrors::bootstrap::start_notes;
 use client::mirrors::count::Count;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
+use client::mirrors::rewinds;
 use client::mirrors::start::{in_the_way, notes, obstacles, to_be_stopped};
 use client::text::plural;
 use indicatif::DecimalBytes;
@@ -44,6 +45,7 @@ pub(super) async fn start(
         });
     }
     outcome.notes.extend(notes(previews.iter().map(|preview| &preview.outcome)));
+    outcome.notes.extend(rewinds::notes(&previews, "would set"));
     if !existing.is_empty() {
         outcome.notes.push(FOLLOWS_DELETIONS.to_owned());
     }
@@ -80,6 +82,10 @@ fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
 
 fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
     let records = if exists { preview.records_to_truncate } else { 0 };
+    let rewound = preview.rewinds.as_ref().ok().map(|rewinds| {
+        let rewinds = rewinds.iter();
+        Vec::from_iter(rewinds.map(|one| json!({"group": one.group_id, "offsets": one.distance})))
+    });
     json!({
         "topic": preview.outcome.topic,
         "exists": exists,
@@ -89,6 +95,7 @@ fn topic_json(preview: &TopicPreview, exists: bool) -> Value {
         "firstTimestampMs": preview.timestamps.0,
         "lastTimestampMs": if preview.is_minimum { -1 } else { preview.timestamps.1 },
         "truncationOffsets": preview.truncations,
+        "rewoundGroups": rewound,
         "offsetsToCopy": preview.offsets_to_copy,
         "bytesToCopy": preview.bytes_to_copy,
         "error": preview.outcome.failure,
@@ -151,6 +158,7 @@ mod tests {
             deleted_at_source: Count::Exact(0),
             deletions: [].into(),
             copied_again: Count::Exact(0),
+            rewinds: Ok(Vec::new()),
             offsets_to_copy: None,
             bytes_to_copy: None,
         }

@@ -72,7 +72,8 @@ pub(super) async fn start(
     let previews: Previews =
         previews.into_iter().map(|one| (one.outcome.topic.clone(), one)).collect();
     let outcomes = admin.start(request, LocalRecordsPolicy::Keep).await?;
-    let mut outcome = Printout::new(mirror, start::outcome(request.topics, &outcomes));
+    let started = start::outcome_after(previews.values(), request.topics, &outcomes);
+    let mut outcome = Printout::new(mirror, started);
     if outcome.started.is_empty() {
         return Ok(outcome);
     }

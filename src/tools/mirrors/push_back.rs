@@ -13,6 +13,7 @@ mod meter;
 mod partition;
 mod records;
 mod report;
+mod source_offsets;
 mod store;
 mod survey;
 mod topics;
@@ -43,6 +44,7 @@ use self::checkpoint::{Checkpoint, Shift};
 use self::groups::Group;
 use self::meter::Meter;
 use self::partition::Partition;
+pub use self::source_offsets::Cluster;
 use self::store::Store;
 use self::survey::Tail;
 use super::Printout;
@@ -73,6 +75,8 @@ pub struct Options {
     pub export: Option<PathBuf>,
     pub is_dry_run: bool,
     pub shifts_offsets: bool,
+    /// Whose offsets count for groups that have committed on both clusters.
+    pub preferred_offsets: Option<Cluster>,
     pub rate_mb: Option<u32>,
     pub drain: Option<Drain>,
     /// The options that lead to this cluster, for the commands that are suggested.
@@ -226,9 +230,11 @@ impl<'a> PushBack<'a> {
 
     /// Returns why the run would be refused.
     async fn preview(&mut self) -> Result<Vec<String>> {
-        let refusals = self.survey(Duration::ZERO).await?;
+        let mut refusals = self.survey(Duration::ZERO).await?;
         self.push_all().await?;
-        self.groups = self.find_groups(false).await?;
+        let mut groups = self.find_groups(false).await?;
+        refusals.extend(self.compare_offsets(&mut groups).await?);
+        self.groups = groups;
         Ok(refusals)
     }
 
@@ -238,7 +244,9 @@ impl<'a> PushBack<'a> {
         let ids = tokio::try_join!(new_id(), new_id()).context("at the source")?;
         // The source hands out each producer id once, so it can identify this run too.
         self.store.take_over(&mut self.partitions, ids.0).await?;
-        let refusals = self.survey(TRANSACTION_PATIENCE).await?;
+        let mut refusals = self.survey(TRANSACTION_PATIENCE).await?;
+        let mut groups = self.find_groups(false).await?;
+        refusals.extend(self.compare_offsets(&mut groups).await?);
         if !refusals.is_empty() {
             return Ok(refusals);
         }
@@ -257,11 +265,15 @@ impl<'a> PushBack<'a> {
             Box::pin(self.drain(drain)).await?;
         }
         let mut groups = self.find_groups(drain.is_some()).await?;
+        if let Some(question) = self.compare_offsets(&mut groups).await? {
+            return Ok(vec![question]);
+        }
         // A run that has been fenced must not move groups.
-        self.store.save(&mut self.partitions).await?;
+        self.save_intent_to_move().await?;
         let moved = with_spinner("Moving the groups", self.move_groups(&mut groups)).await;
         self.groups = groups;
         moved?;
+        self.save_moved_offsets().await?;
         if drain.is_some() {
             if self.groups.iter().any(|it| it.obstacle.is_some() && !it.is_left_out())
                 || groups::commits(&self.find_groups(true).await?) != groups::commits(&self.groups)

@@ -198,8 +198,8 @@ class RoundTrip:
                 position = [TopicPartition(self.topic, 0, offset, "a note", 7)]
                 harness.eventually(lambda: client.commit(offsets=position, asynchronous=False))
 
-    def position(self, group):
-        with contextlib.closing(confluent.consumer(self.kafka, group)) as client:
+    def position(self, group, cluster=None):
+        with contextlib.closing(confluent.consumer(cluster or self.kafka, group)) as client:
             client.list_topics(self.topic, timeout=20)
             partitions = [TopicPartition(self.topic, 0)]
             return harness.eventually(lambda: client.committed(partitions, 30))[0]

@@ -330,7 +330,8 @@ def test_group_that_was_further_on_kafka_resumes_where_it_is_on_the_standby(trip
     confluent.commit(trip.kafka, f"{trip.topic}-at-4", trip.topic, [9])
     trip.write(standby, 5)
     trip.place_groups([4])
-    trip.push(*DRAIN)
+    assert "--prefer-offsets" in str(trip.push(*DRAIN, code=1)["errors"])
+    trip.push(*DRAIN, "--prefer-offsets", "standby")
     trip.assert_groups_resume()
 
 

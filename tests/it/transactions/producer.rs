@@ -148,7 +148,8 @@ impl Fixture {
         let (name, partition_indexes) = (self.name_of(id), vec![id.partition.0]);
         let topic = offset_fetch_request::OffsetFetchRequestTopic { name, partition_indexes };
         let (group_id, topics) = (group.to_owned(), Some(vec![topic]));
-        let request = OffsetFetchRequest { group_id, topics, require_stable, groups: Vec::new() };
+        let request =
+            OffsetFetchRequest { group_id, topics, require_stable, ..Default::default() };
         let coordinator = async || self.coordinator_of(0, group).await;
         let code = |it: &OffsetFetchResponse| it.error_code;
         let fetched = self.settled(coordinator, (7, request.into()), code).await.unwrap();

@@ -117,7 +117,7 @@ impl Application {
                 partition_indexes,
             }]),
             require_stable: true,
-            groups: Vec::new(),
+            ..Default::default()
         };
         let code = |it: &OffsetFetchResponse| match it.error_code {
             0 => it.topics[0].partitions[0].error_code,

@@ -22,7 +22,8 @@ impl Group {
             group_id: self.id.clone(),
             topics: None,
         };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![all] };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: vec![all], include_origins: false };
         let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
         let (group, mut starts) = (only(&self.id, response.groups)?, Commits::new());
         self.check(group.error_code, group.error_message.as_deref())?;

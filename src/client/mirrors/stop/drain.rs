@@ -272,7 +272,7 @@ impl Drain {
         ] {
             active.extend((!names.is_empty()).then(|| format!("{what}: {}", some_of(&names))));
         }
-        active.extend(hint_at_unrelated_groups(status));
+        active.extend(super::groups::explain(&status.groups));
         let longest = running().map(period).max();
         if is_recent(first_at, longest.unwrap_or(periods.shortest())) || running().any(is_written)
         {
@@ -384,19 +384,6 @@ fn held_activity(there: &SourcePartitionStatus, here: &PartitionRow) -> Option<&
         Some(it) if !it.is_held || it.pending_writes > 0 => Some("that still forward writes"),
         Some(_) | None => copy_activity(there, here),
     }
-}
-
-/// A group whose topics the mirror cannot see may hold up a drain needlessly.
-fn hint_at_unrelated_groups(status: &SourceStatus) -> Option<String> {
-    let groups = status.groups.iter().filter(|group| group.has_members && group.offset_sum < 0);
-    let names: Vec<&str> = groups.map(|group| group.group_id.as_str()).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "groups with members, but without offsets in these topics: {}. If they read other \
-             topics, add them to the mirror's mirror.groups.exclude until the drain is over.",
-            some_of(&names)
-        )
-    })
 }
 
 #[cfg(test)]
@@ -514,7 +501,9 @@ mod tests {
 
     #[test]
     fn anything_active_or_unknown_outlasts_the_quiet_period() {
-        let cases: [(Change, &str); 13] = [
+        let cases: [(Change, &str); 15] = [
+            (|it, _| it.groups[0].has_pending_offsets = true, "end of a transaction: g"),
+            (|it, _| it.groups[0].is_connect = true, "workers of Kafka Connect"),
             (|it, _| it.partitions[0].log_end_offset = 101, "at the source are behind: a 0"),
             (|_, here| here.write_gap_ms = 3_000, "a quiet period of 6s, because"),
             (

@@ -48,6 +48,10 @@ impl ShareGroup {
         self.protocol.topics.iter().map(|(id, topic)| (topic.name.clone(), *id))
     }
 
+    pub(in crate::groups) fn partitions_with_state(&self) -> impl Iterator<Item = (Uuid, i32)> {
+        self.protocol.topics.keys().flat_map(|id| self.initialized(*id))
+    }
+
     /// Begins to initialize the subscribed partitions that have no state.
     pub(super) fn initialize_missing(
         &mut self,
@@ -96,6 +100,7 @@ impl ShareGroup {
             partition,
             state_epoch,
             start_offset,
+            is_copy: false,
         });
         InitializeStateData { topic_id, partitions: partitions.collect() }
     }

@@ -510,6 +510,7 @@ fn show(response: GroupResponse) -> String {
         GroupResponse::TopicsDeleted(ErrorCode::None) => "topics deleted".into(),
         GroupResponse::TopicsDeleted(code) => format!("topics not deleted: {code:?}"),
         other @ (GroupResponse::Refused(..)
+        | GroupResponse::TooEarly
         | GroupResponse::ShareHeartbeat(..)
         | GroupResponse::DescribeShareGroup(_)
         | GroupResponse::DeleteShareState(_)

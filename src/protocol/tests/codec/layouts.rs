@@ -88,19 +88,27 @@ pub const OUR_VERSIONS: [(&str, i16); 6] = [
 ];
 
 /// Fields that only we have: in those versions, or under a tag that Kafka skips.
-const OUR_FIELDS: [(&str, &str); 14] = [
+const OUR_FIELDS: [(&str, &str); 22] = [
     ("BrokerHeartbeatRequest", "ReplicaReports"),
     ("BrokerHeartbeatRequest", "IncompleteLeaders"),
     ("BrokerRegistrationRequest", "CompleteReplicas"),
     ("CreateTopicsRequest", "MirrorInfo"),
+    ("DescribeShareGroupOffsetsRequest", "IncludeOrigins"),
+    ("DescribeShareGroupOffsetsResponse", "Origin"),
     ("FetchRequest", "CompareFrom"),
     ("FetchRequest", "MirrorLeaderEpoch"),
     ("FetchResponse", "MirrorLeaderEpoch"),
     ("FetchResponse", "CompactionReaches"),
     ("FetchResponse", "NewerEpochs"),
     ("FetchResponse", "IsCopyStart"),
+    ("InitializeShareGroupStateRequest", "IsCopy"),
+    ("OffsetCommitValue", "origin"),
     ("OffsetCommitValue", "truncation"),
+    ("OffsetFetchRequest", "IncludeOrigins"),
+    ("OffsetFetchResponse", "Origin"),
     ("ReadShareGroupStateRequest", "EpochStarts"),
+    ("ReadShareGroupStateSummaryResponse", "Origin"),
+    ("ShareSnapshotValue", "Origin"),
     ("ShareSnapshotValue", "Truncation"),
     ("TransactionLogValue", "MirrorTruncations"),
 ];

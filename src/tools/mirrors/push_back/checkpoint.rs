@@ -12,6 +12,8 @@ use protocol::batch::BatchHeader;
 use protocol::ids::Sequence;
 use serde::{Deserialize, Serialize};
 
+use super::source_offsets::KnownOffsets;
+
 /// Fillers that a log with gaps may take, and how many more each record allows.
 const FILLERS_FREE: i64 = 10_000;
 const FILLERS_PER_RECORD: i64 = 4;
@@ -85,6 +87,7 @@ pub struct Checkpoint {
     /// The source's end when records of its own were last exported; 0 if it never had any.
     pub exported_end: i64,
     pub verified: Option<Verified>,
+    pub known_offsets: KnownOffsets,
     /// The offsets of the records that may be on their way, as half-open ranges.
     pub planned: VecDeque<(i64, i64)>,
 }

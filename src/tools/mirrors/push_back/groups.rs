@@ -12,6 +12,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::TopicPartition;
 use protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
+use super::source_offsets::has_only_copies;
 use super::translate::{Translation, translate};
 use super::{PushBack, concurrently};
 
@@ -23,6 +24,7 @@ pub enum Obstacle {
     Excluded,
     Unsupported,
     MembersHere,
+    StaysAtSource,
     MembersAtSource,
 }
 
@@ -32,6 +34,7 @@ impl Obstacle {
             Obstacle::Excluded => "left out by the mirror's group patterns",
             Obstacle::Unsupported => "left out because the source serves no share groups",
             Obstacle::MembersHere => "with members here",
+            Obstacle::StaysAtSource => "that run at the source, and have not committed here",
             Obstacle::MembersAtSource => "with members at the source",
         }
     }
@@ -41,10 +44,12 @@ impl Obstacle {
 #[derive(Default)]
 pub struct Group {
     pub id: String,
-    group_type: String,
+    pub group_type: String,
     pub commits: Commits,
     metadata: CommitMetadata,
     pub obstacle: Option<Obstacle>,
+    /// The partitions in which it keeps the offset that it has at the source.
+    pub left_alone: BTreeSet<TopicPartition>,
     /// Its offsets at the source, once it is moved.
     pub moved: Commits,
     /// Whether it may read records again.
@@ -58,7 +63,10 @@ pub struct Group {
 impl Group {
     /// Whether it will never be moved, so that a drain does not wait for it.
     pub fn is_left_out(&self) -> bool {
-        matches!(self.obstacle, Some(Obstacle::Excluded | Obstacle::Unsupported))
+        matches!(
+            self.obstacle,
+            Some(Obstacle::Excluded | Obstacle::Unsupported | Obstacle::StaysAtSource)
+        )
     }
 }
 
@@ -90,10 +98,12 @@ impl PushBack<'_> {
             let there = self.source.group(&id).of_type(&group_type);
             let is_unsupported = group_type == "share"
                 && there.committed(false).await.is_err_and(|error| is_absent(&error));
+            let stays = busy.contains(&id) && has_only_copies(&group, &commits).await?;
             let obstacles = [
                 (Obstacle::Excluded, !patterns.matches(&id)),
                 (Obstacle::Unsupported, is_unsupported),
                 (Obstacle::MembersHere, is_reading),
+                (Obstacle::StaysAtSource, stays),
                 (Obstacle::MembersAtSource, busy.contains(&id)),
             ];
             let obstacle = obstacles.into_iter().find_map(|(it, holds)| holds.then_some(it));
@@ -134,7 +144,7 @@ impl PushBack<'_> {
         let there = self.source.group(&group.id).of_type(&group.group_type);
         let theirs = there.committed(true).await?;
         let mut commits = Commits::new();
-        for (id, ours) in &group.commits {
+        for (id, ours) in group.commits.iter().filter(|(id, _)| !group.left_alone.contains(id)) {
             let (exported_end, translated) = &translations[id];
             let Translation { offset, is_exact } = translated[&ours.offset];
             let later = theirs.get(id).filter(|it| it.offset > offset);

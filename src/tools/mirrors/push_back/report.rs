@@ -15,6 +15,8 @@ use crate::mirrors::Printout;
 use crate::terminal_width;
 
 const HEADER: [&str; 6] = ["TOPIC", "RECORDS", "BYTES", "FILLERS", "ONLY-AT-SOURCE", "OFFSETS"];
+const LEFT_ALONE: &str = "keep the source's offsets where they have not committed here, or as \
+                          --prefer-offsets says";
 
 impl PushBack<'_> {
     /// `failures` has the reasons why the run has ended early, or would be refused.
@@ -99,7 +101,8 @@ impl PushBack<'_> {
             plural(self.groups.iter().filter(counts).count(), "group")
         };
         text + &if self.options.is_dry_run {
-            let groups = groups(|it| it.obstacle.is_none());
+            let groups =
+                groups(|it| it.obstacle.is_none() && it.left_alone.len() < it.commits.len());
             format!("Would push {records} and move {groups}. Nothing was changed.\n")
         } else {
             format!("Pushed {records} and moved {}.\n", groups(|it| !it.moved.is_empty()))
@@ -168,6 +171,7 @@ impl PushBack<'_> {
         let texts = self.groups.iter().flat_map(|group| {
             let cases = [
                 (group.is_inexact, "may read records again, because of compaction since the push"),
+                (!group.left_alone.is_empty(), LEFT_ALONE),
                 (group.reads_exported, "are behind, and so will also read exported records"),
             ];
             cases.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| (text, group.id.clone()))

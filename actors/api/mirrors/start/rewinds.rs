@@ -1,0 +1,69 @@
+//! Adds the groups that a start would set back to its preview.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::ids::{PartitionIndex, TopicIdPartition};
+use protocol::messages::start_mirror_topics_response::{GroupRewind, MirrorTopicResult};
+use raft::acl::{Operation, ResourceType};
+use tokio::time::timeout;
+
+use crate::mirrors::sync::SyncContext;
+use crate::mirrors::sync::rewinds::{self, Rewinds, Start};
+use crate::request::context::RequestContext;
+
+/// Time limit for reading the offsets on both clusters.
+const DEADLINE: Duration = Duration::from_secs(10);
+
+/// `results` must have their truncations already. Groups that cannot be read prevent no start.
+pub(super) async fn add(
+    context: &RequestContext,
+    mirror: &str,
+    results: &mut [MirrorTopicResult],
+) {
+    let image = context.broker.host.image();
+    let (mut start, mut affected) = (Start::default(), Vec::new());
+    for result in results.iter_mut().filter(|result| result.error_code == 0) {
+        let Some(topic) = image.topics.by_name(&result.name) else { continue };
+        if topic.is_active_in(mirror) && result.truncations.is_empty() {
+            continue;
+        }
+        start.topics.insert(topic.id);
+        for truncation in &result.truncations {
+            let partition = PartitionIndex(truncation.partition_index);
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            start.truncations.insert(id, truncation.offset);
+        }
+        affected.push((topic.id, result));
+    }
+    if affected.is_empty() {
+        return;
+    }
+    let predicted = timeout(DEADLINE, Box::pin(predict(context, mirror, &start))).await;
+    let predicted = predicted.unwrap_or_else(|_| Err("the offsets were not read in time".into()));
+    let access = context.access();
+    let describe = |(group, distance): (&String, &i64)| {
+        let is_visible = access.allows(Operation::Describe, ResourceType::Group, group);
+        let group_id = if is_visible { group.clone() } else { String::new() };
+        GroupRewind { group_id, distance: *distance }
+    };
+    for (topic_id, result) in affected {
+        match &predicted {
+            Ok(rewinds) => {
+                result.rewinds.extend(rewinds.get(&topic_id).into_iter().flatten().map(describe));
+            }
+            Err(error) => result.rewinds_error = Some(error.clone()),
+        }
+    }
+}
+
+async fn predict(
+    context: &RequestContext,
+    mirror: &str,
+    start: &Start,
+) -> Result<Rewinds, String> {
+    let handle = super::handle(context, mirror).await.map_err(|error| error.message)?;
+    let client = handle.source_client(DEADLINE).await.ok_or("the mirror is restarting")?;
+    let (host, shared) = (Arc::clone(&context.broker.host), Arc::clone(handle.shared()));
+    rewinds::predict(&SyncContext { host, shared, client }, start).await
+}

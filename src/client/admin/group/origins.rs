@@ -1,0 +1,71 @@
+//! Reads whether a group's offsets were committed by clients or copied by a mirror. Only
+//! Heliograph knows that.
+
+use std::collections::BTreeMap;
+
+use protocol::ids::{TopicId, TopicPartition};
+use protocol::messages::describe_share_group_offsets_request as requested;
+use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use protocol::messages::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, OffsetFetchRequest,
+    OffsetFetchResponse,
+};
+use protocol::offset_origin::OffsetOrigin;
+
+use super::Group;
+use crate::{Result, only};
+
+/// The origins of a group's offsets, by partition.
+pub type Origins = BTreeMap<TopicPartition, OffsetOrigin>;
+
+impl Group {
+    /// The origins of all its committed offsets, or of a share group's start offsets.
+    pub async fn origins(&self) -> Result<Origins> {
+        if self.is_share {
+            return self.admin.retry(|| self.origins_of_start_offsets()).await;
+        }
+        self.admin.retry(|| self.origins_of_commits()).await
+    }
+
+    async fn origins_of_commits(&self) -> Result<Origins> {
+        let group_id = self.id.clone();
+        let groups =
+            vec![OffsetFetchRequestGroup { group_id, topics: None, ..Default::default() }];
+        let request = OffsetFetchRequest { groups, include_origins: true, ..Default::default() };
+        let response: OffsetFetchResponse = self.call(request).await?;
+        let group = only(&self.id, response.groups)?;
+        self.check(group.error_code, None)?;
+        let ids = Vec::from_iter(group.topics.iter().map(|topic| TopicId(topic.topic_id)));
+        let named = self.admin.topics_by_id(&ids).await?;
+        let names = BTreeMap::from_iter(named.into_iter().map(|topic| (topic.id, topic.name)));
+        let mut origins = Origins::new();
+        for topic in &group.topics {
+            let Some(name) = names.get(&TopicId(topic.topic_id)) else { continue };
+            for partition in &topic.partitions {
+                let id = TopicPartition::new(name.as_str(), partition.partition_index);
+                origins.insert(id, OffsetOrigin::decode(&partition.origin));
+            }
+        }
+        Ok(origins)
+    }
+
+    async fn origins_of_start_offsets(&self) -> Result<Origins> {
+        let all = requested::DescribeShareGroupOffsetsRequestGroup {
+            group_id: self.id.clone(),
+            topics: None,
+        };
+        let request =
+            DescribeShareGroupOffsetsRequest { groups: vec![all], include_origins: true };
+        let response: DescribeShareGroupOffsetsResponse = self.call(request).await?;
+        let (group, mut origins) = (only(&self.id, response.groups)?, Origins::new());
+        self.check(group.error_code, group.error_message.as_deref())?;
+        for topic in &group.topics {
+            for partition in &topic.partitions {
+                self.check(partition.error_code, partition.error_message.as_deref())?;
+                let id = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                origins.insert(id, OffsetOrigin::decode(&partition.origin));
+            }
+        }
+        Ok(origins)
+    }
+}

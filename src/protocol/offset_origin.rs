@@ -1,0 +1,116 @@
+//! Where a group's offset in a mirror topic comes from: a client of this cluster, or the mirror's
+//! source. It is stored with committed offsets and with the start offsets of share groups.
+//!
+//! Records and messages carry it in a tagged field: the author (1 byte), the copied offset (8) and
+//! the time of the stop (8). The default, which all offsets of ordinary topics have, is empty.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+use crate::ids::TimestampMs;
+
+/// Who has stored an offset.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetAuthor {
+    /// A client, whose group has committed only while the partition was writable: after a
+    /// failover, or in a drill.
+    Client = 0,
+    /// A client whose group has moved here: since the mirror's last copy, the group has committed
+    /// while the partition was being mirrored.
+    MovedClient = 1,
+    /// The mirror, which copied it from the source.
+    Mirror = 2,
+}
+
+/// The history of one group's offset in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetOrigin {
+    /// Who has stored the current offset.
+    pub author: OffsetAuthor,
+    /// The last offset that the mirror stored; -1 if it never did.
+    pub copied_offset: i64,
+    /// The time of the stop that preceded the last commit or copy during mirroring; `NONE` without
+    /// one. If the partition has had a later stop, the offset predates the mirror's last start.
+    pub stopped_at: TimestampMs,
+}
+
+impl Default for OffsetOrigin {
+    fn default() -> Self {
+        Self { author: OffsetAuthor::Client, copied_offset: -1, stopped_at: TimestampMs::NONE }
+    }
+}
+
+impl OffsetOrigin {
+    /// The origin of a mirror's copy. `stopped_at` is the time of the partition's last stop.
+    #[must_use]
+    pub fn of_copy(copied_offset: i64, stopped_at: TimestampMs) -> Self {
+        Self { author: OffsetAuthor::Mirror, copied_offset, stopped_at }
+    }
+
+    /// The origin after a client's commit in a partition that is being mirrored.
+    #[must_use]
+    pub fn after_commit_while_mirrored(self, stopped_at: TimestampMs) -> Self {
+        Self { author: OffsetAuthor::MovedClient, stopped_at, ..self }
+    }
+
+    /// The origin after a client's commit in a writable partition.
+    #[must_use]
+    pub fn after_commit_while_writable(self) -> Self {
+        match self.author {
+            OffsetAuthor::Mirror => Self { author: OffsetAuthor::Client, ..self },
+            OffsetAuthor::Client | OffsetAuthor::MovedClient => self,
+        }
+    }
+
+    /// Whether no client has committed here since the mirror copied the offset.
+    #[must_use]
+    pub fn is_copy(self) -> bool {
+        self.author == OffsetAuthor::Mirror
+    }
+
+    /// The content of the tagged field.
+    #[must_use]
+    pub fn encode(self) -> Bytes {
+        let mut bytes = BytesMut::new();
+        if self != Self::default() {
+            bytes.put_u8(self.author as u8);
+            bytes.put_i64(self.copied_offset);
+            bytes.put_i64(self.stopped_at.0);
+        }
+        bytes.freeze()
+    }
+
+    /// Reads the tagged field. Anything but a complete origin is the default.
+    #[must_use]
+    pub fn decode(mut bytes: &[u8]) -> Self {
+        let mut read = || {
+            let code = bytes.try_get_u8().ok()?;
+            let authors = [OffsetAuthor::Client, OffsetAuthor::MovedClient, OffsetAuthor::Mirror];
+            Some(Self {
+                author: authors.into_iter().find(|author| *author as u8 == code)?,
+                copied_offset: bytes.try_get_i64().ok()?,
+                stopped_at: TimestampMs(bytes.try_get_i64().ok()?),
+            })
+        };
+        read().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn group_stays_moved_through_commits_after_a_stop() {
+        let copy = OffsetOrigin::of_copy(10, TimestampMs::NONE);
+        let moved = copy.after_commit_while_mirrored(TimestampMs(5)).after_commit_while_writable();
+        assert_eq!((moved.author, moved.copied_offset), (OffsetAuthor::MovedClient, 10));
+        assert_eq!(copy.after_commit_while_writable().author, OffsetAuthor::Client);
+        assert_eq!(OffsetOrigin::decode(&moved.encode()), moved);
+    }
+
+    #[test]
+    fn origin_in_an_ordinary_topic_takes_no_space() {
+        assert!(OffsetOrigin::default().after_commit_while_writable().encode().is_empty());
+        assert_eq!(OffsetOrigin::decode(&[]), OffsetOrigin::default());
+    }
+}

@@ -1,0 +1,158 @@
+"""A start and a push-back tell offsets that clients have committed here from copies of a real
+Kafka's. Each topic begins with ten records."""
+
+import contextlib
+import json
+
+import harness
+import pytest
+from harness import confluent
+from harness.push_back import DRAIN, RoundTrip
+from harness.share_offsets import QUICK, ShareGroup
+
+pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(300)]
+
+OFTEN = {"mirror.groups.sync.interval.ms": 100}
+FORWARD = {**OFTEN, "mirror.writes": "forward"}
+
+
+@pytest.fixture(scope="module")
+def standby():
+    overrides = {**QUICK, "group.initial.rebalance.delay.ms": 0}
+    with harness.Heliograph(nodes=3, overrides=overrides) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def trip(source, standby, unique, tmp_path):
+    with contextlib.closing(RoundTrip(source, standby, unique("origin"), tmp_path)) as trip:
+        yield trip
+
+
+class Group:
+    """A consumer group or a share group, which begins at offset 2 on both clusters."""
+
+    def __init__(self, trip, suffix, is_share=False):
+        self.trip, self.name, self.is_share = trip, f"{trip.topic}-{suffix}", is_share
+        self.commit(trip.kafka, 2)
+        self.wait(trip.standby, 2)
+
+    def commit(self, cluster, offset):
+        if self.is_share:
+            assert ShareGroup(cluster, self.name, self.trip.topic).alter(offset) == 0
+        else:
+            confluent.commit(cluster, self.name, self.trip.topic, [offset])
+
+    def offset(self, cluster):
+        if self.is_share:
+            return ShareGroup(cluster, self.name, self.trip.topic).start()
+        return self.trip.position(self.name, cluster).offset
+
+    def wait(self, cluster, offset):
+        harness.eventually(lambda: self.offset(cluster) == offset, what=f"{self.name} at {offset}")
+
+
+KINDS = [False, pytest.param(True, marks=pytest.mark.long)]
+
+
+@pytest.mark.parametrize("is_share", KINDS)
+def test_start_keeps_a_moved_group_and_names_the_one_that_it_rewinds(trip, standby, is_share):
+    trip.mirror(settings=FORWARD)
+    moved, drill = Group(trip, "moved", is_share), Group(trip, "drill", is_share)
+    moved.commit(standby, 7)
+    trip.stop()
+    moved.commit(standby, 8)
+    drill.commit(standby, 9)
+    runs = [trip.cli.run(*trip.selection(), "--start", it) for it in ("--dry-run", "--wait")]
+    drill.wait(standby, 2)
+    assert moved.offset(standby) == 8
+    for done in runs:
+        text = " ".join((done.stdout + done.stderr).split())
+        assert f"again: {drill.name} (by 7 offsets)." in text and moved.name not in text, text
+
+
+@pytest.mark.long
+def test_share_group_that_has_consumed_here_keeps_its_start_offset(trip, standby):
+    trip.mirror(settings=FORWARD)
+    moved, drill = Group(trip, "moved", True), Group(trip, "drill", True)
+    ShareGroup(standby, moved.name, trip.topic).work(10)
+    trip.stop()
+    drill.commit(standby, 9)
+    trip.must("--start", "--wait")
+    drill.wait(standby, 2)
+    assert moved.offset(standby) == 10
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_consumer_that_returns_right_after_a_push_back_repeats_no_record(trip, standby, protocol):
+    trip.mirror(settings=FORWARD)
+    group = Group(trip, "moved")
+    group.commit(standby, 10)
+    trip.stop()
+    trip.write(standby, 5)
+    group.commit(standby, 14)
+    trip.push("--shift-offsets", *DRAIN)
+    unread = [it.key.decode() for it in trip.read(standby) if it.offset >= 14]
+    settings = {"group.protocol": protocol}
+    with contextlib.closing(confluent.consumer(standby, group.name, **settings)) as member:
+        member.subscribe([trip.topic])
+        assert member.poll(2) is None
+        preview = trip.must("--start", "--dry-run", "--json")
+        assert json.loads(preview)["topics"][0]["rewoundGroups"] == []
+        trip.must("--start", "--wait")
+        assert list(confluent.consume(member, len(unread), 60)) == unread
+
+
+@pytest.mark.parametrize("is_share", KINDS)
+def test_push_back_leaves_copies_alone_and_asks_if_both_clusters_have_commits(trip, is_share):
+    trip.mirror(settings=OFTEN)
+    stayed, moved, both = groups = [Group(trip, it, is_share) for it in ("stays", "moves", "both")]
+    trip.stop()
+    trip.write(trip.standby, 5)
+    for group in stayed, both:
+        group.commit(trip.kafka, 9)
+    for group in moved, both:
+        group.commit(trip.standby, 6)
+    for options in ["--dry-run"], DRAIN:
+        errors = str(trip.push(*options, code=1)["errors"])
+        assert "--prefer-offsets" in errors
+        assert [it.name in errors for it in groups] == [False, False, True]
+    assert trip.ends() == [10]
+    trip.push("--prefer-offsets", "source")
+    assert [it.offset(trip.kafka) for it in groups] == [9, 6, 9]
+    trip.push("--prefer-offsets", "standby")
+    assert [it.offset(trip.kafka) for it in groups] == [9, 6, 6]
+
+    # Neither the tool's own commits nor a group that reads the pushed records are a conflict.
+    stayed.commit(trip.kafka, 14)
+    moved.commit(trip.standby, 13)
+    trip.push(*DRAIN)
+    assert [it.offset(trip.kafka) for it in groups] == [14, 13, 6]
+
+
+@pytest.mark.long
+def test_copied_offset_replaces_one_that_kafka_has_lost_or_cannot_serve(trip):
+    trip.mirror(settings=OFTEN)
+    deleted, beyond = Group(trip, "deleted"), Group(trip, "beyond")
+    trip.stop()
+    trip.write(trip.standby, 5)
+    admin = harness.admin(trip.kafka.bootstrap)
+    admin.delete_consumer_groups([deleted.name])[deleted.name].result(30)
+    beyond.commit(trip.kafka, 13)
+    trip.push(*DRAIN)
+    assert [it.offset(trip.kafka) for it in (deleted, beyond)] == [2, 2]
+
+
+@pytest.mark.long
+def test_group_that_runs_on_kafka_and_never_moved_holds_back_no_push_back(trip):
+    trip.mirror(settings=OFTEN)
+    group = Group(trip, "stays")
+    trip.stop()
+    trip.write(trip.standby, 5)
+    with contextlib.closing(confluent.consumer(trip.kafka, group.name)) as member:
+        member.subscribe([trip.topic])
+        confluent.consume(member, 8)
+        member.commit(asynchronous=False)
+        assert group.name in str(trip.push(*DRAIN, "--timeout", "30s")["notes"])
+    assert group.offset(trip.kafka) == 10

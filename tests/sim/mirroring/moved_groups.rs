@@ -1,0 +1,194 @@
+//! A group consumes on a standby that forwards writes, while its mirror is stopped and started.
+
+use std::time::Duration;
+
+use mirror::push_back::PushPhase;
+use protocol::error_code::ErrorCode;
+use protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics,
+};
+use protocol::messages::stop_mirror_topics_request::{PushBackUpdate, StopMirrorTopic};
+use protocol::messages::{
+    JoinGroupRequest, JoinGroupResponse, OffsetFetchRequest, OffsetFetchResponse,
+    StopMirrorTopicsRequest, StopMirrorTopicsResponse,
+};
+use tokio::time::sleep;
+
+use super::clients::{GROUP, Producer};
+use super::operator::{MIRROR, MIRROR_RESOURCE, Start};
+use super::pair::{self, Pair, restart};
+use super::site::{Site, TOPIC, accepted, retry};
+use crate::harness::simulation::{Crash, seeds};
+
+/// Long enough for several copies of the offsets.
+const SOME_COPIES: Duration = Duration::from_secs(5);
+
+/// Runs a story that begins with 20 records, and the group at offset 10 on both clusters.
+fn run(seed: u64, story: impl AsyncFnOnce(&mut Pair)) {
+    pair::run_unstarted(seed, async |pair| {
+        pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.writes", "forward").await;
+        pair.write(20).await;
+        pair.source.commit(0, 10).await;
+        pair.standby.start(Start::Keep).await;
+        wait_for_offset(&pair.standby, 10).await;
+        pair.converge().await;
+        Box::pin(story(pair)).await;
+    });
+}
+
+async fn wait_for_offset(site: &Site, offset: i64) {
+    retry("the group's offset", async || match site.committed(0).await {
+        Some(found) if found == offset => Ok(()),
+        found => Err(format!("{found:?} instead of {offset}")),
+    })
+    .await;
+}
+
+/// Stops the mirror while the link is broken.
+async fn fail_over(pair: &Pair) {
+    pair.standby.cluster.to_source.cut();
+    pair.standby.stop().await;
+    pair.standby.wait_for("STOPPED", |row| row.state == "STOPPED").await;
+    pair.standby.cluster.to_source.heal();
+}
+
+/// Starts the mirror, and returns the group's offset once several copies have been made.
+async fn offset_after_start(pair: &Pair) -> Option<i64> {
+    pair.standby.start(Start::Discard).await;
+    pair.converge().await;
+    sleep(SOME_COPIES).await;
+    pair.standby.committed(0).await
+}
+
+/// How far the preview of a start says that the group goes back.
+async fn announced_rewind(site: &Site) -> Option<i64> {
+    let preview = retry("a complete preview", async || {
+        let preview = site.preview_start().await;
+        preview.rewinds_error.clone().map_or(Ok(preview), Err)
+    });
+    let rewinds = preview.await.rewinds;
+    rewinds.iter().find(|rewind| rewind.group_id == GROUP).map(|rewind| rewind.distance)
+}
+
+#[test]
+fn group_that_has_moved_keeps_its_offset_through_stops_and_starts() {
+    for seed in seeds(3) {
+        run(seed, async |pair| {
+            let mut offset = 12;
+            pair.standby.commit(0, offset).await;
+            for _ in 0..2 {
+                fail_over(pair).await;
+                if pair.below(2) == 0 {
+                    offset += 2;
+                    pair.standby.commit(0, offset).await;
+                }
+                if pair.below(2) == 0 {
+                    restart(&mut pair.standby, Crash::Kill).await;
+                }
+                let announced = announced_rewind(&pair.standby).await;
+                assert_eq!(offset_after_start(pair).await, Some(offset), "seed {seed}");
+                assert_eq!(announced, None, "seed {seed}");
+            }
+            // A reset at the source still applies.
+            pair.source.commit(0, 4).await;
+            wait_for_offset(&pair.standby, 4).await;
+        });
+    }
+}
+
+#[test]
+fn start_announces_that_a_truncation_lowers_a_moved_group() {
+    run(1, async |pair| {
+        pair.standby.commit(0, 15).await;
+        fail_over(pair).await;
+        let last = Producer::default().write(&pair.standby, 0, &[100]).await;
+        pair.standby.commit(0, last + 1).await;
+        assert_eq!(announced_rewind(&pair.standby).await, Some(last + 1 - 20));
+        assert_eq!(offset_after_start(pair).await, Some(20));
+    });
+}
+
+#[test]
+fn start_announces_that_it_rewinds_the_group_of_a_drill() {
+    run(1, async |pair| {
+        fail_over(pair).await;
+        pair.standby.commit(0, 18).await;
+        assert_eq!(announced_rewind(&pair.standby).await, Some(8));
+        assert_eq!(offset_after_start(pair).await, Some(10));
+    });
+}
+
+/// Records that a push-back has ended, as the tool does after it has moved the groups.
+async fn finish_push_back(site: &Site) {
+    let update = PushBackUpdate {
+        version: 1,
+        phase: PushPhase::Finished.code(),
+        source_epoch: -1,
+        ..Default::default()
+    };
+    let (topic_name, push_back) = (TOPIC.to_owned(), vec![update]);
+    let request = StopMirrorTopicsRequest {
+        mirror_name: MIRROR.to_owned(),
+        topics: vec![StopMirrorTopic { topic_name, push_back, ..Default::default() }],
+        is_push_back: true,
+        ..Default::default()
+    };
+    retry("the end of the push-back", async || {
+        let response: StopMirrorTopicsResponse = site.call_any(request.clone()).await?;
+        accepted(response.error_code)
+    })
+    .await;
+}
+
+/// The offset that a starting consumer gets.
+async fn position(site: &Site) -> Result<i64, String> {
+    let (topic_id, partition_indexes) = (site.topic_id()?.0, vec![0]);
+    let topic = OffsetFetchRequestTopics { topic_id, partition_indexes, ..Default::default() };
+    let (group_id, topics) = (GROUP.to_owned(), Some(vec![topic]));
+    let groups = vec![OffsetFetchRequestGroup { group_id, topics, ..Default::default() }];
+    let request = OffsetFetchRequest { groups, ..Default::default() };
+    let response: OffsetFetchResponse = site.call(site.coordinator().await?, request).await?;
+    accepted(response.groups[0].error_code)?;
+    Ok(response.groups[0].topics[0].partitions[0].committed_offset)
+}
+
+/// The response to the first request of a new member.
+async fn join(site: &Site) -> ErrorCode {
+    let protocol = JoinGroupRequestProtocol { name: "range".to_owned(), ..Default::default() };
+    let request = JoinGroupRequest {
+        group_id: GROUP.to_owned(),
+        session_timeout_ms: 10_000,
+        rebalance_timeout_ms: 10_000,
+        protocol_type: "consumer".to_owned(),
+        protocols: vec![protocol],
+        ..Default::default()
+    };
+    let send = async || site.call(site.coordinator().await?, request.clone()).await;
+    let response: JoinGroupResponse = retry("a join", send).await;
+    ErrorCode::from_code(response.error_code)
+}
+
+#[test]
+fn consumers_wait_after_a_push_back_until_the_copy_has_reached_their_offset() {
+    for seed in seeds(2) {
+        run(seed, async |pair| {
+            pair.standby.commit(0, 20).await;
+            fail_over(pair).await;
+            // To the standby, the last five pushed records have yet to be copied.
+            pair.write(5).await;
+            pair.source.commit(0, 30).await;
+            finish_push_back(&pair.standby).await;
+            assert_eq!(offset_after_start(pair).await, Some(20));
+            restart(&mut pair.standby, Crash::Kill).await;
+            pair.converge().await;
+            sleep(SOME_COPIES).await;
+            assert_eq!(join(&pair.standby).await, ErrorCode::CoordinatorLoadInProgress);
+            assert_eq!(position(&pair.standby).await, Err("CoordinatorLoadInProgress".to_owned()));
+
+            pair.write(5).await;
+            assert_eq!(retry("a position", async || position(&pair.standby).await).await, 30);
+            assert_eq!(join(&pair.standby).await, ErrorCode::MemberIdRequired);
+        });
+    }
+}
