@@ -1,8 +1,9 @@
-//! Bounds the connections that are in their TLS handshake or first SASL login, so that clients
-//! without credentials cannot use up the file descriptors that the logs need.
+//! Bounds the connections of strangers: those in their TLS handshake or first SASL login, and
+//! those that a bootstrap port relays. So clients without credentials cannot use up the file
+//! descriptors that the logs need.
 //!
-//! A full listener closes the oldest such connection of the address that has the most. A flood
-//! thus displaces its own connections, and others still get in.
+//! A full port closes the oldest such connection of the address that has the most. A flood thus
+//! displaces its own connections, and others still get in.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -42,6 +43,14 @@ struct Pending {
     arrivals: u64,
 }
 
+/// The connection to close first.
+struct Victim {
+    address: IpAddr,
+    number: u64,
+    /// How many connections its address has.
+    of_address: usize,
+}
+
 /// Removes a connection when it is dropped.
 struct Registration<'a> {
     logins: &'a PendingLogins,
@@ -70,9 +79,23 @@ impl PendingLogins {
         self.evictions.admit(clock.now(), |suppressed| {
             tracing::warn!(
                 %address, %listener, suppressed,
-                "closing a connection: more than {} are waiting to authenticate", self.limit
+                "closing a connection that has not authenticated here: the port is full, and this \
+                 address has the most such connections"
             );
         });
+    }
+
+    /// Closes a connection of the address that has the most on one of the `selected` listeners. An
+    /// address with a single one is no flood, and keeps it.
+    pub(crate) fn evict_one(&self, selected: impl Fn(&str) -> bool) {
+        let mut listeners = self.listeners.lock();
+        let candidates = listeners.iter_mut().filter(|(name, _)| selected(name));
+        let victims = candidates.filter_map(|(_, pending)| Some((pending.victim()?, pending)));
+        if let Some((victim, pending)) = victims.max_by_key(|(victim, _)| victim.of_address)
+            && victim.of_address > 1
+        {
+            pending.remove(victim.address, victim.number);
+        }
     }
 }
 
@@ -81,15 +104,20 @@ impl Pending {
         self.arrivals += 1;
         self.count += 1;
         self.connections.entry(address).or_default().insert(self.arrivals, sender);
-        if self.count > limit {
-            let oldest = self.connections.iter().filter_map(|(address, own)| {
-                Some((Reverse(own.len()), *own.keys().next()?, *address))
-            });
-            if let Some((_, number, address)) = oldest.min() {
-                self.remove(address, number);
-            }
+        if self.count > limit
+            && let Some(victim) = self.victim()
+        {
+            self.remove(victim.address, victim.number);
         }
         self.arrivals
+    }
+
+    /// The oldest connection of the address that has the most.
+    fn victim(&self) -> Option<Victim> {
+        let oldest = self.connections.iter().filter_map(|(address, own)| {
+            Some(Victim { address: *address, number: *own.keys().next()?, of_address: own.len() })
+        });
+        oldest.max_by_key(|victim| (victim.of_address, Reverse(victim.number)))
     }
 
     fn remove(&mut self, address: IpAddr, number: u64) {

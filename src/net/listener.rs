@@ -46,7 +46,7 @@ impl AcceptLimits {
         self.connections.send_modify(|it| it.max = max);
     }
 
-    async fn acquire(&self) -> ConnectionPermit {
+    async fn acquire(&self, make_room: impl Fn()) -> ConnectionPermit {
         let mut changes = self.connections.subscribe();
         let take = |it: &mut Connections| {
             let has_room = it.open < it.max;
@@ -54,7 +54,9 @@ impl AcceptLimits {
             has_room
         };
         while !self.connections.send_if_modified(take) {
-            changes.changed().await.expect("this holds a sender");
+            make_room();
+            // A connection that could be closed may only appear later.
+            let _ = tokio::time::timeout(ACCEPT_PAUSE, changes.changed()).await;
         }
         ConnectionPermit(self.clone())
     }
@@ -199,14 +201,17 @@ impl BoundListener {
         on_accept: impl FnMut(Accepted) + Send + 'static,
     ) -> JoinHandle<()> {
         tokio::spawn(async move {
-            token.run_until_cancelled(self.accept(limits, on_accept)).await;
+            token.run_until_cancelled(self.accept(limits, || {}, on_accept)).await;
         })
     }
 
     /// Accepts until dropped, and passes each connection to `on_accept`, which must not block.
+    ///
+    /// While a connection waits for its permit, `make_room` is called, to close another if it can.
     pub async fn accept(
         &self,
         limits: AcceptLimits,
+        make_room: impl Fn() + Sync,
         mut on_accept: impl FnMut(Accepted),
     ) -> Infallible {
         let mut listeners: Vec<&TcpListener> = self.listeners.iter().collect();
@@ -224,7 +229,7 @@ impl BoundListener {
                         continue;
                     }
                     // Not before the accept, because the limit may change while that waits.
-                    let permit = limits.acquire().await;
+                    let permit = limits.acquire(&make_room).await;
                     on_accept(Accepted { stream, peer, permit });
                 }
                 Err(error) => {

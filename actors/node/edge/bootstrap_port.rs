@@ -142,7 +142,7 @@ impl BootstrapPortArgs {
         let listener = socket.listen(host.config.network.listen_backlog)?;
         let closed = self.sockets.closed().child_token();
         let _close_on_return = closed.clone().drop_guard();
-        let relay = Arc::new(Relay::new(Arc::clone(host), self.mirror.clone(), &closed));
+        let relay = Arc::new(Relay::new(Arc::clone(&self.broker), self.mirror.clone(), &closed));
         let kind = kind_of(&host.config, spec.listener);
         let on_accept = |accepted| {
             let (name, relay) = (Arc::from(&*spec.listener.name), Arc::clone(&relay));
@@ -162,10 +162,12 @@ impl BootstrapPortArgs {
                 self.until_changed(Some(redirected)).await;
             }
         };
+        let make_room = || self.sockets.make_room(&self.broker, kind);
+        let accepting = listener.accept(self.sockets.limits(host, kind), make_room, on_accept);
         tokio::select! {
             biased;
             () = following => Ok(()),
-            never = listener.accept(self.sockets.limits(host, kind), on_accept) => match never {},
+            never = accepting => match never {},
         }
     }
 

@@ -103,7 +103,8 @@ async fn accept(
     let limits = sockets.limits(&broker.host, socket.kind());
     let closed = sockets.closed().clone();
     let (kind, name) = (socket.kind(), Arc::clone(socket.name()));
-    let serve = move |accepted: Accepted| {
+    let make_room = || sockets.make_room(&broker, kind);
+    let serve = |accepted: Accepted| {
         let runtimes = &broker.host.runtimes;
         let accepted = match kind {
             ListenerPurpose::Controller => accepted.move_to(&runtimes.control),
@@ -131,5 +132,5 @@ async fn accept(
             drop(permit);
         });
     };
-    Ok(listener.accept(limits, serve).await)
+    Ok(listener.accept(limits, make_room, serve).await)
 }

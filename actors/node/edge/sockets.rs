@@ -18,6 +18,7 @@ use super::address_gate::AddressGate;
 use crate::host::Host;
 use crate::host::peers::NodeAddresses;
 use crate::host::ports::{Ports, reachable};
+use crate::request::broker::Broker;
 use crate::request::listener_purpose::ListenerPurpose;
 use crate::runtime::login_threads::LoginThreads;
 
@@ -86,6 +87,12 @@ impl ListeningSocket {
     pub fn listen(&self, backlog: u32) -> Result<BoundListener, net::Error> {
         self.socket.listen(backlog)
     }
+}
+
+/// The kind of listener whose connection limit applies.
+fn limited_as(config: &BrokerConfig, kind: ListenerPurpose) -> ListenerPurpose {
+    let is_shared = kind == ListenerPurpose::InterBroker && config.clients_share_inter_broker();
+    if is_shared { ListenerPurpose::Client } else { kind }
 }
 
 /// All ports of a node.
@@ -181,14 +188,21 @@ impl Sockets {
     /// The connection limit for a kind of listener. Each kind has its own, so that clients never
     /// take the connections of the controller, or of brokers that have their own listener.
     pub fn limits(&self, host: &Host, kind: ListenerPurpose) -> AcceptLimits {
-        match kind {
+        match limited_as(&host.config, kind) {
             ListenerPurpose::Client => host.client_connections.clone(),
-            ListenerPurpose::InterBroker if host.config.clients_share_inter_broker() => {
-                host.client_connections.clone()
-            }
             ListenerPurpose::InterBroker => self.broker_limits.clone(),
             ListenerPurpose::Controller => self.controller_limits.clone(),
         }
+    }
+
+    /// During a flood, closes a stranger's connection that counts towards [`Sockets::limits`].
+    pub(super) fn make_room(&self, broker: &Broker, kind: ListenerPurpose) {
+        let config = &broker.host.config;
+        broker.pending_logins.evict_one(|name| {
+            // Other names are those of bootstrap ports.
+            let other = self.get(name).map_or(ListenerPurpose::Client, |socket| socket.kind);
+            limited_as(config, other) == limited_as(config, kind)
+        });
     }
 
     /// The login threads of a listener.

@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import select
 import signal
 import socket
 import subprocess
@@ -217,17 +218,35 @@ class FewFiles(harness.Heliograph):
         return ["bash", "-c", 'ulimit -n 512 && exec "$@"', "-", *super().command(ready_file)]
 
 
-def test_relayed_connections_are_limited_in_number_and_idle_time(main):
+def connect_from(source, address):
+    return socket.create_connection(address.split(":"), 20, (source, 0))
+
+
+def is_open(connection):
+    return not select.select([connection], [], [], 0)[0]
+
+
+@pytest.mark.parametrize("settings, limit", [({}, 512 // 16), ({"max.connections": 20}, 20)],
+                         ids=["its own limit", "max.connections"])
+def test_full_port_closes_connections_of_the_address_that_has_the_most(main, settings, limit):
     arguments = ["--mirror-from", main.bootstrap, "--topics", "orders", "--bootstrap-port", "0"]
-    with FewFiles(1, SMALL | {"connections.max.idle.ms": 2000}, arguments=arguments) as standby, \
+    with FewFiles(1, SMALL | settings, arguments=arguments) as standby, \
             contextlib.ExitStack() as stack:
-        address, relayed = standby.ready["mirror_bootstrap"]["source"], []
-        with contextlib.suppress(ConnectionError):
-            while len(relayed) < 100:
-                relayed.append(stack.enter_context(wire.Connection(address)))
-                wire.metadata(relayed[-1])
-        assert 512 // 16 <= len(relayed) < 100
-        assert_closed(relayed[0])
+        address = standby.ready["mirror_bootstrap"]["source"]
+        older = stack.enter_context(wire.Connection(address))
+        assert wire.metadata(older).cluster_id == main.cluster_id
+        silent = [stack.enter_context(connect_from("127.0.0.2", address)) for _ in range(45)]
+        harness.eventually(lambda: sum(map(is_open, silent)) < limit, what="room for others")
+        assert behind(address) == main.cluster_id
+        assert wire.metadata(older).cluster_id == main.cluster_id
+        assert limit // 2 < sum(map(is_open, silent)) < limit
+
+
+def test_idle_relayed_connection_is_closed(main):
+    with standby_of(main, nodes=1, overrides={"connections.max.idle.ms": 2000}) as (_, [address]):
+        with wire.Connection(address) as relayed:
+            wire.metadata(relayed)
+            assert_closed(relayed)
         wait_behind([address], main)
 
 

@@ -106,4 +106,4 @@ def test_silent_connections_make_room_for_a_health_check():
             stack.enter_context(socket.create_connection(node.http.split(":"), 30))
         cluster.signal(signal.SIGCONT)
         assert node.get("/healthz") == (200, "ok\n")
-        harness.eventually(lambda: "more than 256 are wait" in cluster.processes[1].logged(), 10)
+        harness.eventually(lambda: "the port is full" in cluster.processes[1].logged(), 10)

@@ -7,14 +7,11 @@ use std::time::Duration;
 use net::{Accepted, BoxedStream};
 use raft::MirrorName;
 use tokio::io::copy_bidirectional;
-use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::traffic::{Counted, Traffic};
-use crate::host::Host;
-use crate::limits::log_limit::LogLimit;
-use crate::request::pending_logins;
+use crate::request::broker::Broker;
 
 /// Clients leave their bootstrap connection open long after they need it.
 const IDLE_MAX: Duration = Duration::from_secs(60);
@@ -24,19 +21,29 @@ const REDIAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// The relayed connections of one port.
 pub(super) struct Relay {
-    host: Arc<Host>,
+    broker: Arc<Broker>,
     mirror: MirrorName,
-    /// Nobody here authenticates these connections, so the limit is that for pending logins.
-    permits: Semaphore,
-    refusals: LogLimit,
     ended: CancellationToken,
+}
+
+/// How the relaying of one connection has ended.
+enum Outcome {
+    /// The relay ended before the source was reached.
+    Untouched,
+    /// Both sides have closed the connection, or it was idle.
+    Finished,
+    /// The client should try again.
+    Broken,
 }
 
 impl Relay {
     /// A relay that ends at the latest when its port is `closed`.
-    pub(super) fn new(host: Arc<Host>, mirror: MirrorName, closed: &CancellationToken) -> Relay {
-        let (permits, ended) = (Semaphore::new(pending_logins::limit()), closed.child_token());
-        Relay { host, mirror, permits, refusals: LogLimit::default(), ended }
+    pub(super) fn new(
+        broker: Arc<Broker>,
+        mirror: MirrorName,
+        closed: &CancellationToken,
+    ) -> Relay {
+        Relay { broker, mirror, ended: closed.child_token() }
     }
 
     /// Closes the relayed connections, and relays no more.
@@ -47,43 +54,46 @@ impl Relay {
     /// Relays a connection to its end. While the source is down the client waits, and if the relay
     /// ends before the source is reached, the connection is returned with no byte read.
     pub(super) async fn serve(&self, mut client: Accepted) -> Option<Accepted> {
-        let Some(dialed) = self.ended.run_until_cancelled(self.admit_and_dial()).await else {
-            return Some(client);
+        let (host, port) = (&self.broker.host, Arc::from(super::name(&self.mirror)));
+        // Nobody here authenticates these connections, so they count as pending logins.
+        let evicted =
+            self.broker.pending_logins.until_evicted(&port, client.peer.ip(), &host.clock);
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.relay(&mut client) => outcome,
+            () = evicted => Outcome::Broken,
         };
-        if let Some((_permit, inner)) = dialed {
-            let configured = self.host.config.network.connections_max_idle;
-            let idle_max = configured.unwrap_or(IDLE_MAX).min(IDLE_MAX);
-            let traffic = Arc::<Traffic>::default();
-            let mut source = Counted { inner, traffic: Arc::clone(&traffic) };
-            tokio::select! {
-                biased;
-                () = self.ended.cancelled() => {}
-                () = traffic.until_idle(idle_max) => return None,
-                copied = copy_bidirectional(&mut client.stream, &mut source) => {
-                    if copied.is_ok() {
-                        return None;
-                    }
-                }
-            }
+        match outcome {
+            Outcome::Untouched => return Some(client),
+            Outcome::Broken => client.reset(),
+            Outcome::Finished => {}
         }
-        client.reset();
         None
     }
 
-    async fn admit_and_dial(&self) -> Option<(SemaphorePermit<'_>, BoxedStream)> {
-        let Ok(permit) = self.permits.try_acquire() else {
-            self.refusals.admit(self.host.clock.now(), |suppressed| {
-                let mirror = &self.mirror;
-                tracing::warn!(%mirror, suppressed, "the bootstrap port has too many connections");
-            });
-            return None;
+    async fn relay(&self, client: &mut Accepted) -> Outcome {
+        let network = &self.broker.host.config.network;
+        let dialing = timeout(network.connection_setup_timeout, self.dial());
+        let inner = match self.ended.run_until_cancelled(dialing).await {
+            Some(Ok(inner)) => inner,
+            Some(Err(_elapsed)) => return Outcome::Broken,
+            None => return Outcome::Untouched,
         };
-        let deadline = self.host.config.network.connection_setup_timeout;
-        Some((permit, timeout(deadline, self.dial()).await.ok()?))
+        let idle_max = network.connections_max_idle.unwrap_or(IDLE_MAX).min(IDLE_MAX);
+        let traffic = Arc::<Traffic>::default();
+        let mut source = Counted { inner, traffic: Arc::clone(&traffic) };
+        tokio::select! {
+            biased;
+            () = self.ended.cancelled() => Outcome::Broken,
+            () = traffic.until_idle(idle_max) => Outcome::Finished,
+            copied = copy_bidirectional(&mut client.stream, &mut source) => {
+                if copied.is_ok() { Outcome::Finished } else { Outcome::Broken }
+            }
+        }
     }
 
     async fn dial(&self) -> BoxedStream {
-        let (host, mirror) = (&self.host, &self.mirror);
+        let (host, mirror) = (&self.broker.host, &self.mirror);
         let connector = host.peers.neighbours().source_connector();
         loop {
             let servers = host.image().configs.mirror(mirror).map(|it| config::source_servers(it));
