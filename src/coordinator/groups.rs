@@ -44,6 +44,7 @@ pub use consumer::{Assignor, ConsumerLimits};
 use consumer::{Consumer, ConsumerGroup};
 use group::{Group, GroupState, Member};
 use join::Join;
+pub use listing::GroupFilter;
 pub use mirrored::MirroredPartitions;
 pub use modern::GroupKind;
 use modern::journal::Journal;

@@ -9,6 +9,19 @@ use crate::machine::UnreadableRecord;
 /// Maximum length of a string in a key: key schemas are not flexible, so lengths are `int16`.
 pub(crate) const KEY_STRING_BYTES_MAX: usize = 32_767;
 
+/// A group id up to this length may be repeated for any number of partitions.
+const ORDINARY_ID_BYTES: usize = 255;
+
+/// What a longer id may add to the keys of one request. For a commit, Kafka allows far less.
+const LONG_ID_BYTES_MAX: usize = 8 << 20;
+
+/// Whether the keys for this many partitions, which each repeat the group's id, would be out of
+/// proportion to a request that names it once.
+#[must_use]
+pub fn repeats_too_much(group_id: &str, partitions: usize) -> bool {
+    group_id.len().saturating_sub(ORDINARY_ID_BYTES).saturating_mul(partitions) > LONG_ID_BYTES_MAX
+}
+
 /// Encodes a key. `version` selects the schema version and is not written.
 ///
 /// Panics if a string is longer than [`KEY_STRING_BYTES_MAX`]; commands check that on arrival.

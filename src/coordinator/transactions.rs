@@ -30,7 +30,7 @@ use crate::record_form::KEY_STRING_BYTES_MAX;
 pub use command::{
     Producer, ProducerRequest, TransactionCommand, TransactionProtocol, TransactionResponse,
 };
-pub use listing::unknown_states;
+pub use listing::{TransactionFilter, unknown_states};
 use transaction::{Phase, Step, Transaction};
 
 /// How long requests are held before they get CONCURRENT_TRANSACTIONS.
@@ -374,8 +374,8 @@ impl Machine for TransactionMachine {
                 let known = self.transactions.get(&transactional_id);
                 self.reply(to, listing::describe(transactional_id, known));
             }
-            TransactionCommand::List(request) => {
-                self.reply(to, listing::list(&self.transactions, now, &request));
+            TransactionCommand::List(filter) => {
+                self.reply(to, listing::list(&self.transactions, now, &filter));
             }
             TransactionCommand::Expire { transactional_id } => {
                 self.abort(now, &transactional_id);

@@ -31,9 +31,12 @@ impl AclsImage {
     ///
     /// The ACLs of mirrors match only if the filter names their type: Kafka's Java client rejects
     /// a whole response that has a resource type it does not know.
+    ///
+    /// Adds the number of ACLs that it has read to `examined`.
     pub(super) fn matching<'a>(
         &'a self,
         filter: &'a DeleteAclsFilter,
+        examined: &mut usize,
     ) -> Result<Vec<&'a Acl>, Error> {
         let by_effect = filter.pattern_type_filter == MATCH;
         let pattern_type = if by_effect { ANY } else { filter.pattern_type_filter };
@@ -52,12 +55,14 @@ impl AclsImage {
                 && filter.principal_filter.as_ref().is_none_or(|it| *it == acl.principal)
                 && filter.host_filter.as_ref().is_none_or(|it| *it == acl.host)
         };
+        let count = |_: &&Acl| *examined += 1;
         Ok(match &filter.resource_name_filter {
-            None => self.iter().filter(matches).collect(),
+            None => self.iter().inspect(count).filter(matches).collect(),
             Some(name) if by_effect => {
-                self.iter().filter(|acl| acl.applies_to(name)).filter(matches).collect()
+                let all = self.iter().inspect(count);
+                all.filter(|acl| acl.applies_to(name)).filter(matches).collect()
             }
-            Some(name) => self.named(name).filter(matches).collect(),
+            Some(name) => self.named(name).inspect(count).filter(matches).collect(),
         })
     }
 }

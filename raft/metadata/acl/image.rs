@@ -48,6 +48,19 @@ impl AclsImage {
         self.patterns.values().filter_map(move |names| names.get(name)).flat_map(acls_of)
     }
 
+    /// The names of the patterns for a type of resource that begin with `prefix`.
+    pub fn names_with_prefix<'a>(
+        &'a self,
+        of: ResourceType,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = &'a str> {
+        let of_type = self.patterns.iter().filter(move |(key, _)| key.0 == of);
+        of_type.flat_map(move |(_, names)| {
+            let from = names.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+            from.map(|(name, _)| &**name).take_while(move |name| name.starts_with(prefix))
+        })
+    }
+
     /// Whether the cluster has this ACL.
     pub fn contains(&self, acl: &Acl) -> bool {
         let entries = self.entries(acl.resource_type, acl.pattern_type, &acl.name);

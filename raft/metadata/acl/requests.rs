@@ -23,6 +23,10 @@ use crate::metadata::records::MetadataRecord;
 /// As in Kafka, one request creates or deletes at most this many ACLs.
 pub(super) const CHANGES_MAX: usize = 10_000;
 
+/// Once the filters of a request have read this many ACLs, its other filters are refused. A filter
+/// without an exact resource name reads all, and the controller decides nothing else meanwhile.
+const EXAMINED_MAX: usize = 2_000_000;
+
 impl MetadataImage {
     /// Lists the ACLs that match the request's filter, grouped by resource pattern.
     pub fn describe_acls(&self, request: DescribeAclsRequest) -> DescribeAclsResponse {
@@ -35,7 +39,7 @@ impl MetadataImage {
             operation: request.operation,
             permission_type: request.permission_type,
         };
-        let found = self.acls.matching(&filter);
+        let found = self.acls.matching(&filter, &mut 0);
         let (error_code, error_message) = status(&found);
         let found = found.unwrap_or_default();
         let patterns = found.chunk_by(|a, b| {
@@ -69,11 +73,12 @@ impl MetadataImage {
 
     /// Deletes the ACLs that match filters. Each filter's result lists all that it matches.
     pub fn decide_delete_acls(&self, request: &DeleteAclsRequest) -> Decision<DeleteAclsResponse> {
-        let (mut deleted, mut count) = (BTreeSet::new(), 0);
+        let (mut deleted, mut count, mut examined) = (BTreeSet::new(), 0, 0);
         let mut response = DeleteAclsResponse::default();
         for filter in &request.filters {
             let found = check_count(request.filters.len())
-                .and_then(|()| self.acls.matching(filter))
+                .and_then(|()| check_examined(examined))
+                .and_then(|()| self.acls.matching(filter, &mut examined))
                 .and_then(|found| check_count(count + weight(&found)).map(|()| found));
             let (error_code, error_message) = status(&found);
             let found = found.unwrap_or_default();
@@ -98,6 +103,14 @@ fn check_count(count: usize) -> Result<(), Error> {
     }
     let reason = format!("One request can change {CHANGES_MAX} ACLs at most: split it.");
     Err(Error::InvalidRequest { reason })
+}
+
+fn check_examined(examined: usize) -> Result<(), Error> {
+    if examined <= EXAMINED_MAX {
+        return Ok(());
+    }
+    let reason = "Earlier filters have searched too many ACLs: send this one in another request.";
+    Err(Error::InvalidRequest { reason: reason.to_owned() })
 }
 
 fn status<T>(outcome: &Result<T, Error>) -> (i16, Option<String>) {

@@ -148,7 +148,7 @@ fn filters_select_by_pattern_and_find_mirrors_only_by_their_type() {
     acls.push(AclCreation { resource_type: 8, ..acl(Allow, Alter, "m") });
     let image = image_of(&acls);
     let names = |filter: DeleteAclsFilter| {
-        let found = image.acls.matching(&filter).unwrap();
+        let found = image.acls.matching(&filter, &mut 0).unwrap();
         found.iter().map(|acl| acl.name.as_str()).collect::<Vec<_>>().join(" ")
     };
     let all = || filter(1, None);
@@ -162,7 +162,7 @@ fn filters_select_by_pattern_and_find_mirrors_only_by_their_type() {
     assert_eq!(names(DeleteAclsFilter { permission_type: Deny.code(), ..all() }), "");
     assert_eq!(names(DeleteAclsFilter { principal_filter: Some("User:*".into()), ..all() }), "");
     assert_eq!(names(DeleteAclsFilter { host_filter: Some("::1".into()), ..all() }), "");
-    assert!(image.acls.matching(&filter(0, None)).is_err());
+    assert!(image.acls.matching(&filter(0, None), &mut 0).is_err());
 }
 
 #[test]
@@ -173,6 +173,18 @@ fn a_request_for_too_many_acls_changes_nothing() {
     assert_eq!(create(&mut image, &acls[..1]), [0]);
     let decision = image.decide_delete_acls(&DeleteAclsRequest { filters: vec![filter(1, None)] });
     assert_eq!((decision.records.len(), decision.response.filter_results[0].error_code), (0, 42));
+}
+
+#[test]
+fn filters_are_refused_once_a_request_has_searched_too_many_acls() {
+    let acls = Vec::from_iter((0..5_000).map(|n| acl(Allow, Read, &format!("t{n}"))));
+    let codes = |filter| {
+        let request = DeleteAclsRequest { filters: vec![filter; 500] };
+        let results = image_of(&acls).decide_delete_acls(&request).response.filter_results;
+        [results[0].error_code, results[499].error_code]
+    };
+    assert_eq!(codes(filter(4, None)), [0, 42]);
+    assert_eq!(codes(filter(3, Some("t1"))), [0, 0]);
 }
 
 #[test]

@@ -147,7 +147,7 @@ impl MetadataImage {
                 let partition = PartitionIndex(*partition);
                 let outcome = match self.topics.by_name(&requested.topic) {
                     Some(topic) => elections.elect(self, topic, partition),
-                    None => Err(Error::UnknownTopic { topic: requested.topic.clone() }),
+                    None => Err(super::reassignments::unknown_topic(&requested.topic)),
                 };
                 result(partition, outcome)
             });

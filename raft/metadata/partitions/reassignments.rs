@@ -155,9 +155,7 @@ impl MetadataImage {
         may_resize: bool,
         seen: &mut BTreeSet<TopicIdPartition>,
     ) -> Result<PartitionChange, Error> {
-        let unknown =
-            || Error::UnknownTopic { topic: name.chars().take(NAME_CHARS_MAX).collect() };
-        let topic = self.topics.by_name(name).ok_or_else(unknown)?;
+        let topic = self.topics.by_name(name).ok_or_else(|| unknown_topic(name))?;
         let (topic_id, partition) = (topic.id, PartitionIndex(requested.partition_index));
         let image = topic.partition(partition)?;
         // A second change would be decided on an image without the first.
@@ -248,4 +246,9 @@ fn ongoing(index: PartitionIndex, image: &PartitionImage) -> Option<OngoingParti
 
 fn without(ids: &[NodeId], excluded: &[NodeId]) -> Vec<NodeId> {
     ids.iter().copied().filter(|id| !excluded.contains(id)).collect()
+}
+
+/// The error for each partition of a topic that does not exist, whose name may be very long.
+pub(super) fn unknown_topic(name: &str) -> Error {
+    Error::UnknownTopic { topic: name.chars().take(NAME_CHARS_MAX).collect() }
 }

@@ -1,6 +1,7 @@
 //! The requests to a group coordinator, and its responses.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use protocol::control::EndTransactionMarker;
 use protocol::error_code::ErrorCode;
@@ -14,8 +15,8 @@ use protocol::messages::{
     AlterShareGroupOffsetsRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
     DeleteShareGroupStateRequest, HeartbeatRequest, HeartbeatResponse,
     InitializeShareGroupStateRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, ListGroupsRequest, ListGroupsResponse, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, ShareGroupHeartbeatRequest,
+    LeaveGroupResponse, ListGroupsResponse, OffsetCommitRequest, OffsetCommitResponse,
+    OffsetDeleteRequest, OffsetDeleteResponse, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
     SyncGroupRequest, SyncGroupResponse, consumer_group_describe_response,
     share_group_describe_response, streams_group_describe_response,
@@ -23,6 +24,7 @@ use protocol::messages::{
 use protocol::transaction::TransactionGuard;
 use uuid::Uuid;
 
+use super::listing::GroupFilter;
 use crate::machine::TransactionalProducer;
 
 /// The sender of a request.
@@ -102,7 +104,7 @@ pub enum GroupCommand {
     /// (KIP-447).
     FetchStableOffsets(OffsetFetchRequestGroup),
     /// ListGroups: this shard's part of the response.
-    ListGroups(ListGroupsRequest),
+    ListGroups(Arc<GroupFilter>),
     /// DescribeGroups: one group.
     DescribeGroup {
         /// The group.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::error_code::ErrorCode;
@@ -18,6 +19,25 @@ const CLASSIC: &str = "classic";
 
 /// The first version in which a missing group is an error (KIP-1043).
 const NOT_FOUND_VERSION: i16 = 6;
+
+/// The filters of a ListGroups request, in lower case. All coordinators share one copy.
+#[derive(Debug, Default, PartialEq)]
+pub struct GroupFilter {
+    states: BTreeSet<String>,
+    types: BTreeSet<String>,
+}
+
+impl GroupFilter {
+    /// The filters of `request`. An empty one accepts every group.
+    #[must_use]
+    pub fn of(request: &ListGroupsRequest) -> Arc<GroupFilter> {
+        let set = |names: &[String]| names.iter().map(|name| name.to_ascii_lowercase()).collect();
+        Arc::new(GroupFilter {
+            states: set(&request.states_filter),
+            types: set(&request.types_filter),
+        })
+    }
+}
 
 impl GroupMachine {
     /// A group that has only offsets appears as an empty classic one.
@@ -46,16 +66,16 @@ impl GroupMachine {
         })
     }
 
-    pub(super) fn list(&self, request: &ListGroupsRequest) -> ListGroupsResponse {
-        let matches = |filter: &[String], value: &str| {
-            filter.is_empty() || filter.iter().any(|accepted| accepted.eq_ignore_ascii_case(value))
+    pub(super) fn list(&self, filter: &GroupFilter) -> ListGroupsResponse {
+        let matches = |accepted: &BTreeSet<String>, value: &str| {
+            accepted.is_empty() || accepted.contains(&value.to_ascii_lowercase())
         };
         let ids: BTreeSet<&String> = self.groups.ids().chain(self.offsets.group_ids()).collect();
         let groups = ids
             .into_iter()
             .filter_map(|id| self.listed(id))
-            .filter(|group| matches(&request.states_filter, &group.group_state))
-            .filter(|group| matches(&request.types_filter, &group.group_type))
+            .filter(|group| matches(&filter.states, &group.group_state))
+            .filter(|group| matches(&filter.types, &group.group_type))
             .collect();
         ListGroupsResponse { groups, ..ListGroupsResponse::default() }
     }

@@ -63,7 +63,7 @@ impl Groups {
             return group.check_commit(committer, partitions);
         }
         if let Some(group) = self.streams.get(committer.group_id) {
-            return group.check_commit(committer, partitions.map(|it| group.task_of(cx, it)));
+            return group.check_commit(committer, group.tasks_of(cx, partitions));
         }
         self.check_has_offsets(committer.group_id)?;
         match self.classic.get(committer.group_id) {

@@ -16,8 +16,8 @@ use protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use uuid::Uuid;
 
 use super::mirrored::partition_id;
-use super::offset_store::CommittedOffset;
-use super::{GroupMachine, GroupResponse, OffsetName, Pending};
+use super::offset_store::{CommittedOffset, Place};
+use super::{GroupMachine, GroupResponse, Pending};
 
 /// The first version with several groups.
 pub const MANY_GROUPS_VERSION: i16 = 8;
@@ -104,10 +104,14 @@ pub fn refused(
 /// The partitions that a request names, each with the offset that `find` has for it.
 fn with_offsets(
     request: &OffsetFetchRequestGroup,
-    find: impl Fn(&OffsetFetchRequestTopics, i32) -> Option<CommittedOffset>,
+    find: impl Fn(Uuid, &Place) -> Option<CommittedOffset>,
 ) -> Vec<OffsetFetchResponseTopics> {
     let topics = request.topics.iter().flatten().map(|topic| {
-        let response = |index: &i32| partition_response(*index, find(topic, *index).as_ref());
+        let mut place = (topic.name.clone(), 0);
+        let response = |index: &i32| {
+            place.1 = *index;
+            partition_response(*index, find(topic.topic_id, &place).as_ref())
+        };
         let partitions = topic.partition_indexes.iter().map(response).collect();
         OffsetFetchResponseTopics {
             name: topic.name.clone(),
@@ -134,13 +138,12 @@ fn partition_response(
 impl GroupMachine {
     /// Adds the partitions that have been mirrored since their offsets were committed.
     pub(super) fn offsets_response(&self, offsets: OffsetFetchResponseGroup) -> GroupResponse {
-        let mut mirrored = BTreeSet::new();
+        let (mut mirrored, find) = (BTreeSet::new(), self.offsets.finder(&offsets.group_id));
         for topic in &offsets.topics {
             let mut place = (topic.name.clone(), 0);
             for partition in topic.partitions.iter().filter(|it| it.committed_offset >= 0) {
                 place.1 = partition.partition_index;
-                let committed = self.offsets.get(&offsets.group_id, &place);
-                if committed.is_some_and(|it| it.may_be_outdated(place.1, &*self.mirrored)) {
+                if find(&place).is_some_and(|it| it.may_be_outdated(place.1, &*self.mirrored)) {
                     mirrored.insert(partition_id(topic.topic_id, place.1));
                 }
             }
@@ -154,22 +157,23 @@ impl GroupMachine {
         &self,
         request: &OffsetFetchRequestGroup,
     ) -> OffsetFetchResponseGroup {
-        let mut appending: BTreeSet<OffsetName> = BTreeSet::new();
+        let open = self.offsets.transactional.of(&request.group_id);
+        let mut unstable = BTreeSet::from_iter(open.map(|(place, _)| place));
         for pending in self.pending.values() {
             if let Pending::Offsets { group_id, commit, .. } = pending
                 && commit.producer_id.is_some()
                 && *group_id == request.group_id
             {
-                appending.extend(commit.offsets(group_id).map(|(name, _)| name));
+                unstable.extend(commit.places().cloned());
             }
         }
         let mut response = self.fetch_offsets(request);
         for topic in &mut response.topics {
-            let mut name = (request.group_id.clone(), topic.name.clone(), 0);
+            let mut place = (topic.name.clone(), 0);
             for partition in &mut topic.partitions {
-                name.2 = partition.partition_index;
-                if self.offsets.transactional.contains(&name) || appending.contains(&name) {
-                    *partition = partition_response(name.2, None);
+                place.1 = partition.partition_index;
+                if unstable.contains(&place) {
+                    *partition = partition_response(place.1, None);
                     partition.error_code = ErrorCode::UnstableOffsetCommit.code();
                 }
             }
@@ -209,9 +213,10 @@ impl GroupMachine {
                 error_code: 0,
             };
         }
-        let topics = with_offsets(request, |topic, index| {
-            let committed = self.offsets.get(&request.group_id, &(topic.name.clone(), index))?;
-            committed.belongs_to(topic.topic_id).then(|| committed.lowered(index, &*self.mirrored))
+        let find = self.offsets.finder(&request.group_id);
+        let topics = with_offsets(request, |topic_id, place| {
+            let committed = find(place).filter(|committed| committed.belongs_to(topic_id))?;
+            Some(committed.lowered(place.1, &*self.mirrored))
         });
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, error_code: 0 }
     }

@@ -44,6 +44,11 @@ pub(super) fn name_of(group_id: &str, (topic, partition): &Place) -> OffsetName 
     (group_id.to_owned(), topic.clone(), *partition)
 }
 
+/// Sorts before the names of all offsets of a group, and after those of earlier groups.
+pub(super) fn first_name_of(group_id: &str) -> OffsetName {
+    (group_id.to_owned(), String::new(), i32::MIN)
+}
+
 impl OffsetStore {
     pub(super) fn has_group(&self, group_id: &str) -> bool {
         self.groups.contains_key(group_id)
@@ -53,8 +58,13 @@ impl OffsetStore {
         self.groups.keys()
     }
 
-    pub(super) fn get(&self, group_id: &str, place: &Place) -> Option<&CommittedOffset> {
-        self.groups.get(group_id)?.get(place)
+    /// Finds the offsets of one group. Its id may be long, and is compared only once.
+    pub(super) fn finder<'a>(
+        &'a self,
+        group_id: &str,
+    ) -> impl Fn(&Place) -> Option<&'a CommittedOffset> + use<'a> {
+        let offsets = self.groups.get(group_id);
+        move |place| offsets?.get(place)
     }
 
     pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (&Place, &CommittedOffset)> {

@@ -13,12 +13,12 @@ use protocol::transaction::TransactionGuard;
 
 use super::commands::Committer;
 use super::mirrored::partition_id;
-use super::offset_store::{CommittedOffset, name_of};
+use super::offset_store::{CommittedOffset, Place, name_of};
 use super::{Context, GroupMachine, GroupResponse, OffsetName, Pending, records};
 use crate::machine::{
     Effect, Effects, RequestId, TransactionalAppend, TransactionalProducer, client_code,
 };
-use crate::record_form::KEY_STRING_BYTES_MAX;
+use crate::record_form::{KEY_STRING_BYTES_MAX, repeats_too_much};
 
 /// A commit that is being appended.
 #[derive(Debug)]
@@ -30,6 +30,11 @@ pub(super) struct Commit {
 }
 
 impl Commit {
+    /// The partitions that it has offsets for.
+    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
+        self.offsets.iter().map(|(place, _)| place)
+    }
+
     /// The offsets it stores in this group.
     pub(super) fn offsets<'a>(
         &'a self,
@@ -71,7 +76,8 @@ impl GroupMachine {
         let partitions = request.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index))
         });
-        if let Err(code) = groups.check_commit(&mut cx, &committer, partitions) {
+        let checked = groups.check_commit(&mut cx, &committer, partitions);
+        if let Err(code) = checked.and_then(|()| check_size(&request)) {
             let commit =
                 Commit { response: accept_all(&request), offsets: Vec::new(), producer_id: None };
             cx.reply(to, GroupResponse::CommitOffsets(commit.into_response(code)));
@@ -115,6 +121,12 @@ impl GroupMachine {
         let append = TransactionalAppend::Marker(marker, guard);
         vec![Effect::AppendTransactional { append, token }]
     }
+}
+
+fn check_size(request: &OffsetCommitRequest) -> Result<(), ErrorCode> {
+    let count: usize = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let is_too_large = repeats_too_much(&request.group_id, count);
+    if is_too_large { Err(ErrorCode::InvalidCommitOffsetSize) } else { Ok(()) }
 }
 
 fn accept_all(request: &OffsetCommitRequest) -> OffsetCommitResponse {

@@ -13,7 +13,7 @@ use protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use super::mirrored::partition_id;
 use super::offset_access::Retention;
-use super::offset_store::{CommittedOffset, Place, name_of};
+use super::offset_store::{CommittedOffset, Place, first_name_of, name_of};
 use super::{
     Context, GroupMachine, GroupResponse, GroupTimer, Groups, OffsetName, Pending, records,
 };
@@ -114,11 +114,23 @@ impl Context<'_> {
         self.pending_offsets().into_iter().map(|(name, _)| name).collect()
     }
 
+    /// The partitions of one group among [`Context::pending_offsets`].
+    fn pending_places(&self, of: &str) -> BTreeSet<Place> {
+        let open = self.offsets.transactional.of(of).filter(|(_, can_commit)| *can_commit);
+        let mut places = BTreeSet::from_iter(open.map(|(place, _)| place));
+        for pending in self.pending.values() {
+            if let Pending::Offsets { group_id, commit, .. } = pending
+                && group_id == of
+            {
+                places.extend(commit.places().cloned());
+            }
+        }
+        places
+    }
+
     /// Whether the group has members or offsets, or is about to get offsets.
-    fn knows(&self, groups: &Groups, group_id: &str, pending: &BTreeSet<OffsetName>) -> bool {
-        groups.contains(group_id)
-            || self.offsets.has_group(group_id)
-            || pending.iter().any(|(id, ..)| id == group_id)
+    fn knows(&self, groups: &Groups, group_id: &str, pending: &BTreeSet<Place>) -> bool {
+        groups.contains(group_id) || self.offsets.has_group(group_id) || !pending.is_empty()
     }
 
     /// The offsets that nobody has needed for the retention time. Those of a group that has lost
@@ -155,7 +167,7 @@ impl GroupMachine {
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
         let reply = RemovalReply::DeleteGroup(to);
-        let pending = cx.pending_names();
+        let pending = cx.pending_places(group_id);
         if !cx.knows(groups, group_id, &pending) {
             reply.send(&mut cx, ErrorCode::GroupIdNotFound);
         } else if groups.has_members(group_id) {
@@ -170,7 +182,7 @@ impl GroupMachine {
             let offsets = cx.offsets.of(group_id);
             removal.offsets.extend(offsets.map(|(place, _)| name_of(group_id, place)));
             // These are committed before the tombstones.
-            removal.offsets.extend(pending.into_iter().filter(|(id, ..)| id == group_id));
+            removal.offsets.extend(pending.iter().map(|place| name_of(group_id, place)));
             groups.delete_modern(&mut cx, group_id);
             cx.remove(removal, reply);
         }
@@ -184,7 +196,7 @@ impl GroupMachine {
         request: OffsetDeleteRequest,
     ) -> Effects<Self> {
         let (groups, mut cx) = self.split(now);
-        let (group_id, pending) = (&request.group_id, cx.pending_names());
+        let (group_id, pending) = (&request.group_id, cx.pending_places(&request.group_id));
         let subscriptions = if cx.knows(groups, group_id, &pending) {
             groups.subscriptions(group_id)
         } else {
@@ -198,7 +210,7 @@ impl GroupMachine {
                 return cx.out;
             }
         };
-        let mut removal = Removal::default();
+        let (mut places, find) = (BTreeSet::new(), cx.offsets.finder(group_id));
         let mut response = OffsetDeleteResponse::default();
         for topic in request.topics {
             let is_read = subscriptions.contain(&topic.name);
@@ -211,14 +223,15 @@ impl GroupMachine {
                     error_code: code.code(),
                 });
                 let place = (topic.name.clone(), partition_index);
-                let name = name_of(group_id, &place);
-                let is_stored = cx.offsets.get(group_id, &place).is_some();
-                if !is_read && (is_stored || pending.contains(&name)) {
-                    removal.offsets.insert(name);
+                if !is_read && (find(&place).is_some() || pending.contains(&place)) {
+                    places.insert(place);
                 }
             }
             response.topics.push(OffsetDeleteResponseTopic { name: topic.name, partitions });
         }
+        drop(find);
+        let offsets = places.iter().map(|place| name_of(group_id, place)).collect();
+        let removal = Removal { offsets, ..Removal::default() };
         cx.remove(removal, RemovalReply::DeleteOffsets(to, response));
         cx.out
     }
@@ -273,7 +286,10 @@ impl Groups {
             let Some(retention) = self.retention(group_id) else { continue };
             let expired = cx.expired_offsets(group_id, &retention, retention_ms, &pending);
             let keeps_none = expired.len() == cx.offsets.of(group_id).count()
-                && !pending.iter().any(|(id, ..)| id == group_id);
+                && pending
+                    .range(first_name_of(group_id)..)
+                    .next()
+                    .is_none_or(|(id, ..)| id != group_id);
             let generation = self.generation(group_id);
             let is_stored = generation > 0
                 || cx.offsets.has_group(group_id)

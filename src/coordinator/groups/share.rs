@@ -107,6 +107,7 @@ impl GroupMachine {
                 Ok(GroupResponse::ShareStateRecorded)
             }
             (ShareCommand::Deleted(topics), Some(group)) => {
+                let topics = BTreeSet::from_iter(topics);
                 group.forget(|id, topic| topic.is_deleting && topics.contains(&id));
                 Ok(GroupResponse::ShareStateRecorded)
             }

@@ -164,15 +164,22 @@ impl StreamsGroup {
         topics
     }
 
-    /// The active task that reads a partition; if there is none, one that nobody has.
-    pub(super) fn task_of(&self, cx: &Context<'_>, (topic_id, partition): Partition) -> Task {
-        let name = cx.metadata.topic_name(topic_id);
-        let mut all = self.protocol.topology.subtopologies.iter();
-        let reader = all.find(|it| inputs(it).any(|input| Some(input) == name.as_ref()));
-        reader.map_or_else(
-            || Role::Active.task("", -1),
-            |it| Role::Active.task(&it.subtopology_id, partition),
-        )
+    /// The active task that reads each partition; if there is none, one that nobody has.
+    pub(super) fn tasks_of(
+        &self,
+        cx: &Context<'_>,
+        partitions: impl Iterator<Item = Partition>,
+    ) -> impl Iterator<Item = Task> {
+        // Most commits need no task, so this is built on first use.
+        let mut readers: Option<BTreeMap<&String, &String>> = None;
+        partitions.map(move |(topic_id, partition)| {
+            let readers =
+                readers.get_or_insert_with(|| topology::readers(&self.protocol.topology));
+            match cx.metadata.topic_name(topic_id).and_then(|name| readers.get(&name).copied()) {
+                Some(reader) => Role::Active.task(reader, partition),
+                None => Role::Active.task("", -1),
+            }
+        })
     }
 
     fn drop_stale_reports(&mut self) {

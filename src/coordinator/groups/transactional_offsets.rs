@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::ids::ProducerId;
 
 use super::OffsetName;
-use super::offset_store::CommittedOffset;
+use super::offset_store::{CommittedOffset, Place, first_name_of};
 
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct TransactionalOffsets {
@@ -30,9 +30,13 @@ impl TransactionalOffsets {
         self.by_name.is_empty()
     }
 
-    /// Whether an open transaction has an offset for it.
-    pub(super) fn contains(&self, name: &OffsetName) -> bool {
-        self.by_name.contains_key(name)
+    /// The partitions for which an open transaction has an offset of this group, each with whether
+    /// a marker can still commit one.
+    pub(super) fn of(&self, group_id: &str) -> impl Iterator<Item = (Place, bool)> {
+        let from = self.by_name.range(first_name_of(group_id)..);
+        from.take_while(move |((id, ..), _)| id == group_id).map(|((_, topic, index), entries)| {
+            ((topic.clone(), *index), entries.iter().any(|entry| entry.offset.is_some()))
+        })
     }
 
     /// The offsets that a marker can still commit; those of one partition oldest first.

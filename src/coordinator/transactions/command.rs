@@ -2,13 +2,14 @@
 //! versions of the APIs that lead to them.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use protocol::control::TransactionEnd;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{ProducerEpoch, ProducerId, TopicPartition};
-use protocol::messages::{
-    ListTransactionsRequest, describe_transactions_response, list_transactions_response,
-};
+use protocol::messages::{describe_transactions_response, list_transactions_response};
+
+use super::listing::TransactionFilter;
 
 /// One incarnation of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +77,7 @@ pub enum TransactionCommand {
         transactional_id: String,
     },
     /// ListTransactions. The caller applies the pattern.
-    List(ListTransactionsRequest),
+    List(Arc<TransactionFilter>),
     /// Abort the open transactions that include a partition which a mirror has taken over.
     AbortMirrored,
     /// Abort an open transaction as if it had timed out.

@@ -1,6 +1,7 @@
 //! What DescribeTransactions and ListTransactions show of transactional ids.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use protocol::control::TransactionEnd::{Abort, Commit};
 use protocol::error_code::ErrorCode;
@@ -56,18 +57,36 @@ pub(super) fn describe(
     })
 }
 
+/// The filters of a ListTransactions request, except its pattern. All coordinators share one copy.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TransactionFilter {
+    states: BTreeSet<String>,
+    producers: BTreeSet<i64>,
+    /// Negative for transactions of any duration.
+    longer_than_ms: i64,
+}
+
+impl TransactionFilter {
+    /// The filters of `request`. An empty one accepts every transaction.
+    #[must_use]
+    pub fn of(request: &ListTransactionsRequest) -> Arc<TransactionFilter> {
+        Arc::new(TransactionFilter {
+            states: request.state_filters.iter().cloned().collect(),
+            producers: request.producer_id_filters.iter().copied().collect(),
+            longer_than_ms: request.duration_filter,
+        })
+    }
+}
+
 pub(super) fn list(
     transactions: &BTreeMap<String, Transaction>,
     now: TimestampMs,
-    request: &ListTransactionsRequest,
+    TransactionFilter { states, producers, longer_than_ms }: &TransactionFilter,
 ) -> TransactionResponse {
-    let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
-    let producers: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
     let matches = |it: &Transaction| {
         (states.is_empty() || states.contains(it.phase.name()))
             && (producers.is_empty() || producers.contains(&it.producer.id.0))
-            && (request.duration_filter < 0
-                || now.0.saturating_sub(it.started.0) > request.duration_filter)
+            && (*longer_than_ms < 0 || now.0.saturating_sub(it.started.0) > *longer_than_ms)
     };
     let listed = transactions.iter().filter(|(_, it)| matches(it)).map(|(id, it)| {
         list_transactions_response::TransactionState {

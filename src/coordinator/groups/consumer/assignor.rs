@@ -81,10 +81,12 @@ fn uniform(sizes: &[i32], members: &[Subscriber], subscribers: &[Vec<usize>]) ->
     topics.sort_by_key(|topic| subscribers[*topic].len());
     for topic in topics {
         let slots = (0..sizes[topic]).map(|partition| (topic, partition));
+        let load_of = |member: &usize| (shares.loads[*member], *member);
+        let mut by_load = BTreeSet::from_iter(subscribers[topic].iter().map(load_of));
         for slot in slots.filter(|slot| !kept.contains(slot)) {
-            if let Some(member) = shares.lightest_subscriber(topic) {
-                shares.give(member, slot);
-            }
+            let Some((load, lightest)) = by_load.pop_first() else { break };
+            shares.give(lightest, slot);
+            by_load.insert((load + 1, lightest));
         }
     }
     while shares.balance() {}
@@ -136,11 +138,6 @@ impl<'a> Shares<'a> {
         }
         self.set_load(member, self.loads[member] - 1);
         (topic, partition)
-    }
-
-    fn lightest_subscriber(&self, topic: usize) -> Option<usize> {
-        let mut members = self.by_load.iter().map(|(_, member)| *member);
-        members.find(|member| self.members[*member].reads(topic))
     }
 
     /// The lightest member that can take a partition from `donor` and still have no more than it,

@@ -33,6 +33,10 @@ use crate::groups::{Context, Groups, membership};
 use crate::machine::RequestId;
 use crate::record_form;
 
+/// The most topics and partitions in a subscription or an assignment. They arrive as bytes, so the
+/// limit for the entries of a request does not cover them.
+const EMBEDDED_ENTRIES_MAX: usize = 1_000_000;
+
 impl From<Refusal> for ErrorCode {
     fn from(refusal: Refusal) -> ErrorCode {
         refusal.0
@@ -43,7 +47,7 @@ impl From<Refusal> for ErrorCode {
 pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<M> {
     let (version, fields) = record_form::split(bytes);
     let version = Some(version.min(*M::VERSIONS.end())).filter(|version| *version >= 0)?;
-    M::decode(&mut Reader::new(fields), version).ok()
+    M::decode(&mut Reader::new(fields).with_entries_max(EMBEDDED_ENTRIES_MAX), version).ok()
 }
 
 pub(in crate::groups) fn parse_subscription(
@@ -158,6 +162,7 @@ impl Groups {
             membership::member_response(identity, code)
         });
         let response = respond(members.collect());
+        group.on_subscriptions_changed();
         self.downgrade_if_all_classic(cx, group_id);
         self.store(cx, group_id, Some((to, PendingReply::Leave(response))));
     }
@@ -302,7 +307,7 @@ impl ConsumerGroup {
             self.static_member(instance_id).filter(|_| identity.member_id.is_empty());
         let id = by_instance.unwrap_or(&identity.member_id).clone();
         self.member(&id, instance_id)?;
-        self.remove_member(cx, &id);
+        self.detach_member(cx, &id);
         Ok(())
     }
 }

@@ -198,10 +198,16 @@ impl<P: Protocol> ModernGroup<P> {
 
     /// Removes a member for good; its partitions are reassigned to the others.
     pub(in crate::groups) fn remove_member(&mut self, cx: &mut Context<'_>, id: &str) {
+        self.detach_member(cx, id);
+        P::on_member_removed(self);
+    }
+
+    /// Removes one of several members. [`Protocol::on_member_removed`] visits all that remain, so
+    /// the caller calls it only once, after the last.
+    pub(in crate::groups) fn detach_member(&mut self, cx: &mut Context<'_>, id: &str) {
         self.cancel_timers(cx, id);
         self.take_member(id);
         self.raise_epoch();
-        P::on_member_removed(self);
     }
 
     /// Gives the place and the partitions of a static member to its successor.

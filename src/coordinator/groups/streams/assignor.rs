@@ -1,7 +1,7 @@
 //! The sticky assignor. Every member gets the same number of active tasks, give or take one.
 //! Within that limit a task stays where it is, or else goes to a process that has its state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::messages::streams_group_heartbeat_request::TaskOffset;
 
@@ -26,17 +26,53 @@ struct Placement {
     chosen: Vec<usize>,
 }
 
+#[derive(Default)]
+struct Process {
+    tasks: usize,
+    /// Each member after its number of tasks.
+    by_load: BTreeSet<(usize, usize)>,
+}
+
+/// The member of a process that has the fewest tasks. The lowest rank gets the next task.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    load: usize,
+    /// Proportional to the average load of the process's members.
+    process_load: usize,
+    member: usize,
+}
+
+#[derive(Default)]
 struct Plan {
     /// For each member: the first member of its process, and its number of tasks.
     members: Vec<(usize, usize)>,
-    /// At each such first member: the tasks and the members of the process.
-    processes: Vec<(usize, usize)>,
+    /// The processes, each under its first member.
+    processes: BTreeMap<usize, Process>,
+    /// The rank of every process.
+    ranks: BTreeSet<Rank>,
     /// The tasks that each member should have; `spare` more members may exceed that by one.
     quota: usize,
     spare: usize,
 }
 
 impl Plan {
+    fn new(candidates: &[Candidate<'_>]) -> Plan {
+        let (mut plan, mut firsts) = (Plan::default(), BTreeMap::new());
+        for (member, candidate) in candidates.iter().enumerate() {
+            let process = *firsts.entry(candidate.process).or_insert(member);
+            plan.members.push((process, 0));
+            plan.processes.entry(process).or_default().by_load.insert((0, member));
+        }
+        plan.ranks = firsts.into_values().map(|first| plan.rank_in_process_of(first)).collect();
+        plan
+    }
+
+    fn rank_in_process_of(&self, member: usize) -> Rank {
+        let Process { tasks, by_load } = &self.processes[&self.members[member].0];
+        let &(load, member) = by_load.first().expect("a process has a member");
+        Rank { load, process_load: tasks * self.members.len() / by_load.len(), member }
+    }
+
     /// Raises the quota for `count` more tasks.
     fn make_room(&mut self, count: usize) {
         let total = count + self.members.iter().map(|it| it.1).sum::<usize>();
@@ -55,10 +91,15 @@ impl Plan {
 
     fn place(&mut self, task: &mut Placement, member: Option<usize>) {
         let Some(member) = member else { return };
-        let (process, load) = &mut self.members[member];
+        self.ranks.remove(&self.rank_in_process_of(member));
+        let (first, load) = &mut self.members[member];
+        let process = self.processes.entry(*first).or_default();
+        process.by_load.remove(&(*load, member));
         *load += 1;
-        self.processes[*process].0 += 1;
+        process.by_load.insert((*load, member));
+        process.tasks += 1;
         self.spare = self.spare.saturating_sub(usize::from(*load > self.quota));
+        self.ranks.insert(self.rank_in_process_of(member));
         task.chosen.push(member);
     }
 
@@ -70,17 +111,15 @@ impl Plan {
             .find(|it| self.has_room(*it) && !self.runs_in_process(&task.chosen, *it))
     }
 
-    /// Of the members that may run the task, one with the fewest tasks.
+    /// Of the members that may run the task, one with the fewest tasks; if possible, one in a
+    /// process that has the task's state.
     fn least_loaded(&self, task: &Placement) -> Option<usize> {
-        let allowed =
-            (0..self.members.len()).filter(|it| !self.runs_in_process(&task.chosen, *it));
-        allowed.min_by_key(|it| {
-            let (process, load) = self.members[*it];
-            let (tasks, size) = self.processes[process];
-            let is_near = self.runs_in_process(&task.was_active, *it)
-                || self.runs_in_process(&task.has_state, *it);
-            (load, !is_near, tasks * self.members.len() / size)
-        })
+        let is_allowed = |rank: &Rank| !self.runs_in_process(&task.chosen, rank.member);
+        let lowest = self.ranks.iter().copied().find(is_allowed)?;
+        let with_state = task.was_active.iter().chain(&task.has_state);
+        let near = with_state.map(|member| self.rank_in_process_of(*member));
+        let near = near.filter(|rank| rank.load == lowest.load && is_allowed(rank));
+        Some(near.min().unwrap_or(lowest).member)
     }
 }
 
@@ -91,21 +130,10 @@ pub(super) fn assign(
     candidates: &[Candidate<'_>],
     standbys: usize,
 ) -> Vec<Tasks> {
-    let mut plan = Plan {
-        members: Vec::new(),
-        processes: vec![(0, 0); candidates.len()],
-        quota: 0,
-        spare: 0,
-    };
-    let mut firsts = BTreeMap::new();
-    for (at, candidate) in candidates.iter().enumerate() {
-        let process = *firsts.entry(candidate.process).or_insert(at);
-        plan.members.push((process, 0));
-        plan.processes[process].1 += 1;
-    }
+    let mut plan = Plan::new(candidates);
     let mut placements = history(tasks, candidates);
     let stateful = tasks.iter().filter(|(_, has_state)| *has_state).count();
-    let standbys = standbys.min(firsts.len() - 1);
+    let standbys = standbys.min(plan.processes.len() - 1);
     let mut by_partition = Vec::from_iter(0..tasks.len());
     by_partition.sort_unstable_by_key(|at| (tasks[*at].0.partition, *at));
     // First the active tasks, then the standbys.

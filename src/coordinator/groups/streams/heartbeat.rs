@@ -1,5 +1,7 @@
 //! StreamsGroupHeartbeat, versions 0 and 1: how members join a streams group, stay and leave.
 
+use std::collections::BTreeSet;
+
 use protocol::error_code::ErrorCode;
 use protocol::ids::TimestampMs;
 use protocol::messages::streams_group_heartbeat_response::{Status, TaskIds};
@@ -291,7 +293,10 @@ impl StreamsGroup {
             all.push(StatusCode::ShutdownApplication.with(detail));
         }
         let mut missing = tags.to_vec();
-        missing.retain(|tag| of.client_tags.iter().all(|it| it.key != *tag));
+        if !missing.is_empty() {
+            let given = BTreeSet::from_iter(of.client_tags.iter().map(|tag| &tag.key));
+            missing.retain(|tag| !given.contains(tag));
+        }
         if !missing.is_empty() {
             let detail = format!("Set client.tag.NAME for these names: {}.", missing.join(", "));
             all.push(StatusCode::MissingClientTags.with(detail));

@@ -24,9 +24,6 @@ const ID_BYTES_MAX: usize = 64;
 /// The partitions of all inputs. Heartbeats list them by endpoint.
 const INPUT_PARTITIONS_MAX: i64 = 100_000;
 
-/// How often in a row a topology may repartition its records.
-const DEPTH_MAX: usize = 100;
-
 /// Topics named in a status; the rest are counted.
 const NAMED_MAX: usize = 3;
 
@@ -54,6 +51,15 @@ pub(super) fn required_topics(of: &Topology) -> BTreeSet<&String> {
     names
 }
 
+/// For each input, the id of the first subtopology that reads it.
+pub(super) fn readers(topology: &Topology) -> BTreeMap<&String, &String> {
+    let mut readers = BTreeMap::new();
+    for reader in topology.subtopologies.iter().rev() {
+        readers.extend(inputs(reader).map(|name| (name, &reader.subtopology_id)));
+    }
+    readers
+}
+
 pub(super) fn find<'a>(topology: &'a Topology, id: &str) -> Option<&'a Subtopology> {
     let all = &topology.subtopologies;
     all.get(all.binary_search_by_key(&id, |it| &it.subtopology_id).ok()?)
@@ -62,8 +68,7 @@ pub(super) fn find<'a>(topology: &'a Topology, id: &str) -> Option<&'a Subtopolo
 /// The topology of a member that joins, as it is stored: sorted by the ids of its subtopologies.
 pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
     let invalid = |message| Refusal(ErrorCode::StreamsInvalidTopology, message);
-    let mut topology = Topology { epoch: sent.epoch, subtopologies: Vec::new() };
-    let all = &mut topology.subtopologies;
+    let mut all = BTreeMap::new();
     for subtopology in sent.subtopologies.into_iter().map(stored) {
         let id = &subtopology.subtopology_id;
         if !subtopology.source_topic_regex.is_empty() {
@@ -75,16 +80,13 @@ pub(super) fn accept(sent: sent::Topology) -> Result<Topology, Refusal> {
             let limit = format!("{SUBTOPOLOGIES_MAX} subtopologies with ids of {ID_BYTES_MAX}");
             return Err(invalid(format!("A topology may have at most {limit} bytes.")));
         }
-        match (all.binary_search_by_key(&id, |it| &it.subtopology_id), fault_of(&subtopology)) {
-            (Err(at), None) => all.insert(at, subtopology),
-            (_, fault) => {
-                return Err(invalid(format!(
-                    "Subtopology {id} {}.",
-                    fault.unwrap_or("is listed twice")
-                )));
-            }
+        let repeated = all.contains_key(id).then_some("is listed twice");
+        if let Some(fault) = fault_of(&subtopology).or(repeated) {
+            return Err(invalid(format!("Subtopology {id} {fault}.")));
         }
+        all.insert(id.clone(), subtopology);
     }
+    let topology = Topology { epoch: sent.epoch, subtopologies: all.into_values().collect() };
     check_size(&topology)?;
     let sizes = propagate(&topology, |_| 1);
     if let Some(name) =
@@ -160,21 +162,36 @@ fn task_count(of: &Subtopology, sizes: &Sizes) -> i32 {
 }
 
 /// Unless its size is fixed, a repartition topic has a partition for each task that writes to it.
+///
+/// Of several writers, the first counts: Kafka goes through the subtopologies in rounds until it
+/// learns no new size. This keeps that order, but visits each subtopology only once, at its first
+/// turn after the size of an input is known.
 fn propagate(topology: &Topology, source_size: impl Fn(&String) -> i32) -> Sizes {
     let mut sizes = Sizes::new();
     sizes.extend(source_topics(topology).map(|name| (name.clone(), source_size(name))));
     let fixed = internal_topics(topology).filter(|it| it.partitions > 0);
     sizes.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
-    for _ in 0..DEPTH_MAX {
-        let known = sizes.len();
-        for writer in &topology.subtopologies {
-            let count = task_count(writer, &sizes);
-            for sink in writer.repartition_sink_topics.iter().filter(|_| count > 0) {
-                sizes.entry(sink.clone()).or_insert(count);
-            }
+    let mut readers: BTreeMap<&String, Vec<usize>> = BTreeMap::new();
+    // Each is a round and the position of a subtopology.
+    let mut turns: BTreeSet<(usize, usize)> = BTreeSet::new();
+    for (position, reader) in topology.subtopologies.iter().enumerate() {
+        if task_count(reader, &sizes) > 0 {
+            turns.insert((0, position));
+        } else {
+            inputs(reader).for_each(|name| readers.entry(name).or_default().push(position));
         }
-        if sizes.len() == known {
-            break;
+    }
+    let mut visited = BTreeSet::new();
+    while let Some((round, position)) = turns.pop_first() {
+        if !visited.insert(position) {
+            continue;
+        }
+        let writer = &topology.subtopologies[position];
+        let count = task_count(writer, &sizes);
+        for sink in &writer.repartition_sink_topics {
+            sizes.entry(sink.clone()).or_insert(count);
+            let waiting = readers.remove(sink).into_iter().flatten();
+            turns.extend(waiting.map(|reader| (round + usize::from(reader < position), reader)));
         }
     }
     sizes
@@ -305,5 +322,46 @@ fn summary(names: &BTreeSet<&String>) -> String {
     match names.len().saturating_sub(NAMED_MAX) {
         0 => named,
         more => format!("{named} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Visits all subtopologies until no size is new, as Kafka does.
+    fn propagate_in_rounds(topology: &Topology, mut sizes: Sizes) -> Sizes {
+        for writer in topology.subtopologies.iter().cycle().take(100) {
+            let count = task_count(writer, &sizes);
+            for sink in writer.repartition_sink_topics.iter().filter(|_| count > 0) {
+                sizes.entry(sink.clone()).or_insert(count);
+            }
+        }
+        sizes
+    }
+
+    proptest! {
+        #[test]
+        fn single_visit_gives_the_same_sizes_as_rounds(
+            shapes in vec((vec("x{1,5}", 0..2), vec("[a-f]", 0..3), vec("[a-f]", 0..3)), 1..10),
+        ) {
+            let subtopologies = shapes.into_iter().map(|(source_topics, read, written)| {
+                let read = read.into_iter().map(|name| TopicInfo { name, ..TopicInfo::default() });
+                Subtopology {
+                    source_topics,
+                    repartition_source_topics: read.collect(),
+                    repartition_sink_topics: written,
+                    ..Subtopology::default()
+                }
+            });
+            let topology = Topology { epoch: 0, subtopologies: subtopologies.collect() };
+            let size = |name: &String| i32::try_from(name.len()).unwrap();
+            let sources = source_topics(&topology).map(|name| (name.clone(), size(name)));
+            let expected = propagate_in_rounds(&topology, sources.collect());
+            prop_assert_eq!(propagate(&topology, size), expected);
+        }
     }
 }

@@ -307,10 +307,12 @@ impl Script {
             "fetch" => GroupCommand::FetchOffsets(fetch(words)),
             "fetch-stable" => GroupCommand::FetchStableOffsets(fetch(words)),
             "marker" => marker(words),
-            "list" => GroupCommand::ListGroups(ListGroupsRequest {
-                states_filter: words.list("states"),
-                types_filter: words.list("types"),
-            }),
+            "list" => {
+                GroupCommand::ListGroups(crate::groups::GroupFilter::of(&ListGroupsRequest {
+                    states_filter: words.list("states"),
+                    types_filter: words.list("types"),
+                }))
+            }
             "describe" => GroupCommand::DescribeGroup {
                 group_id: words.at(0),
                 api_version: words.version(6),

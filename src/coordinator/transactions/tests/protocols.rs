@@ -186,7 +186,8 @@ fn listing_applies_every_filter() {
         transactional_id_pattern: None,
     };
     let mut lists = |request| {
-        world.query(TransactionCommand::List(request)) != TransactionResponse::Listed(Vec::new())
+        world.query(TransactionCommand::List(crate::transactions::TransactionFilter::of(&request)))
+            != TransactionResponse::Listed(Vec::new())
     };
     assert!(lists(request(&[], &[], -1)) && lists(request(&["Ongoing", "?"], &[7, 8], 99)));
     assert!(!lists(request(&["Empty"], &[], -1)) && !lists(request(&["?"], &[], -1)));
