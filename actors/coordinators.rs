@@ -8,6 +8,7 @@ pub(crate) mod handle;
 pub mod locate;
 pub mod mirror_states;
 pub(crate) mod pruning;
+pub(crate) mod sender;
 pub(crate) mod served_states;
 pub mod share_states;
 

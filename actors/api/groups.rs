@@ -13,9 +13,10 @@ pub(crate) mod share_offsets;
 pub(crate) mod streams;
 pub(crate) mod txn_offsets;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::groups::ClientIdentity;
+use coordinator::groups::{ClientIdentity, GroupFilter};
 use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use protocol::error_code::ErrorCode;
 use protocol::messages::describe_groups_response::DescribedGroup;
@@ -98,7 +99,7 @@ async fn call_coordinator(
 ) -> Result<GroupResponse, ErrorCode> {
     let shard = locate::group_shard(&context.broker.shards, group_id);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    shard.call(command, deadline).await.map_err(|error| error.code())
+    shard.call_for(context.sender(), command, deadline).await.map_err(|error| error.code())
 }
 
 /// Only groups with a name have members.
@@ -201,9 +202,10 @@ pub async fn list(context: &RequestContext, request: ListGroupsRequest) -> ListG
         Ok(shards) => (shards, ErrorCode::None),
         Err(refusal) => (Vec::new(), refusal.code()),
     };
+    let filter = GroupFilter::of(&request);
     for shard in shards {
-        let command = GroupCommand::ListGroups(request.clone());
-        match shard.call(command, CALL_DEADLINE).await {
+        let command = GroupCommand::ListGroups(Arc::clone(&filter));
+        match shard.call_for(context.sender(), command, CALL_DEADLINE).await {
             Ok(GroupResponse::ListGroups(response)) => groups.extend(response.groups),
             Ok(_) => code = ErrorCode::UnknownServerError,
             // Its groups have moved to another node.

@@ -8,6 +8,12 @@ use protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 
+/// The keys that appear more than once.
+pub(crate) fn repeated<K: Ord>(keys: impl Iterator<Item = K>) -> BTreeSet<K> {
+    let mut seen = BTreeSet::new();
+    keys.filter_map(|key| seen.replace(key)).collect()
+}
+
 /// Removes duplicate names.
 pub(crate) fn names(names: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();

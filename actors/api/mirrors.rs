@@ -25,6 +25,7 @@ mod stop_check;
 mod topic_notes;
 mod write_gaps;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mirror::MirroringState;
@@ -161,12 +162,9 @@ pub async fn refuse_unreadable_stores(
             refused.push(refused_change(resource, ErrorCode::InvalidConfig, message));
         }
     }
-    resources.retain(|resource| {
-        let is_refused = |one: &AlterConfigsResourceResponse| {
-            one.resource_type == resource.resource_type
-                && one.resource_name == resource.resource_name
-        };
-        !refused.iter().any(is_refused)
+    let names = BTreeSet::from_iter(refused.iter().map(|one| &one.resource_name));
+    resources.retain(|one| {
+        one.resource_type != ResourceKind::Mirror.code() || !names.contains(&one.resource_name)
     });
     refused
 }
@@ -184,7 +182,7 @@ async fn learn_cluster_id(
     config: &config::MirrorConfig,
 ) -> Result<Option<String>, net::Error> {
     let host = &context.broker.host;
-    let client = source::client(host, config, mirror);
+    let client = source::client_of_creator(host, config, mirror, context.session.owner());
     let view = client.refresh(LEARN_DEADLINE).await.inspect_err(|error| {
         let mirror = Shortened(mirror);
         tracing::info!(?mirror, %error, "the source does not answer yet");
@@ -255,6 +253,8 @@ async fn add_missing(context: &RequestContext, response: &mut StopMirrorTopicsRe
         DescribeMirrorsRequest { mirror_names, whole_cluster: true, ..Default::default() };
     let described = describe::describe(&context.broker, request).await;
     let topics = described.mirrors.iter().flat_map(|mirror| &mirror.topics);
+    let results = response.topics.iter_mut().filter(|one| one.error_code == 0);
+    let mut results = BTreeMap::from_iter(results.map(|one| (one.name.clone(), one)));
     for topic in topics {
         let copying =
             topic.partitions.iter().filter(|row| row.state != MirroringState::Stopped.name());
@@ -263,8 +263,7 @@ async fn add_missing(context: &RequestContext, response: &mut StopMirrorTopicsRe
             is_known.then(|| (row.source_offset - row.destination_offset).max(0))
         });
         let missing = missing.try_fold(0_i64, |sum, it| Some(sum.saturating_add(it?)));
-        let results = response.topics.iter_mut().filter(|one| one.error_code == 0);
-        for result in results.filter(|one| one.name == topic.topic_name) {
+        if let Some(result) = results.get_mut(&topic.topic_name) {
             result.records_not_copied = missing.unwrap_or(-1);
         }
     }

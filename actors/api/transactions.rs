@@ -47,7 +47,11 @@ async fn call_coordinator(
     let partition = partition.ok_or(ErrorCode::NotCoordinator)?;
     let shard = locate::shard::<TransactionMachine>(&context.broker.shards, partition);
     let shard = shard.map_err(|refusal| refusal.code())?;
-    match shard.call(command, CALL_DEADLINE).await.map_err(|error| error.code())? {
+    match shard
+        .call_for(context.sender(), command, CALL_DEADLINE)
+        .await
+        .map_err(|error| error.code())?
+    {
         TransactionResponse::Refused(code) => Err(code),
         response => Ok(response),
     }

@@ -1,9 +1,7 @@
 //! What a connection and its requests cost, and whose account pays for them.
 
 use std::future::poll_fn;
-use std::task::Poll;
 
-use mirror::patterns::SLOW_WORK_HOOK;
 use net::{Account, Grant, Owner};
 use protocol::Reader;
 use protocol::api::{ApiKey, Request};
@@ -15,6 +13,7 @@ use crate::limits::log_limit::Shortened;
 use crate::request::broker::Broker;
 use crate::request::context::RequestContext;
 use crate::request::listener_purpose::ListenerPurpose;
+use crate::runtime::runtimes::run_slow;
 
 /// Maximum number of entries in all lists of a client's request.
 const ENTRIES_MAX: usize = 1_000_000;
@@ -200,9 +199,7 @@ pub(super) fn run_large<T>(
             .get_or_insert_with(|| Box::pin(broker.large_requests.acquire_only(owner.clone())));
         let _permit = std::task::ready!(acquire.as_mut().poll(waker));
         turn = None;
-        let mut polled = Poll::Pending;
-        SLOW_WORK_HOOK.get()(&mut || polled = work.as_mut().poll(waker));
-        polled
+        run_slow(|| work.as_mut().poll(waker))
     })
 }
 

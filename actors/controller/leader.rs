@@ -27,7 +27,7 @@ use crate::host::peers::Plane;
 use crate::host::reachability;
 use crate::limits::admission::LongWork;
 use crate::runtime::mailbox::{self, NoReply, respond};
-use crate::runtime::runtimes::AbortOnDrop;
+use crate::runtime::runtimes::{AbortOnDrop, run_slow};
 use crate::supervision::children::NotReady;
 use crate::supervision::supervisor::ActorResult;
 use crate::supervision::worker::{Worker, WorkerActor};
@@ -41,6 +41,9 @@ const PROBE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of threads that work on the patterns of requests at a time.
 const PATTERN_THREADS_MAX: usize = 2;
+
+/// From this size on, a client's request would keep Raft from its thread for too long.
+const LARGE_REQUEST_BYTES: usize = 64 * 1024;
 
 type Reply = RpcReplyPort<Result<Response, Error>>;
 
@@ -155,6 +158,10 @@ fn not_elected(error: ProposeError) -> ActorProcessingErr {
     }
 }
 
+fn is_large(request: &Request) -> bool {
+    matches!(request, Request::Forward(forward) if forward.body.len() >= LARGE_REQUEST_BYTES)
+}
+
 impl Worker for ControllerLeaderState {
     type Msg = ControllerLeaderMsg;
     type Args = ControllerLeaderArgs;
@@ -207,6 +214,9 @@ impl Worker for ControllerLeaderState {
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
         match message {
+            ControllerLeaderMsg::Request { request, reply } if is_large(&request) => {
+                run_slow(|| self.on_request(*request, reply))
+            }
             ControllerLeaderMsg::Request { request, reply } => self.on_request(*request, reply),
             ControllerLeaderMsg::Committed { sequence, result } => {
                 self.on_committed(sequence, result)

@@ -20,6 +20,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::appends::{self, Outcome, Reports};
 use super::load::{self, LoadSource};
 use super::markers::MarkerSender;
+use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use super::timers::Timers;
@@ -44,6 +45,8 @@ pub enum CoordinatorShardMsg<M: ShardMachine> {
     /// A request for the state machine.
     Request {
         command: M::Command,
+        /// `None` for the cluster's own commands.
+        sender: Option<Sender>,
         /// Admission, held until the response.
         permit: OwnedSemaphorePermit,
         /// Receives the response, at once or much later.
@@ -170,9 +173,13 @@ impl<M: ShardMachine> Worker for CoordinatorShardState<M> {
 
     async fn handle(&mut self, message: Self::Msg) -> ActorResult {
         match message {
-            CoordinatorShardMsg::Request { command, permit, reply } => {
-                self.on_request(command, permit, reply);
-            }
+            CoordinatorShardMsg::Request { command, sender, permit, reply } => match sender {
+                None => self.on_request(command, permit, reply),
+                Some(sender) if sender.must_wait() => {
+                    self.defer(command, sender, permit, reply);
+                }
+                Some(sender) => sender.run(|| self.on_request(command, permit, reply)),
+            },
             CoordinatorShardMsg::IsLoaded { reply } => {
                 respond(reply, matches!(self.phase, Phase::Serving(_)));
             }
@@ -216,6 +223,29 @@ fn start_load<M: ShardMachine>(
 }
 
 impl<M: ShardMachine> CoordinatorShardState<M> {
+    /// Has a request return once it is its sender's turn. The shard serves others meanwhile.
+    fn defer(
+        &self,
+        command: M::Command,
+        mut sender: Sender,
+        permit: OwnedSemaphorePermit,
+        reply: ShardReply<M>,
+    ) {
+        let myself = self.myself.clone();
+        self.host.runtimes.spawn_data(async move {
+            sender.wait_for_turn().await;
+            // Its client has given up, and may have made later changes since.
+            if reply.is_closed() {
+                return;
+            }
+            let request =
+                CoordinatorShardMsg::Request { command, sender: Some(sender), permit, reply };
+            if myself.cast(request).is_err() {
+                tracing::trace!("the coordinator ended before a request had its turn");
+            }
+        });
+    }
+
     fn on_request(
         &mut self,
         command: M::Command,

@@ -14,6 +14,7 @@ use tokio::sync::Semaphore;
 
 use super::appends::InFlight;
 use super::coordinator_shard::CoordinatorShardMsg;
+use super::sender::Sender;
 use super::shard_machine::ShardMachine;
 use super::stale::Stale;
 use crate::error::{Error, Refusal};
@@ -66,10 +67,21 @@ impl<M: ShardMachine> CoordinatorShardHandle<M> {
         command: M::Command,
         deadline: Duration,
     ) -> Result<M::Response, Error> {
+        self.call_for(None, command, deadline).await
+    }
+
+    /// Like [`CoordinatorShardHandle::call`], and charges the coordinator's time to `sender`.
+    pub(crate) async fn call_for(
+        &self,
+        sender: Option<Sender>,
+        command: M::Command,
+        deadline: Duration,
+    ) -> Result<M::Response, Error> {
+        let sender = sender.map(|sender| sender.with_entries(M::entries(&command)));
         let calling = async {
             let gone = || Error::from(Refusal::NotCoordinator);
             let permit = Arc::clone(&self.requests).acquire_owned().await.map_err(|_| gone())?;
-            let message = |reply| CoordinatorShardMsg::Request { command, permit, reply };
+            let message = |reply| CoordinatorShardMsg::Request { command, sender, permit, reply };
             mailbox::call(&self.actor, None, message).await.unwrap_or_else(|_gone| Err(gone()))
         };
         match tokio::time::timeout(deadline, calling).await {

@@ -1,9 +1,9 @@
-//! What a shard needs of each kind of state machine: how to start it from the node's settings, and
-//! which command removes its stale data.
+//! What a shard needs of each kind of state machine: how to start it from the node's settings, how
+//! large a command is, and which command removes its stale data.
 
 use std::sync::Arc;
 
-use coordinator::groups::{Assignor, ConsumerLimits};
+use coordinator::groups::{Assignor, ConsumerLimits, ShareCommand};
 use coordinator::shares::{ShareMachine, ShareResult, ShareStateCommand};
 use coordinator::transactions::TransactionLimits;
 use coordinator::{
@@ -12,6 +12,7 @@ use coordinator::{
     TransactionResponse,
 };
 use protocol::error_code::ErrorCode;
+use protocol::inspect::{Inspect, Value};
 use ractor::Message;
 
 use super::ShardKind;
@@ -33,11 +34,25 @@ pub trait ShardMachine:
     /// An empty state machine with this node's settings.
     fn start(host: &Arc<Host>) -> Self;
 
+    /// About how many entries the lists of a client's command have. Cheap to compute.
+    fn entries(_command: &Self::Command) -> usize {
+        0
+    }
+
     /// The command that removes stale data, if this machine may have any.
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<Self::Command>;
 
     /// Whether this is the response to such a command, and stale data is left.
     fn is_stale_left(response: &Self::Response) -> bool;
+}
+
+/// The entries of all lists in a message, at any depth.
+fn entries_in(message: &dyn Inspect) -> usize {
+    match message.inspect() {
+        Value::List(length, entry) => (0..length).map(|index| 1 + entries_in(entry(index))).sum(),
+        Value::Struct(fields) => fields.iter().map(|(_, field)| entries_in(*field)).sum(),
+        _ => 0,
+    }
 }
 
 impl ShardMachine for GroupMachine {
@@ -74,6 +89,26 @@ impl ShardMachine for GroupMachine {
         };
         let image = || Box::new(CurrentImage(Arc::clone(host)));
         GroupMachine::new(limits, image(), image())
+    }
+
+    fn entries(command: &GroupCommand) -> usize {
+        match command {
+            GroupCommand::JoinGroup { request, .. } => request.protocols.len(),
+            GroupCommand::SyncGroup(request) => request.assignments.len(),
+            GroupCommand::LeaveGroup { request, .. } => request.members.len(),
+            GroupCommand::ConsumerHeartbeat(heartbeat) => entries_in(&heartbeat.request),
+            GroupCommand::StreamsHeartbeat(heartbeat) => entries_in(&heartbeat.request),
+            GroupCommand::Share(_, ShareCommand::Heartbeat(request, _)) => entries_in(request),
+            GroupCommand::DeleteOffsets(request) => entries_in(request),
+            GroupCommand::CommitOffsets { request, .. }
+            | GroupCommand::CommitInTransaction { request, .. } => {
+                request.topics.iter().map(|topic| topic.partitions.len()).sum()
+            }
+            GroupCommand::FetchOffsets(group) | GroupCommand::FetchStableOffsets(group) => {
+                group.topics.iter().flatten().map(|topic| 1 + topic.partition_indexes.len()).sum()
+            }
+            _ => 0,
+        }
     }
 
     fn remove_stale(&self, host: &Host, stale: &Stale) -> Option<GroupCommand> {

@@ -1,5 +1,6 @@
 //! Calls the share coordinator of a share partition, on this node or another.
 
+use coordinator::record_form::repeats_too_much;
 use coordinator::shares::{
     NO_STATE, Operation, ShareKey, ShareMachine, ShareResult, ShareState, ShareStateCommand,
 };
@@ -75,6 +76,9 @@ pub async fn call_all(
     shards: &Shards,
     operations: Vec<(ShareKey, Operation)>,
 ) -> Vec<ShareResult> {
+    if operations.first().is_some_and(|(key, _)| repeats_too_much(&key.group, operations.len())) {
+        return vec![Err(ErrorCode::InvalidGroupId); operations.len()];
+    }
     let mut results = Vec::new();
     for some in operations.chunks(CONCURRENT_MAX) {
         results.extend(join_all(some.iter().map(|(key, it)| call(shards, key, it.clone()))).await);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use net::{Account, FairSemaphore, Grant, Owner};
+use net::{Account, Budget, FairSemaphore, Grant, Owner};
 use storage::OpenFiles;
 use tokio::sync::Semaphore;
 
@@ -22,6 +22,13 @@ pub(crate) const BROKER_REQUEST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum bytes of records and other large responses that one account has yet to read.
 pub(crate) const NODE_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Maximum bytes that the responses of one mirror's source take while they arrive and are decoded.
+const SOURCE_RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Maximum memory for the lists and names in one response of a source: enough for the metadata of
+/// some 500,000 partitions.
+pub(crate) const SOURCE_PARTS_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Maximum number of threads that work on large requests at a time; each account gets one.
 pub(crate) const LARGE_REQUEST_THREADS_MAX: usize = 2;
@@ -63,7 +70,7 @@ impl AppendPermit {
     }
 }
 
-/// Limits the work of a node's mirror partitions while they compare their logs with the source's.
+/// Limits what a node's mirrors read from their sources, and their comparisons of logs.
 #[derive(Debug)]
 pub struct MirrorPermits {
     /// Counts the records that a truncation would remove.
@@ -72,6 +79,8 @@ pub struct MirrorPermits {
     pub comparisons: LongWork,
     /// Samples of source logs in memory.
     pub source_samples: Arc<SamplePermits>,
+    /// The responses of sources.
+    pub source_responses: Budget,
 }
 
 /// Limits the samples of source logs in memory.
@@ -92,6 +101,7 @@ impl Default for MirrorPermits {
                 peeks: Semaphore::new(net::IN_FLIGHT_MAX),
             }),
             comparisons: LongWork::default(),
+            source_responses: Budget::new(SOURCE_RESPONSE_BYTES_MAX),
         }
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use mirror::SourceError;
 use mirror::epochs::EpochEnd;
-use net::{Client, ClientOptions, TcpConnector, TlsConnector};
+use net::{Client, ClientOptions, Owner, ResponseLimits, TcpConnector, TlsConnector};
 use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition, TopicName};
 use protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -34,7 +34,9 @@ use raft::ExplicitSettings;
 use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
 use crate::host::Host;
 use crate::host::faults::Party;
+use crate::limits::admission::SOURCE_PARTS_BYTES_MAX;
 use crate::partition::mirror::services::SourcePartition;
+use crate::runtime::runtimes::run_slow;
 
 /// DescribeConfigs' resource type of topics.
 const TOPIC: i8 = 2;
@@ -104,6 +106,28 @@ pub fn unreachable_leader(why: &str) -> String {
 
 /// A client for the source in the settings of the mirror `mirror`. Does not connect yet.
 pub fn client(host: &Host, config: &config::MirrorConfig, mirror: &str) -> Client {
+    Client::new(client_options(host, config, mirror, Owner::Mirror(mirror.into())))
+}
+
+/// A client for the source of a mirror that `creator` is about to create. Its responses count as
+/// the creator's, who can choose any number of names, and may be only as large as a request.
+pub(crate) fn client_of_creator(
+    host: &Host,
+    config: &config::MirrorConfig,
+    mirror: &str,
+    creator: Owner,
+) -> Client {
+    let mut options = client_options(host, config, mirror, creator);
+    options.connection.responses.frame_bytes_max = host.config.network.request_max_bytes;
+    Client::new(options)
+}
+
+fn client_options(
+    host: &Host,
+    config: &config::MirrorConfig,
+    mirror: &str,
+    owner: Owner,
+) -> ClientOptions {
     let client_id = format!("broker-{}-mirror-{mirror}", host.node_id());
     let servers = config.bootstrap_servers.iter().map(ToString::to_string).collect();
     let mut options = ClientOptions::new(servers, client_id, host.entropy.next_u64());
@@ -111,7 +135,13 @@ pub fn client(host: &Host, config: &config::MirrorConfig, mirror: &str) -> Clien
     options.connection.connect_timeout = host.config.network.connection_setup_timeout;
     let route = host.peers.injected().route(Party::Mirror(mirror.to_owned()), Party::Source);
     options.connector = route.connector(options.connector);
-    Client::new(options.secured(&config.security))
+    options.connection.responses = ResponseLimits {
+        parts_bytes_max: SOURCE_PARTS_BYTES_MAX,
+        account: host.mirror_permits.source_responses.account(owner),
+        run_slow: |work| run_slow(work),
+        ..ResponseLimits::default()
+    };
+    options.secured(&config.security)
 }
 
 /// Checks that this node can read the certificates and keys in a mirror's settings.

@@ -169,8 +169,7 @@ impl Access<'_> {
     ) -> bool {
         let allows = |name: &str| self.allows(operation, of, name);
         let image = self.image();
-        let acls = image.acls.iter().filter(|acl| acl.resource_type == of);
-        let names = acls.map(|acl| &*acl.name).filter(|name| name.starts_with(prefix));
+        let names = image.acls.names_with_prefix(of, prefix);
         // The longer name stands for those that only a prefix matches.
         [prefix].into_iter().chain(names).all(|name| allows(name) && allows(&format!("{name}\0")))
     }

@@ -18,6 +18,7 @@ use super::producer_ids::ProducerIdSupply;
 use super::share_sessions::ShareSessions;
 use super::totals::RequestTotals;
 use crate::controller::ControllerHandle;
+use crate::coordinators::sender::SlowAccounts;
 use crate::coordinators::{ShardKind, Shards};
 use crate::host::Host;
 use crate::limits::admission::{
@@ -88,6 +89,8 @@ pub struct Broker {
     pub(crate) time_slices: FairSemaphore,
     /// A permit for each thread that works on a large request.
     pub(crate) large_requests: FairSemaphore,
+    /// The accounts whose commands take turns at the coordinators.
+    pub(crate) slow_accounts: Arc<SlowAccounts>,
 }
 
 impl Broker {
@@ -134,6 +137,7 @@ impl Broker {
             node_connection_budget: Budget::new(connections_max() / 16),
             time_slices: FairSemaphore::new(host.runtimes.data.metrics().num_workers()),
             large_requests: FairSemaphore::new(LARGE_REQUEST_THREADS_MAX),
+            slow_accounts: Arc::default(),
             host,
         }
     }

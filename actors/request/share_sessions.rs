@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use protocol::error_code::ErrorCode;
 use protocol::messages::ShareFetchRequest;
 use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
 
 use crate::shares::SharePartitions;
 
@@ -33,11 +34,15 @@ pub(crate) fn member_of(request: &ShareFetchRequest) -> Member {
         .into()
 }
 
+fn key_of((group, _): &Member, (topic_id, partition): (Uuid, i32)) -> ShareKey {
+    ShareKey { group: Arc::clone(group), topic_id, partition }
+}
+
 #[derive(Debug)]
 struct ShareSession {
     next_epoch: i32,
     /// Whether each is still fetched. The member may hold records of the others too.
-    partitions: BTreeMap<ShareKey, bool>,
+    partitions: BTreeMap<(Uuid, i32), bool>,
     ended: CancellationToken,
     disconnected: Arc<CancellationToken>,
     memory: Grant,
@@ -92,7 +97,9 @@ impl ShareSessions {
         let Some((memory, _slot)) =
             memory.zip(slot).filter(|_| siblings.count() < PER_CONNECTION_MAX)
         else {
-            partitions.keys().for_each(|key| self.partitions.release(key, &member.1));
+            for id in partitions.keys() {
+                self.partitions.release(&key_of(&member, *id), &member.1);
+            }
             return Err(ErrorCode::ShareSessionLimitReached);
         };
         let session = ShareSession {
@@ -121,19 +128,16 @@ impl ShareSessions {
         fetches: bool,
     ) -> Result<CancellationToken, ErrorCode> {
         let mut sessions = self.sessions.lock();
-        // The keys of a session share one copy of the group's id.
-        let found = sessions.range_mut(member..=member).next();
-        let ((group, _), session) = found.ok_or(ErrorCode::ShareSessionNotFound)?;
+        let session = sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
         if ![session.next_epoch, CLOSE].contains(&request.share_session_epoch) {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
         session.next_epoch = session.next_epoch.checked_add(1).unwrap_or(1);
-        let key = |topic_id, partition| ShareKey { group: Arc::clone(group), topic_id, partition };
         for topic in request.topics.iter().filter(|_| fetches) {
-            for key in topic.partitions.iter().map(|it| key(topic.topic_id, it.partition_index)) {
+            for key in topic.partitions.iter().map(|it| (topic.topic_id, it.partition_index)) {
                 if !session.partitions.contains_key(&key) {
                     // The name of the partition's actor repeats the group's id.
-                    let price = PARTITION_BYTES + group.len();
+                    let price = PARTITION_BYTES + member.0.len();
                     if session.memory.account().room() < price {
                         return Err(ErrorCode::ShareSessionLimitReached);
                     }
@@ -144,7 +148,7 @@ impl ShareSessions {
         }
         for topic in &request.forgotten_topics_data {
             for index in &topic.partitions {
-                session.partitions.entry(key(topic.topic_id, *index)).and_modify(|it| *it = false);
+                session.partitions.entry((topic.topic_id, *index)).and_modify(|it| *it = false);
             }
         }
         Ok(session.ended.clone())
@@ -160,7 +164,10 @@ impl ShareSessions {
     pub(crate) fn fetched(&self, member: &Member) -> Vec<ShareKey> {
         let sessions = self.sessions.lock();
         let partitions = sessions.get(member).into_iter().flat_map(|it| &it.partitions);
-        partitions.filter(|(_, is_fetched)| **is_fetched).map(|(key, _)| key.clone()).collect()
+        partitions
+            .filter(|(_, is_fetched)| **is_fetched)
+            .map(|(id, _)| key_of(member, *id))
+            .collect()
     }
 
     /// Ends the session that `ended` belongs to, and releases the member's records.
@@ -170,7 +177,9 @@ impl ShareSessions {
             && let Some(session) = sessions.remove(member)
         {
             ended.cancel();
-            session.partitions.keys().for_each(|key| self.partitions.release(key, &member.1));
+            for id in session.partitions.keys() {
+                self.partitions.release(&key_of(member, *id), &member.1);
+            }
         }
     }
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::context::RequestContext;
 use super::started::{Reply, StartedRequest};
+use crate::coordinators::sender::{Sender, TimeMeter};
 
 /// The longest wait of a write: below the default request timeout of clients, so that none is
 /// stored after its producer has sent it again.
@@ -249,6 +250,23 @@ impl<'a> FetchQuota<'a> {
         let wait =
             broker.quota_usage.spend(&self.context.session.owner(), self.quota, bytes as f64);
         whole_millis(wait.min(broker.host.config.network.quota_windows.total))
+    }
+}
+
+impl RequestContext {
+    /// Who pays for the time that a coordinator spends on a command of this request. The cluster's
+    /// own nodes pay nothing.
+    pub(crate) fn sender(&self) -> Option<Sender> {
+        if self.session.internal || self.is_from_node() {
+            return None;
+        }
+        let meter = quota_of(self, QuotaKey::RequestPercentage).map(|_| {
+            let context = self.clone();
+            Box::new(move |time| {
+                spend_time(&context, time);
+            }) as TimeMeter
+        });
+        Some(Sender::new(Arc::clone(&self.broker.slow_accounts), self.session.owner(), meter))
     }
 }
 

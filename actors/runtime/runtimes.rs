@@ -121,6 +121,13 @@ pub async fn run_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await
 }
 
+/// Runs `work` in place, after another thread has taken over the other tasks of this one.
+pub(crate) fn run_slow<T>(work: impl FnOnce() -> T) -> T {
+    let (mut work, mut result) = (Some(work), None);
+    SLOW_WORK_HOOK.get()(&mut || result = work.take().map(|work| work()));
+    result.expect("the hook calls its function once")
+}
+
 /// A task that is aborted when its owner is dropped.
 pub type AbortOnDrop = AbortOnDropHandle<()>;
 

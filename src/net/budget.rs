@@ -28,6 +28,8 @@ pub enum Owner {
     Address(IpAddr),
     /// A principal, wherever it connects from.
     Principal(Arc<str>),
+    /// The source of the mirror with this name.
+    Mirror(Arc<str>),
 }
 
 /// An amount that accounts share. Cheap to clone.
@@ -112,7 +114,7 @@ impl Ledger {
 }
 
 impl Account {
-    /// Has no limit: for responses, whose size the client has already bounded.
+    /// Has no limit: for peers that are trusted.
     pub fn unlimited() -> Account {
         Budget::new(usize::MAX).account(Owner::Process)
     }

@@ -3,7 +3,7 @@
 
 pub(crate) mod peek;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -374,23 +374,26 @@ impl Client {
             return;
         }
         let mut view = self.inner.view.lock();
-        let moved: Vec<i32> = view
+        let moved: BTreeSet<i32> = view
             .brokers
             .iter()
             .filter(|(id, before)| brokers.get(id) != Some(before))
             .map(|(id, _)| *id)
             .collect();
+        let listed = BTreeSet::from_iter(brokers.keys().copied());
         view.brokers = brokers;
         view.cluster_id = cluster_id.or(view.cluster_id.take());
         view.controller_id = Some(controller_id).filter(|id| *id >= 0);
         drop(view);
         // Disconnect from brokers that have moved or left.
-        let connections = self.inner.connections.lock();
+        let mut connections = self.inner.connections.lock();
         for ((id, _), connection) in connections.iter() {
             if moved.contains(id) {
                 connection.disconnect();
             }
         }
+        // A cluster that keeps listing other brokers must not make this map grow.
+        connections.retain(|(id, _), kept| listed.contains(id) || Arc::strong_count(kept) > 1);
     }
 }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::api::{ApiKey, Request, Response};
 use protocol::error_code::ErrorCode;
-use protocol::frame::{read_response, request_frame};
+use protocol::frame::request_frame;
 use protocol::ids::NodeId;
 use protocol::messages::{ApiVersionsResponse, OpenLinkRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,11 +21,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::budget::Account;
 use crate::chunks::write_chunks;
 use crate::error::Error;
-use crate::framing::FrameReader;
+use crate::framing::{Frame, FrameReader};
 use crate::keepalive::{self, SILENCE_MAX, Silence};
+use crate::response_limits::ResponseLimits;
 use crate::sasl::{self, Sasl};
 use crate::span::rounded;
 use crate::versions::PeerVersions;
@@ -43,8 +43,8 @@ pub struct ConnectionOptions {
     pub client_id: String,
     /// Maximum number of outstanding requests; further ones wait.
     pub in_flight_max: usize,
-    /// Maximum size of a response in bytes.
-    pub frame_bytes_max: usize,
+    /// Limits the memory for responses.
+    pub responses: ResponseLimits,
     /// Timeout for opening a connection, including the handshake.
     pub connect_timeout: Duration,
     /// A peer that has not responded to the oldest request this long after its deadline is
@@ -62,7 +62,7 @@ impl Default for ConnectionOptions {
         ConnectionOptions {
             client_id: "heliograph".to_owned(),
             in_flight_max: IN_FLIGHT_MAX,
-            frame_bytes_max: 256 * 1024 * 1024,
+            responses: ResponseLimits::default(),
             connect_timeout: Duration::from_secs(10),
             hang_timeout: Duration::from_secs(30),
             sasl: None,
@@ -148,8 +148,9 @@ impl Connection {
     {
         let peer = peer.into();
         let (reading, mut writing) = tokio::io::split(stream);
-        let mut reader = FrameReader::new(reading, options.frame_bytes_max, Account::unlimited());
-        let handshake = shake_hands(&mut reader, &mut writing, &peer, &options.client_id);
+        let limits = options.responses.clone();
+        let mut reader = FrameReader::new(reading, limits.frame_bytes_max, limits.account.clone());
+        let handshake = shake_hands(&mut reader, &mut writing, &peer, options);
         let versions = match tokio::time::timeout(options.connect_timeout, handshake).await {
             Ok(versions) => versions?,
             Err(_) => return Err(Error::TimedOut { peer, after: options.connect_timeout }),
@@ -164,7 +165,7 @@ impl Connection {
             outstanding: Mutex::new(Outstanding::Open(VecDeque::new())),
         });
         tokio::spawn(write_requests(link.clone(), writing, queue));
-        tokio::spawn(read_responses(link.clone(), reader, options.hang_timeout));
+        tokio::spawn(read_responses(link.clone(), reader, limits, options.hang_timeout));
         let connection = Connection {
             inner: Arc::new(Inner {
                 link,
@@ -397,7 +398,7 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
     reader: &mut FrameReader<R>,
     writing: &mut W,
     peer: &str,
-    client_id: &str,
+    ConnectionOptions { client_id, responses, .. }: &ConnectionOptions,
 ) -> Result<PeerVersions, Error> {
     let request = Request::ApiVersions(crate::versions::request());
     let invalid = |source| Error::Protocol { peer: peer.to_owned(), source };
@@ -422,9 +423,8 @@ async fn shake_hands<R: AsyncRead + Unpin, W: AsyncWrite + Unpin>(
         // A peer that does not support the version replies in version 0 with those it does.
         let refused = frame.bytes.get(4..6) == Some(&UNSUPPORTED_VERSION.to_be_bytes());
         let response_version = if refused { 0 } else { version };
-        let (_, response) =
-            read_response(frame.bytes, ApiKey::ApiVersions, response_version).map_err(invalid)?;
-        let response = ApiVersionsResponse::try_from(response).map_err(invalid)?;
+        let response = responses.decode(frame, ApiKey::ApiVersions, response_version).await;
+        let response = response.and_then(ApiVersionsResponse::try_from).map_err(invalid)?;
         let versions = PeerVersions::from_response(&response);
         if !refused {
             return Ok(versions);
@@ -511,6 +511,7 @@ async fn write_requests<W: AsyncWrite + Unpin>(
 async fn read_responses<R: AsyncRead + Unpin>(
     link: Arc<Link>,
     mut reader: FrameReader<R>,
+    limits: ResponseLimits,
     hang_timeout: Duration,
 ) {
     let closed = link.closed.clone();
@@ -537,7 +538,7 @@ async fn read_responses<R: AsyncRead + Unpin>(
                 Ok(None) => return "the peer closed it".to_owned(),
                 Err(error) => return error.clause(),
             };
-            if let Err(error) = deliver(&link, frame.bytes) {
+            if let Err(error) = deliver(&link, &limits, frame).await {
                 return error.clause();
             }
         }
@@ -549,21 +550,20 @@ async fn read_responses<R: AsyncRead + Unpin>(
 
 /// Delivers a response to the caller that waits for it. A response that matches no request is an
 /// error.
-fn deliver(link: &Link, frame: Bytes) -> Result<(), Error> {
-    let got = frame.first_chunk::<4>().map_or(0, |bytes| i32::from_be_bytes(*bytes));
+async fn deliver(link: &Link, limits: &ResponseLimits, frame: Frame) -> Result<(), Error> {
+    let got = frame.bytes.first_chunk::<4>().map_or(0, |bytes| i32::from_be_bytes(*bytes));
     let Some(pending) = link.take_pending(got) else {
         return Err(Error::OutOfOrder { peer: link.peer.clone(), expected: 0, got });
     };
-    let Pending { correlation_id, key, version, reply, .. } = pending;
+    let Pending { correlation_id, key, version, reply, _permit, .. } = pending;
     if got != correlation_id {
         let error =
             || Error::OutOfOrder { peer: link.peer.clone(), expected: correlation_id, got };
         let _ = reply.send(Err(error()));
         return Err(error());
     }
-    let result = read_response(frame, key, version)
-        .map(|(_, response)| response)
-        .map_err(|source| Error::Protocol { peer: link.peer.clone(), source });
+    let decoded = limits.decode(frame, key, version).await;
+    let result = decoded.map_err(|source| Error::Protocol { peer: link.peer.clone(), source });
     // The caller may have given up; then the response is dropped, but the order is kept.
     let _ = reply.send(result);
     Ok(())

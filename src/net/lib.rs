@@ -27,6 +27,7 @@ mod http_client;
 mod jitter;
 mod peer_link;
 mod reconnecting;
+mod response_limits;
 mod sasl;
 mod span;
 mod tcp_link;
@@ -51,6 +52,7 @@ pub use listener::{
 };
 pub use peer_link::{BoxFuture, LinkError, PeerLink};
 pub use reconnecting::Reconnecting;
+pub use response_limits::ResponseLimits;
 pub use sasl::Sasl;
 pub use sasl::scram::scram_salt;
 pub use sasl::server::{LoginError, LoginProgress, SaslServer};

@@ -54,12 +54,12 @@ pub fn alter_log_dirs(
 ) -> AlterReplicaLogDirsResponse {
     let (broker, image) = (&context.broker, context.broker.host.image());
     let own = broker.host.log_dir().ok().and_then(|dir| std::path::absolute(dir.path()).ok());
-    let code_of = |path: &str, topic: &str, partition| {
+    let code_of = |is_own: bool, topic: &str, partition| {
         let id =
             image.topics.id_of(topic).map(|topic_id| TopicIdPartition { topic_id, partition });
         match (&own, id.filter(|id| image.topics.partition(*id).is_some())) {
             (None, _) => ErrorCode::KafkaStorageError,
-            (Some(own), _) if own != Path::new(path) => ErrorCode::LogDirNotFound,
+            (Some(_), _) if !is_own => ErrorCode::LogDirNotFound,
             (_, None) => ErrorCode::UnknownTopicOrPartition,
             (_, Some(id)) if broker.partitions.get(&id).is_none() => {
                 ErrorCode::ReplicaNotAvailable
@@ -69,10 +69,11 @@ pub fn alter_log_dirs(
     };
     let mut response = AlterReplicaLogDirsResponse::default();
     for dir in &request.dirs {
+        let is_own = own.as_deref() == Some(Path::new(&dir.path));
         for topic in &dir.topics {
             let result = |index: &i32| AlterReplicaLogDirPartitionResult {
                 partition_index: *index,
-                error_code: code_of(&dir.path, &topic.name, PartitionIndex(*index)).code(),
+                error_code: code_of(is_own, &topic.name, PartitionIndex(*index)).code(),
             };
             response.results.push(AlterReplicaLogDirTopicResult {
                 topic_name: topic.name.clone(),

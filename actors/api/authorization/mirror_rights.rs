@@ -23,6 +23,7 @@ use raft::{ExplicitSettings, Listing, ResourceKind, TopicImage};
 
 use super::Divided;
 use crate::api::configs::DELETE;
+use crate::api::configs::alter_configs::refuse_repeated;
 use crate::limits::log_limit::Shortened;
 use crate::request::access::Access;
 
@@ -147,7 +148,8 @@ pub(crate) fn alter_configs(
     access: &Access<'_>,
     mut request: IncrementalAlterConfigsRequest,
 ) -> Divided {
-    let mut refused = IncrementalAlterConfigsResponse::default();
+    let responses = refuse_repeated(&mut request.resources);
+    let mut refused = IncrementalAlterConfigsResponse { responses, ..Default::default() };
     request.resources.retain_mut(|resource| {
         let Err(Refusal { code, message }) = check_resource(access, resource) else { return true };
         refused.responses.push(AlterConfigsResourceResponse {

@@ -4,7 +4,9 @@
 use std::collections::BTreeSet;
 
 use protocol::api::Response;
+use protocol::error_code::ErrorCode;
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
+use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, alter_configs_response,
@@ -12,7 +14,7 @@ use protocol::messages::{
 use raft::{MetadataImage, ResourceKind};
 
 use super::{DELETE, SET, checks, loggers};
-use crate::api::{admin, mirrors};
+use crate::api::{admin, merging, mirrors};
 use crate::controller::requests::ForController;
 use crate::request::context::RequestContext;
 
@@ -23,7 +25,14 @@ pub async fn replace(
 ) -> AlterConfigsResponse {
     let (image, mut changes) = (context.broker.host.image(), Vec::new());
     let mut refused: Vec<alter_configs_response::AlterConfigsResourceResponse> = Vec::new();
+    let named = request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone()));
+    let repeated = merging::repeated(named);
     for resource in std::mem::take(&mut request.resources) {
+        // The controller refuses these, so the costly checks are not repeated for them.
+        if repeated.contains(&(resource.resource_type, resource.resource_name.clone())) {
+            request.resources.push(resource);
+            continue;
+        }
         // Null values are left for the controller to refuse.
         let mut given = resource.clone();
         given.configs.retain(|it| it.value.is_some());
@@ -65,6 +74,7 @@ pub async fn alter(
     }
     let image = context.broker.host.image();
     local.extend(mirrors::refuse_other_listeners(context, &mut request.resources));
+    local.extend(refuse_repeated(&mut request.resources));
     local.extend(mirrors::refuse_unreadable_stores(&image, &mut request.resources).await);
     let checked_from = local.len();
     for resource in std::mem::take(&mut request.resources) {
@@ -83,6 +93,18 @@ pub async fn alter(
         .await;
     response.responses.extend(local);
     response
+}
+
+/// Removes and refuses the resources that appear more than once, as the controller would. The
+/// checks of one resource can cost far more than the few bytes that repeat it.
+pub(crate) fn refuse_repeated(
+    resources: &mut Vec<AlterConfigsResource>,
+) -> Vec<AlterConfigsResourceResponse> {
+    let key = |one: &AlterConfigsResource| (one.resource_type, one.resource_name.clone());
+    let repeated = merging::repeated(resources.iter().map(key));
+    let (code, why) = (ErrorCode::InvalidRequest, "Each resource must appear at most once.");
+    let refused = resources.extract_if(.., |one| repeated.contains(&key(one)));
+    refused.map(|one| mirrors::refused_change(&one, code, why.to_owned())).collect()
 }
 
 /// Forwards a request, and waits for the `awaited` changes of those resources that `succeeded`

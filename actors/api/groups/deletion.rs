@@ -2,7 +2,7 @@
 //! what may be deleted; missing topics and partitions are refused here.
 
 use coordinator::{GroupCommand, GroupResponse};
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use protocol::error_code::ErrorCode;
 use protocol::ids::PartitionIndex;
 use protocol::messages::delete_groups_response::DeletableGroupResult;
@@ -14,6 +14,7 @@ use protocol::messages::{
 };
 use raft::MetadataImage;
 
+use super::offsets::CONCURRENT_GROUPS_MAX;
 use super::{GroupError, call_coordinator, check_group_id, share};
 use crate::api::merging;
 use crate::request::context::RequestContext;
@@ -23,7 +24,7 @@ pub async fn delete_groups(
     context: &RequestContext,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let groups = merging::names(request.groups_names).into_iter().map(async |group_id| {
+    let groups = merging::names(request.groups_names).into_iter().map(|group_id| async move {
         let (Ok(code) | Err(code)) = delete_group(context, &group_id).await;
         DeletableGroupResult {
             group_id,
@@ -31,7 +32,7 @@ pub async fn delete_groups(
             ..DeletableGroupResult::default()
         }
     });
-    let results = join_all(groups).await;
+    let results = stream::iter(groups).buffered(CONCURRENT_GROUPS_MAX).boxed().collect().await;
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
 

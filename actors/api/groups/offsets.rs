@@ -36,7 +36,7 @@ use crate::api::records::list_offsets::EARLIEST;
 use crate::request::context::RequestContext;
 
 /// Groups of one OffsetFetch that are looked up at a time. Each lookup takes kilobytes.
-const CONCURRENT_GROUPS_MAX: usize = 1024;
+pub(super) const CONCURRENT_GROUPS_MAX: usize = 1024;
 
 /// First version of both that names topics by id.
 const TOPIC_IDS_VERSION: i16 = 10;

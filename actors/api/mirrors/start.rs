@@ -180,6 +180,9 @@ async fn prepare(
 ) -> Result<Prepared, StartError> {
     let image = context.broker.host.image();
     let patterns = patterns(&image, &request)?;
+    // The work for a topic grows with its partitions, so it is done only once.
+    let mut seen = BTreeSet::new();
+    request.topics.retain(|topic| seen.insert(topic.topic_name.clone()));
     let mut refused = Vec::new();
     let unresolved = request.topics.iter().any(|topic| !is_resolved(topic));
     let resolve_patterns =

@@ -1,7 +1,7 @@
 //! ListOffsets: the start and end of a partition's log, and the offset at a timestamp. Consumers
 //! see nothing beyond what they may read.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::error_code::ErrorCode;
@@ -72,20 +72,19 @@ pub async fn list_offsets(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let scope = Scope::of(&request);
-    let mut seen = BTreeSet::new();
-    let mut duplicates = BTreeSet::new();
+    let mut mentions: BTreeMap<&String, BTreeMap<i32, usize>> = BTreeMap::new();
     for topic in &request.topics {
+        let mentions = mentions.entry(&topic.name).or_default();
         for partition in &topic.partitions {
-            if !seen.insert((&topic.name, partition.partition_index)) {
-                duplicates.insert((&topic.name, partition.partition_index));
-            }
+            *mentions.entry(partition.partition_index).or_default() += 1;
         }
     }
     let mut response = ListOffsetsResponse::default();
     for topic in &request.topics {
-        let mut results = Vec::with_capacity(topic.partitions.len());
+        let (mut results, mentions) =
+            (Vec::with_capacity(topic.partitions.len()), &mentions[&topic.name]);
         for partition in &topic.partitions {
-            let found = if duplicates.contains(&(&topic.name, partition.partition_index)) {
+            let found = if mentions[&partition.partition_index] > 1 {
                 Err(ErrorCode::InvalidRequest)
             } else {
                 find(&context, &topic.name, partition, scope).await

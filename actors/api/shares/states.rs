@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use coordinator::record_form::repeats_too_much;
 use coordinator::shares::{Operation, ShareKey, ShareState};
 use coordinator::state_batches;
+use protocol::error_code::ErrorCode;
 use protocol::messages;
 
 use crate::coordinators::{Shards, share_states};
@@ -18,6 +20,8 @@ macro_rules! handler {
     ) => {
         pub async fn $name(shards: &Shards, request: messages::$request) -> messages::$response {
             let group = Arc::<str>::from(request.group_id);
+            let count = request.topics.iter().map(|topic| topic.partitions.len()).sum();
+            let is_too_large = repeats_too_much(&group, count);
             let mut response = messages::$response::default();
             response.results.resize_with(request.topics.len(), Default::default);
             for (topic, results) in request.topics.iter().zip(&mut response.results) {
@@ -27,6 +31,10 @@ macro_rules! handler {
                     let (topic_id, partition) = (topic.topic_id, $it.partition);
                     let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
                     result.partition = partition;
+                    if is_too_large {
+                        result.error_code = ErrorCode::InvalidGroupId.code();
+                        continue;
+                    }
                     match share_states::call_here(shards, key, $operation).await {
                         Ok($state) => { $(result.$field = $value;)* }
                         Err(code) => result.error_code = code.code(),

@@ -24,9 +24,11 @@ pub fn describe_producers(
         requested.entry(topic.name).or_default().extend(topic.partition_indexes);
     }
     let topics = requested.into_iter().map(|(name, partitions)| {
+        let checked = name_fault(&name).map_or(Ok(()), |_| Err(ErrorCode::InvalidTopicException));
         let partitions = partitions.into_iter().map(|partition_index| {
             let mut response = PartitionResponse { partition_index, ..Default::default() };
-            match producers(broker, &name, PartitionIndex(partition_index)) {
+            match checked.and_then(|()| producers(broker, &name, PartitionIndex(partition_index)))
+            {
                 Ok(producers) => response.active_producers = producers,
                 Err(code) => response.error_code = code.code(),
             }
@@ -43,9 +45,6 @@ fn producers(
     topic: &str,
     partition: PartitionIndex,
 ) -> Result<Vec<ProducerState>, ErrorCode> {
-    if name_fault(topic).is_some() {
-        return Err(ErrorCode::InvalidTopicException);
-    }
     let image = broker.host.image();
     let topic_id = image.topics.id_of(topic).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let id = TopicIdPartition { topic_id, partition };

@@ -1,7 +1,9 @@
 //! DescribeTransactions (version 0) and ListTransactions (0 to 2; version 1 filters by duration,
 //! version 2 by a pattern). Both show only what the caller may describe.
 
-use coordinator::transactions::unknown_states;
+use std::sync::Arc;
+
+use coordinator::transactions::{TransactionFilter, unknown_states};
 use coordinator::{TransactionCommand, TransactionMachine, TransactionResponse};
 use mirror::patterns::PatternSet;
 use protocol::error_code::ErrorCode;
@@ -72,9 +74,10 @@ async fn list_all(
     request: &ListTransactionsRequest,
 ) -> Result<Vec<list_transactions_response::TransactionState>, ErrorCode> {
     let shards = locate::all_shards::<TransactionMachine>(&context.broker.shards);
-    let mut all = Vec::new();
+    let (mut all, filter) = (Vec::new(), TransactionFilter::of(request));
     for shard in shards.map_err(|refusal| refusal.code())? {
-        match shard.call(TransactionCommand::List(request.clone()), CALL_DEADLINE).await {
+        let command = TransactionCommand::List(Arc::clone(&filter));
+        match shard.call_for(context.sender(), command, CALL_DEADLINE).await {
             Ok(TransactionResponse::Listed(states)) => all.extend(states),
             Ok(_) => return Err(ErrorCode::UnknownServerError),
             // Its transactions have moved to another node.

@@ -8,7 +8,6 @@ use std::time::Duration;
 use coordinator::{GroupCommand, GroupMachine, GroupResponse};
 use futures_util::future::join_all;
 use protocol::ids::{PartitionIndex, TopicId, TopicIdPartition};
-use protocol::messages::ListGroupsRequest;
 use protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use raft::MetadataImage;
@@ -101,7 +100,7 @@ async fn add_shard(
         Err(refusal) => return matches!(refusal, Refusal::NotCoordinator),
     };
     let end = Instant::now() + STEP_DEADLINE;
-    let list = GroupCommand::ListGroups(ListGroupsRequest::default());
+    let list = GroupCommand::ListGroups(Arc::default());
     let Ok(GroupResponse::ListGroups(listed)) = shard.call(list, STEP_DEADLINE).await else {
         return false;
     };

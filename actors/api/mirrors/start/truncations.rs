@@ -50,8 +50,9 @@ pub(super) async fn add(
         }
     }
     let previews = leaders.into_iter().map(|(leader, names)| async move {
-        let preview = query_leader(broker, mirror, leader, &names).await;
-        (leader, names, preview)
+        let topics = query_leader(broker, mirror, leader, &names).await.unwrap_or_default();
+        let by_name = BTreeMap::from_iter(topics.into_iter().map(|one| (one.name.clone(), one)));
+        (leader, names, by_name)
     });
     let previews = join_all(previews).await;
     for result in results.iter_mut().filter(|result| result.error_code == 0) {
@@ -60,7 +61,7 @@ pub(super) async fn add(
             if !names.contains(&result.name) {
                 continue;
             }
-            match response.iter().flatten().find(|part| part.name == result.name) {
+            match response.get(&result.name) {
                 Some(previews) => {
                     let led = topic.led_by(*leader).map(|(at, _)| at.partition);
                     merge_all(result, led, &previews.partitions);
@@ -92,6 +93,7 @@ fn merge_all(
             None => {}
         }
     }
+    result.truncations.sort_by_key(|one| one.partition_index);
 }
 
 async fn query_leader(
@@ -129,7 +131,6 @@ fn merge(result: &mut MirrorTopicResult, part: &PartitionPreview) {
         deleted_from: part.deleted_from,
         deleted_to: part.deleted_to,
     });
-    result.truncations.sort_by_key(|one| one.partition_index);
     let known = |one: i64, other: i64| [one, other].into_iter().filter(|time| *time != -1);
     let first = known(result.first_timestamp, part.first_timestamp).min();
     let last = known(result.last_timestamp, part.last_timestamp).max();

@@ -1,13 +1,16 @@
 //! Has the coordinators expire offsets and transactions now.
 
+use std::sync::Arc;
+
 use chaos::{Error, ErrorKind};
+use coordinator::transactions::TransactionFilter;
 use coordinator::{
     GroupCommand, GroupMachine, GroupResponse, TransactionCommand, TransactionMachine,
     TransactionResponse,
 };
 use futures_util::future::try_join_all;
 use protocol::ids::PartitionIndex;
-use protocol::messages::{ListGroupsRequest, ListTransactionsRequest};
+use protocol::messages::ListTransactionsRequest;
 
 use super::{Controls, DEADLINE, not_yet, retry};
 use crate::coordinators::shard_machine::ShardMachine;
@@ -32,7 +35,7 @@ impl Controls {
     pub(super) async fn list_groups(&self) -> Result<Vec<String>, Error> {
         let list = |shard| {
             retry(move || async move {
-                let command = GroupCommand::ListGroups(ListGroupsRequest::default());
+                let command = GroupCommand::ListGroups(Arc::default());
                 let response = self.call::<GroupMachine>(shard, command).await?;
                 let GroupResponse::ListGroups(listed) = response else { return Err(unexpected()) };
                 Ok(listed.groups)
@@ -75,7 +78,7 @@ impl Controls {
     ) -> Result<Vec<String>, Error> {
         let state_filters = UNFINISHED.map(str::to_owned).into();
         let request = ListTransactionsRequest { state_filters, ..Default::default() };
-        let list = TransactionCommand::List(request);
+        let list = TransactionCommand::List(TransactionFilter::of(&request));
         let response = retry(|| self.call::<TransactionMachine>(shard, list.clone())).await?;
         let TransactionResponse::Listed(mut listed) = response else { return Err(unexpected()) };
         listed.retain(|it| only.is_none_or(|only| only == it.transactional_id));

@@ -1,0 +1,142 @@
+//! Charges the time that a coordinator spends on a command to the client that sent it.
+//!
+//! Most commands are quick, and run on the async threads. Others may take long because they are
+//! large or because their group is, which only shows afterwards. So an account that has had a slow
+//! command counts as slow for a while. Its commands, and large ones, wait outside the shard for
+//! their account's turn, and then leave the async threads. One account thus keeps only one shard
+//! busy at a time, and the commands of others overtake its backlog.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net::{FairSemaphore, OnlyPermit, Owner};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::limits::admission::LARGE_REQUEST_THREADS_MAX;
+use crate::runtime::runtimes::run_slow;
+
+/// From this many list entries on, a command is expected to be slow.
+const LARGE_ENTRIES: usize = 10_000;
+
+/// A command that takes this long is slow.
+const SLOW: Duration = Duration::from_millis(10);
+
+/// For how many times the duration of a slow command its account counts as slow.
+const SLOW_PERIOD_FACTOR: u32 = 10;
+
+/// Slow commands do not extend that period further ahead than this.
+const SLOW_PERIOD_MAX: Duration = Duration::from_secs(60);
+
+/// Counts time towards a quota.
+pub(crate) type TimeMeter = Box<dyn FnOnce(Duration) + Send>;
+
+/// The accounts whose commands have been slow, for all shards of a node.
+#[derive(Debug)]
+pub(crate) struct SlowAccounts {
+    slow_until: Mutex<BTreeMap<Owner, Instant>>,
+    turns: FairSemaphore,
+}
+
+impl Default for SlowAccounts {
+    fn default() -> SlowAccounts {
+        let turns = FairSemaphore::new(LARGE_REQUEST_THREADS_MAX);
+        SlowAccounts { slow_until: Mutex::default(), turns }
+    }
+}
+
+impl SlowAccounts {
+    fn contains(&self, owner: &Owner) -> bool {
+        self.slow_until.lock().get(owner).is_some_and(|until| *until > Instant::now())
+    }
+
+    fn add(&self, owner: Owner, took: Duration) {
+        let (mut slow_until, now) = (self.slow_until.lock(), Instant::now());
+        slow_until.retain(|_, until| *until > now);
+        let until = slow_until.entry(owner).or_insert(now);
+        *until = (*until + took * SLOW_PERIOD_FACTOR).min(now + SLOW_PERIOD_MAX);
+    }
+}
+
+/// The client that pays for one command.
+pub struct Sender {
+    accounts: Arc<SlowAccounts>,
+    owner: Owner,
+    meter: Option<TimeMeter>,
+    is_large: bool,
+    turn: Option<OnlyPermit>,
+}
+
+impl Sender {
+    pub(crate) fn new(
+        accounts: Arc<SlowAccounts>,
+        owner: Owner,
+        meter: Option<TimeMeter>,
+    ) -> Self {
+        Sender { accounts, owner, meter, is_large: false, turn: None }
+    }
+
+    /// The sender of a command with this many list entries.
+    pub(super) fn with_entries(self, entries: usize) -> Sender {
+        Sender { is_large: entries >= LARGE_ENTRIES, ..self }
+    }
+
+    /// Whether the command needs [`Sender::wait_for_turn`] first.
+    pub(super) fn must_wait(&self) -> bool {
+        self.turn.is_none() && (self.is_large || self.accounts.contains(&self.owner))
+    }
+
+    pub(super) async fn wait_for_turn(&mut self) {
+        self.turn = Some(self.accounts.turns.acquire_only(self.owner.clone()).await);
+    }
+
+    /// Does the work for the command, and charges its time.
+    pub(super) fn run(self, work: impl FnOnce()) {
+        let timed = || {
+            let started = Instant::now();
+            work();
+            started.elapsed()
+        };
+        let took = if self.turn.is_some() { run_slow(timed) } else { timed() };
+        if took >= SLOW {
+            self.accounts.add(self.owner, took);
+        }
+        if let Some(meter) = self.meter {
+            meter(took);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn sender(accounts: &Arc<SlowAccounts>, name: &str) -> Sender {
+        Sender::new(Arc::clone(accounts), Owner::Principal(name.into()), None)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_command_makes_only_its_account_wait_and_only_for_a_while() {
+        let accounts = Arc::<SlowAccounts>::default();
+        let must_wait = || ["a", "b"].map(|name| sender(&accounts, name).must_wait());
+        accounts.add(Owner::Principal("a".into()), SLOW);
+        assert_eq!(must_wait(), [true, false]);
+        tokio::time::advance(SLOW * SLOW_PERIOD_FACTOR).await;
+        assert_eq!(must_wait(), [false, false]);
+    }
+
+    #[tokio::test]
+    async fn large_commands_of_one_account_run_one_at_a_time() {
+        let accounts = Arc::<SlowAccounts>::default();
+        let gets_turn = |name| sender(&accounts, name).wait_for_turn().now_or_never().is_some();
+        let mut first = sender(&accounts, "a").with_entries(LARGE_ENTRIES);
+        assert!(first.must_wait());
+        first.wait_for_turn().await;
+        assert!(!first.must_wait());
+        first.run(|| assert_eq!(["a", "b"].map(gets_turn), [false, true]));
+        assert!(gets_turn("a"));
+    }
+}
