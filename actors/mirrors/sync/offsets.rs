@@ -97,12 +97,13 @@ pub(super) async fn commit(
     let StoredOffsets { offsets: mut known, origins } =
         load_stored(context, &names, &mut committed.errors).await;
     let image = context.host.image();
+    let is_awaited = |group: &str, id| origins.awaits_pushed_offset(&image, group, id);
     for (group, offsets) in &mut known {
-        offsets.retain(|id, _| !origins.awaits_pushed_offset(&image, group, *id));
+        offsets.retain(|id, _| !is_awaited(group, *id));
     }
     let mut due = due_offsets(context, groups, &known, &origins);
     if let Some(release) = release {
-        committed.at_log_start = hold_back(&mut due, &known, release);
+        committed.at_log_start = hold_back(&mut due, &known, release, is_awaited);
     }
     let mut wanted: BTreeMap<TopicIdPartition, Vec<i64>> = BTreeMap::new();
     for (id, found) in due.values().flatten() {
@@ -115,7 +116,7 @@ pub(super) async fn commit(
         // Consumers begin as soon as an awaited offset is stored, so it must not be clamped.
         offsets.retain(|id, found| {
             located.offsets.get(&(*id, found.offset)).is_some_and(|here| {
-                here.offset >= found.offset || !origins.awaits_pushed_offset(&image, group, *id)
+                here.offset >= found.offset || !is_awaited(group, *id)
             })
         });
     }
@@ -216,13 +217,15 @@ fn hold_back(
     due: &mut GroupOffsets,
     known: &LocalOffsets,
     release: &Release,
+    is_awaited: impl Fn(&str, TopicIdPartition) -> bool,
 ) -> BTreeMap<TopicId, BTreeSet<String>> {
     let mut at_log_start: BTreeMap<TopicId, BTreeSet<String>> = BTreeMap::new();
     for (group, offsets) in due {
         let released = release.round.as_ref().and_then(|round| round.offsets.get(group));
         offsets.retain(|id, found| {
             let here = known[group].get(id).copied();
-            if here.is_some_and(|here| found.offset < here) {
+            // After a push-back, consumers wait for exactly the offset that it committed.
+            if here.is_some_and(|here| found.offset < here) || is_awaited(group, *id) {
                 return true;
             }
             if let Some(released) = released.and_then(|offsets| offsets.get(id)) {
