@@ -217,6 +217,11 @@ impl Transaction {
     ) -> Step {
         if let Some(decided) = self.outcome_for(producer) {
             return match self.phase {
+                // The commit came too late, as after a timeout. Applications recover from being
+                // fenced, but INVALID_TXN_STATE is fatal to them (KAFKA-20785).
+                _ if decided != end && end == TransactionEnd::Commit => {
+                    refuse(ErrorCode::ProducerFenced)
+                }
                 _ if decided != end => refuse(ErrorCode::InvalidTxnState),
                 _ if self.successor().epoch <= LAST_EPOCH => self.done(),
                 // The coordinator aborted it in the last epoch, and had no new id at hand.

@@ -52,9 +52,11 @@ fn repeated_end_writes_no_second_marker_and_the_opposite_is_refused() {
                 _ => world.settle(),
             }
         }
+        let is_late_commit = protocol == EpochPerTransaction && opposite == Commit;
+        let refusal = if is_late_commit { FENCED } else { Refused(ErrorCode::InvalidTxnState) };
         for [same, other] in repeats {
             assert_eq!(world.replies[&same], Done(at_epoch(world.second_epoch())));
-            assert_eq!(world.replies[&other], Refused(ErrorCode::InvalidTxnState));
+            assert_eq!(world.replies[&other], refusal);
         }
         assert_eq!(world.outcomes(), [(end, world.second_epoch())]);
     }

@@ -134,7 +134,7 @@ fn transaction_times_out_from_its_start_also_under_a_new_coordinator() {
         let fenced = || Refused(ErrorCode::ProducerFenced);
         let expected = match protocol {
             Classic => (fenced(), fenced()),
-            EpochPerTransaction => (Refused(ErrorCode::InvalidTxnState), Done(at_epoch(1))),
+            EpochPerTransaction => (fenced(), Done(at_epoch(1))),
         };
         assert_eq!((committed, aborted), expected);
     }
