@@ -36,7 +36,8 @@ class MigratedTest {
             bootstrapServersProperty = "own.servers",
             brokerPropertiesLocation = "file:src/test/java/example/broker.properties",
             brokerProperties = {"listeners=PLAINTEXT://localhost:${fixed.port}", "port=9092",
-                "log.dir=unused", "message.max.bytes=54321"})
+                "log.dir=${not.set}/kafka", "process.roles=broker,controller",
+                "controller.quorum.voters=0@localhost:9093", "message.max.bytes=54321"})
     abstract static class Base {
         @Autowired EmbeddedKafkaBroker broker;
         @Autowired Cluster cluster;

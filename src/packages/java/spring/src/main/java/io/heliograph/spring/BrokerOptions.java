@@ -25,6 +25,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
     private static final Pattern IGNORED = Pattern.compile(
             "(advertised\\.)?(listeners|port|host\\.name)|log\\.dirs?|(broker|node)\\.id"
             + "|zookeeper\\..*|listener\\.security\\.protocol\\.map"
+            + "|process\\.roles|controller\\.quorum\\.(voters|bootstrap\\.servers)"
             + "|(controller|inter\\.broker)\\.listener\\.names?");
     private static final Pattern LISTENER = Pattern.compile("(\\w+)://.*:(\\d+)");
     private static final Set<Integer> PORTS_OF_THIS_JVM = ConcurrentHashMap.newKeySet();
@@ -37,7 +38,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
                 .setting("offsets.topic.num.partitions", 5)
                 .setting("num.partitions", annotation.partitions());
         settings.stringPropertyNames().stream().filter(IGNORED.asMatchPredicate().negate())
-                .forEach(key -> builder.setting(key, settings.getProperty(key)));
+                .forEach(key -> builder.setting(key, resolve(settings.getProperty(key))));
         var topics = Arrays.stream(annotation.topics()).map(this::resolve).toList();
         topics.forEach(topic -> builder.topic(topic, annotation.partitions()));
         var version = resolve(annotation.kafkaVersion());
@@ -48,6 +49,7 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
                 Duration.ofSeconds(annotation.adminTimeout()));
     }
 
+    /** Leaves unknown placeholders in place: they do no harm in a setting that is ignored. */
     private Properties settings() {
         var settings = new Properties();
         var location = resolve(annotation.brokerPropertiesLocation());
@@ -55,10 +57,11 @@ record BrokerOptions(EmbeddedHeliograph annotation, Environment environment) {
             if (!location.isEmpty()) {
                 var file = new DefaultResourceLoader().getResource(location);
                 PropertiesLoaderUtils.fillProperties(settings, file);
-                settings.replaceAll((key, value) -> resolve((String) value));
+                settings.replaceAll(
+                        (key, value) -> environment.resolvePlaceholders((String) value));
             }
             var lines = String.join("\n", annotation.brokerProperties());
-            settings.load(new StringReader(resolve(lines)));
+            settings.load(new StringReader(environment.resolvePlaceholders(lines)));
         } catch (IOException error) {
             throw new HeliographException("cannot read broker properties from " + location, error);
         }

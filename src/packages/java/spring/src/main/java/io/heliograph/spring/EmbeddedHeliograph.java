@@ -41,7 +41,8 @@ public @interface EmbeddedHeliograph {
 
     /**
      * Kafka's broker settings, as "key=value". Of listeners only the port is used, like
-     * {@link #ports}. Ids, directories, other addresses and ZooKeeper's settings are left out.
+     * {@link #ports}. Ids, roles, directories, other addresses and ZooKeeper's settings are left
+     * out.
      */
     String[] brokerProperties() default {};
 
