@@ -14,6 +14,7 @@ use crate::offset_index::{self, relative_offset};
 use crate::open_files::Files;
 use crate::pending_write::{Chunk, PendingWrite, write_chunks};
 use crate::segment::{Indexes, Segment, SegmentFile, create_empty_transaction_index};
+use crate::summary::{Extent, IndexChecksums, Summary};
 use crate::time_index::{self, TimeEntry};
 
 /// An active segment of at most this size needs no index files: one read rebuilds the indexes,
@@ -39,6 +40,11 @@ pub(crate) struct ActiveSegment {
     first_timestamp: Option<TimestampMs>,
     /// How many entries of each index are in its file.
     persisted: Persisted,
+    /// The offsets of the written and staged batches.
+    extent: Extent,
+    /// Whether the summary must be written before further batches: it lacks a gap, or describes
+    /// batches that were truncated.
+    is_summary_due: bool,
     /// Determines the segment's share of `segment.jitter.ms`.
     jitter_seed: u32,
 }
@@ -63,6 +69,8 @@ impl ActiveSegment {
         let jitter_seed = crc32c(segment.path().as_os_str().as_encoded_bytes());
         Self {
             jitter_seed,
+            extent: Extent::empty(segment.base),
+            is_summary_due: false,
             segment,
             bytes: 0,
             pending: None,
@@ -76,7 +84,7 @@ impl ActiveSegment {
     }
 
     /// Continues a segment at `position`. The batches below are indexed, and their index entries
-    /// are in the files.
+    /// are in the files. [`Self::end_at`] must follow.
     pub(crate) fn resume(&mut self, position: u64, first_timestamp: Option<TimestampMs>) {
         self.bytes = position;
         self.first_timestamp = first_timestamp;
@@ -86,7 +94,20 @@ impl ActiveSegment {
             (persisted, indexes.times.last().copied())
         });
         self.persisted = persisted;
+        self.extent = self.segment.summary().map_or(self.extent, |summary| summary.extent);
         self.largest = largest.unwrap_or(TimeEntry::NONE);
+    }
+
+    /// Sets the offset after the last batch, once the segment was resumed or truncated.
+    pub(crate) fn end_at(&mut self, next_offset: Offset) {
+        let known = Some(self.extent).filter(|extent| extent.bytes >= self.bytes);
+        self.extent = Extent::part_of(known, self.bytes, next_offset);
+        self.is_summary_due |= self.extent.may_have_gaps() && self.segment.summary().is_none();
+    }
+
+    /// The offsets of the batches so far.
+    pub(crate) fn extent(&self) -> Extent {
+        self.extent
     }
 
     /// Where the next batch goes.
@@ -146,6 +167,7 @@ impl ActiveSegment {
             self.bytes_since_entry = 0;
         }
         self.last_batch = Some((header.last_offset(), self.bytes));
+        self.is_summary_due |= self.extent.add(header);
         self.bytes += size;
         self.bytes_since_entry += size;
     }
@@ -222,7 +244,8 @@ impl ActiveSegment {
         extend(files, &SegmentFile::OffsetIndex.path(dir, base), from.offsets * 8, &offsets)?;
         extend(files, &SegmentFile::TimeIndex.path(dir, base), from.times * 12, &times)?;
         self.persisted = now;
-        self.complete_transaction_index(files, dir)
+        self.complete_transaction_index(files, dir)?;
+        self.write_summary(files, dir, Some(self.index_checksums()))
     }
 
     /// As [`Self::complete_indexes`], but a small segment gets no offset and time index yet.
@@ -232,9 +255,46 @@ impl ActiveSegment {
         // The next start would trust files that are left from an earlier stop.
         let times = SegmentFile::TimeIndex.path(dir, self.segment.base);
         if is_small && files.disk.exists(&times).is_ok_and(|exists| !exists) {
-            return self.complete_transaction_index(files, dir);
+            self.complete_transaction_index(files, dir)?;
+            // A start reads all of a small segment, so most need no summary either.
+            let needs_summary = self.is_summary_due
+                || self.segment.summary().is_some()
+                || self.segment.with_aborted(|aborted| !aborted.entries().is_empty());
+            if !needs_summary {
+                return Ok(());
+            }
+            return self.write_summary(files, dir, Some(self.index_checksums()));
         }
         self.complete_indexes(files, dir)
+    }
+
+    /// Writes the summary if it lacks a gap, or describes batches that were truncated.
+    pub(crate) fn update_summary(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
+        if self.is_summary_due { self.write_summary(files, dir, None) } else { Ok(()) }
+    }
+
+    /// Writes the summary in place. A torn one fails its checksum, and is rebuilt.
+    pub(crate) fn write_summary(
+        &mut self,
+        files: &Files,
+        dir: &Path,
+        indexes: Option<IndexChecksums>,
+    ) -> Result<(), Error> {
+        let summary = Summary { extent: self.extent, indexes };
+        extend(files, &SegmentFile::Summary.path(dir, self.segment.base), 0, &summary.to_bytes())?;
+        self.segment.set_summary(Some(summary));
+        self.is_summary_due = false;
+        Ok(())
+    }
+
+    fn index_checksums(&self) -> IndexChecksums {
+        let aborted = self.segment.with_aborted(|aborted| crc32c(&aborted.to_bytes()));
+        self.segment.change_indexes(|indexes| IndexChecksums {
+            max_timestamp: indexes.times.last().map_or(TimestampMs::NONE, |last| last.timestamp),
+            offsets: crc32c(&indexes.offsets.encode_from(0)),
+            times: crc32c(&indexes.times.encode_from(0)),
+            aborted,
+        })
     }
 
     fn complete_transaction_index(&self, files: &Files, dir: &Path) -> Result<(), Error> {
@@ -248,14 +308,19 @@ impl ActiveSegment {
     /// files yet: they appear complete and durable, because the next start trusts them.
     pub(crate) fn create_indexes(&mut self, files: &Files, dir: &Path) -> Result<(), Error> {
         let (offsets, times, now) = self.new_entries();
-        for (file, entries) in
-            [(SegmentFile::OffsetIndex, offsets), (SegmentFile::TimeIndex, times)]
-        {
+        let summary = Summary { extent: self.extent, indexes: Some(self.index_checksums()) };
+        // The summary is first: a start rebuilds all three if an index is missing.
+        for (file, entries) in [
+            (SegmentFile::Summary, summary.to_bytes()),
+            (SegmentFile::OffsetIndex, offsets),
+            (SegmentFile::TimeIndex, times),
+        ] {
             let path = file.path(dir, self.segment.base);
             let written = files.disk.write_atomically(&path, &entries);
             written.map_err(|error| Error::io("write", &path, &error))?;
         }
-        self.persisted = now;
+        self.segment.set_summary(Some(summary));
+        (self.persisted, self.is_summary_due) = (now, false);
         Ok(())
     }
 
@@ -278,7 +343,8 @@ impl ActiveSegment {
     }
 
     /// Removes everything from the batch at `position` on, whose first offset is `offset`. Nothing
-    /// may be staged. The caller then counts the truncation and calls [`Self::truncate_files`].
+    /// may be staged. The caller then counts the truncation, and calls [`Self::truncate_files`],
+    /// [`Self::end_at`] and [`Self::update_summary`].
     pub(crate) fn truncate(&mut self, position: u64, offset: Offset) {
         assert!(!self.has_staged(), "truncated while bytes are staged");
         self.bytes = position;
@@ -293,6 +359,8 @@ impl ActiveSegment {
         if position == 0 {
             self.first_timestamp = None;
         }
+        self.is_summary_due |= self.segment.summary().is_some();
+        self.segment.set_summary(None);
         self.segment.old.truncate(position);
         self.segment.set_bytes(position);
         self.segment.set_max_timestamp(self.largest.timestamp);
@@ -366,7 +434,7 @@ impl ActiveSegment {
     }
 }
 
-/// Writes `bytes` at `at`, where the index file then ends.
+/// Writes `bytes` at `at`, where the file then ends.
 fn extend(files: &Files, path: &Path, at: usize, bytes: &[u8]) -> Result<(), Error> {
     let file = files.disk.create(path).map_err(|error| Error::io("open", path, &error))?;
     let at = u64::try_from(at).expect("a length fits");

@@ -15,7 +15,8 @@
 //! number is repeated to detect a damaged bit.
 //!
 //! `.kafka_cleanshutdown` exists only while the directory is cleanly closed:
-//! `{"version":0,"brokerEpoch":<number>}`.
+//! `{"version":0,"brokerEpoch":<number>,"logStarts":<number>}`. The last field is our own: the
+//! CRC-32C of `log-start-offset-checkpoint`, whose older copy no log would contradict.
 
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
@@ -129,19 +130,31 @@ impl PartitionMetadata {
     }
 }
 
-/// Removes the mark of a clean stop, durably, and returns the broker epoch in it. `None` if the
-/// last stop was not clean.
+/// What the mark of a clean stop says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CleanShutdown {
+    /// The epoch under which the broker was registered.
+    pub broker_epoch: BrokerEpoch,
+    /// Whether the checkpoint of the log starts is as that stop left it.
+    pub has_same_log_starts: bool,
+}
+
+/// Removes the mark of a clean stop, durably, and returns it. `None` if the last stop was not
+/// clean.
 ///
 /// # Errors
 /// [`Error::Io`] if the disk fails. A malformed mark counts as missing.
-pub fn take_clean_shutdown(disk: &Disk, dir: &Path) -> Result<Option<BrokerEpoch>, Error> {
+pub fn take_clean_shutdown(disk: &Disk, dir: &Path) -> Result<Option<CleanShutdown>, Error> {
     let path = dir.join(CLEAN_SHUTDOWN_FILE);
     let Some(text) = read_text(disk, &path)? else {
         return Ok(None);
     };
     disk.remove(&path).map_err(|error| Error::io("remove", &path, &error))?;
     disk.sync_dir(dir).map_err(|error| Error::io("sync", dir, &error))?;
-    Ok(parse_clean_shutdown(&text))
+    let has_same_log_starts =
+        json_number(&text, "logStarts") == Some(log_starts_checksum(disk, dir)?.into());
+    let broker_epoch = json_number(&text, "brokerEpoch").map(BrokerEpoch);
+    Ok(broker_epoch.map(|broker_epoch| CleanShutdown { broker_epoch, has_same_log_starts }))
 }
 
 /// Marks a clean stop of the broker registered under `broker_epoch`, durably.
@@ -153,8 +166,16 @@ pub fn mark_clean_shutdown(
     dir: &Path,
     broker_epoch: BrokerEpoch,
 ) -> Result<(), Error> {
-    let text = format!("{{\"version\":{VERSION},\"brokerEpoch\":{broker_epoch}}}");
+    let log_starts = log_starts_checksum(disk, dir)?;
+    let text = format!(
+        r#"{{"version":{VERSION},"brokerEpoch":{broker_epoch},"logStarts":{log_starts}}}"#
+    );
     write(disk, &dir.join(CLEAN_SHUTDOWN_FILE), &text)
+}
+
+fn log_starts_checksum(disk: &Disk, dir: &Path) -> Result<u32, Error> {
+    let text = read_text(disk, &dir.join(LOG_START_FILE))?;
+    Ok(crc32c(text.unwrap_or_default().as_bytes()))
 }
 
 /// The text of a checkpoint with these entries.
@@ -232,11 +253,11 @@ fn parse_offsets(text: &str) -> Result<OffsetCheckpoint, String> {
     Ok(offsets)
 }
 
-fn parse_clean_shutdown(text: &str) -> Option<BrokerEpoch> {
-    let (_, rest) = text.split_once("\"brokerEpoch\"")?;
+fn json_number(text: &str, field: &str) -> Option<i64> {
+    let (_, rest) = text.split_once(&format!("\"{field}\""))?;
     let rest = rest.trim_start().strip_prefix(':')?.trim_start();
     let end = rest.find(|digit: char| !digit.is_ascii_digit() && digit != '-')?;
-    rest[..end].parse().ok().map(BrokerEpoch)
+    rest[..end].parse().ok()
 }
 
 fn read_text(disk: &Disk, path: &Path) -> Result<Option<String>, Error> {
@@ -330,8 +351,9 @@ mod tests {
         let (disk, dir) = dir();
         mark_clean_shutdown(&disk, dir, BrokerEpoch(42)).unwrap();
         let path = dir.join(CLEAN_SHUTDOWN_FILE);
-        assert_eq!(disk.read(&path).unwrap(), br#"{"version":0,"brokerEpoch":42}"#);
-        assert_eq!(take_clean_shutdown(&disk, dir).unwrap(), Some(BrokerEpoch(42)));
+        assert_eq!(disk.read(&path).unwrap(), br#"{"version":0,"brokerEpoch":42,"logStarts":0}"#);
+        let mark = CleanShutdown { broker_epoch: BrokerEpoch(42), has_same_log_starts: true };
+        assert_eq!(take_clean_shutdown(&disk, dir).unwrap(), Some(mark));
         assert_eq!(take_clean_shutdown(&disk, dir).unwrap(), None);
     }
 }

@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use protocol::batch::BatchHeader;
 use protocol::ids::{Offset, TimestampMs};
 
 use crate::active_segment::ActiveSegment;
@@ -25,6 +24,7 @@ use crate::read_view::ReadView;
 use crate::reserve::RESERVE_BYTES;
 use crate::scan::Scan;
 use crate::segment::Segment;
+use crate::summary::Order;
 
 use self::keys::{Full, LatestOffsets};
 use self::pace::Pace;
@@ -228,7 +228,8 @@ impl CompactionJob {
         aborted: &AbortedRecords,
         latest: &mut LatestOffsets,
     ) -> Result<Option<Offset>, Interruption> {
-        let mut order = Order { next: segment.base, end };
+        // With a damaged offset, a key's latest record could look old.
+        let mut order = Order::new(segment, end);
         let mut scan = Scan::whole(segment, files, 0, segment.bytes())
             .with_window(self.memory.io_buffer_bytes / 2);
         while let Some(found) = scan.next()? {
@@ -267,7 +268,7 @@ impl CompactionJob {
         check_space(files, &self.dir)?;
         for (at, segment) in group.iter().enumerate() {
             let end = group.get(at + 1).map_or(end, |next| next.base);
-            let mut order = Order { next: segment.base, end };
+            let mut order = Order::new(segment, end);
             let mut scan = Scan::whole(segment, files, 0, segment.bytes()).with_window(buffer);
             while let Some(found) = scan.next()? {
                 order.check(&found.header, segment)?;
@@ -323,25 +324,6 @@ impl CompactionJob {
         let swapped = swap.run(files, &self.view, group, new, &mut renamed);
         self.replaced.lock().append(&mut renamed);
         swapped.map(|()| true)
-    }
-}
-
-/// Checks that a segment's batches follow each other up to its end. No checksum covers a batch's
-/// offset, and with a wrong one a key's latest record would look old.
-struct Order {
-    next: Offset,
-    end: Offset,
-}
-
-impl Order {
-    fn check(&mut self, header: &BatchHeader, segment: &Segment) -> Result<(), Error> {
-        let (base, next) = (header.base_offset, header.next_offset());
-        if base < self.next || next > self.end {
-            let expected = self.next;
-            return Err(segment.damaged(format!("offset {base} is damaged: expected {expected}")));
-        }
-        self.next = next;
-        Ok(())
     }
 }
 

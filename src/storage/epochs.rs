@@ -8,6 +8,7 @@
 //! log's end and has no batch. Lookups ignore it: another log may have other batches of that
 //! epoch.
 
+use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, Offset};
 
 use crate::checkpoint;
@@ -97,6 +98,15 @@ impl Epochs {
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let after = self.entries.partition_point(|entry| entry.start <= offset);
         after.checked_sub(1).map(|at| self.entries[at].epoch)
+    }
+
+    /// Whether a batch of this log has another epoch than the one recorded for its offsets. A
+    /// batch from an old source may have none.
+    #[must_use]
+    pub fn contradicts(&self, header: &BatchHeader) -> bool {
+        let recorded = self.epoch_at(header.last_offset());
+        header.leader_epoch != LeaderEpoch::NONE
+            && recorded.is_some_and(|recorded| recorded != header.leader_epoch)
     }
 
     /// Kafka's result for OffsetForLeaderEpoch: the largest epoch not above `requested`, and

@@ -33,6 +33,7 @@ mod old_bytes;
 mod pending_write;
 mod scan;
 mod segment;
+mod summary;
 pub mod time_index;
 
 pub mod aborted;

@@ -39,11 +39,11 @@ pub(crate) fn sync_segment(files: &Files, segment: &Segment) -> Result<(), Error
     }
 }
 
-/// Makes a segment's offset and time index durable. The next start trusts those of sealed
-/// segments: with zeros at its end, a time index would make fresh records look old enough to be
-/// deleted.
+/// Makes a segment's offset index, time index and summary durable. The next start trusts those of
+/// sealed segments: with zeros at its end, a time index would make fresh records look old enough
+/// to be deleted.
 pub(crate) fn sync_indexes(files: &Files, segment: &Segment) -> Result<(), Error> {
-    ["index", "timeindex"]
+    ["index", "timeindex", "summary"]
         .into_iter()
         .try_for_each(|index| sync_if_there(files, &segment.path().with_extension(index)))
 }

@@ -9,8 +9,9 @@
 //! | `<base>.log` | record batches | at each append; synced after a roll, at a stop or per group |
 //! | `<base>.index`, `.timeindex` | sparse indexes | once sealed; at a clean stop, unless tiny |
 //! | `<base>.txnindex` | aborted transactions | with their marker; if none, empty once sealed |
+//! | `<base>.summary` | checksums of gaps and indexes | with the indexes; before a gap's batch |
 //! | `<offset>.snapshot` | producer state at an offset | at each roll and at a clean stop |
-//! | `leader-epoch-checkpoint` | epoch → first offset | before a sync |
+//! | `leader-epoch-checkpoint` | epoch → first offset | before the epoch's first batch |
 //! | `partition.metadata` | the topic's id and incarnation | when the log is created |
 //! | `compaction-checkpoint` | how far compaction has come | when a compaction begins or ends |
 //! | `*.damaged*`, `*.truncated.log` | segments that were set aside | see `set_aside.rs` |
@@ -107,8 +108,7 @@ pub(crate) struct PartitionLog {
     sealed: Arc<Mutex<()>>,
     /// Whether the directory's entries and the epochs are durable.
     names_durable: bool,
-    /// Whether the epochs file has every epoch. It needs those of batches below the recovery
-    /// point: recovery reads the rest from the batches.
+    /// Whether the epochs file has every epoch. It needs those of all written batches.
     epochs_written: bool,
     /// Whether the epochs file is durable.
     epochs_durable: bool,
@@ -244,11 +244,19 @@ impl PartitionLog {
     /// The write of the staged appends, for another thread; [`Self::flush`] completes them. `None`
     /// if the log has closed instead.
     pub(crate) fn begin_write(&mut self) -> Option<Arc<PendingWrite>> {
-        let write = self.active.begin_write(&self.files);
+        let write = self.write_ahead().and_then(|()| self.active.begin_write(&self.files));
         self.or_close(write).ok()
     }
 
+    /// Records new epochs and gaps before their batches are written. No checksum covers a batch's
+    /// epoch and offset, so after a kill nothing else would distinguish them from damage.
+    fn write_ahead(&mut self) -> Result<(), Error> {
+        self.complete_epochs()?;
+        self.active.update_summary(&self.files, &self.dir)
+    }
+
     fn write_staged(&mut self, sync: bool) -> Result<(), Error> {
+        self.write_ahead()?;
         self.active.write_staged(&self.files)?;
         self.write_aborts()?;
         if sync {

@@ -2,16 +2,17 @@
 //! them may be read, and its indexes.
 //!
 //! A segment is the file `<base offset, 20 digits>.log`, which holds v2 record batches back to
-//! back, exactly as on the wire. Its `.index`, `.timeindex` and `.txnindex` files have the same
-//! name. The last segment of a log is *active*: its indexes are in memory and are written to their
-//! files when it is sealed or the log is closed. A sealed segment's indexes are loaded when needed
-//! and dropped when idle.
+//! back, exactly as on the wire. Its `.index`, `.timeindex`, `.txnindex` and `.summary` files have
+//! the same name. The last segment of a log is *active*: its indexes are in memory and are written
+//! to their files when it is sealed or the log is closed. A sealed segment's indexes are loaded
+//! when needed and dropped when idle.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
+use protocol::batch::crc32c;
 use protocol::ids::{Offset, TimestampMs};
 
 use crate::aborted::AbortedTransactions;
@@ -20,6 +21,7 @@ use crate::error::Error;
 use crate::offset_index::{self, OffsetIndex};
 use crate::old_bytes::OldBytes;
 use crate::open_files::{FileSlot, Files};
+use crate::summary::Summary;
 use crate::time_index::{self, TimeIndex};
 
 /// The files of a segment.
@@ -30,18 +32,21 @@ pub(crate) enum SegmentFile {
     TimeIndex,
     TransactionIndex,
     ProducerSnapshot,
+    Summary,
 }
 
 impl SegmentFile {
     /// All kinds, in the order of removal. If a crash interrupts it before the batches go, the
     /// offset and time indexes are rebuilt; without the batches they mean that somebody else
-    /// removed those. The transaction index takes the longest to rebuild, so it goes last.
-    pub(crate) const ALL: [SegmentFile; 5] = [
+    /// removed those. The transaction index takes the longest to rebuild, and the summary is
+    /// needed to check the batches, so these go last.
+    pub(crate) const ALL: [SegmentFile; 6] = [
         SegmentFile::OffsetIndex,
         SegmentFile::TimeIndex,
         SegmentFile::ProducerSnapshot,
         SegmentFile::Log,
         SegmentFile::TransactionIndex,
+        SegmentFile::Summary,
     ];
 
     fn suffix(self) -> &'static str {
@@ -51,6 +56,7 @@ impl SegmentFile {
             SegmentFile::TimeIndex => "timeindex",
             SegmentFile::TransactionIndex => "txnindex",
             SegmentFile::ProducerSnapshot => "snapshot",
+            SegmentFile::Summary => "summary",
         }
     }
 
@@ -83,12 +89,13 @@ impl Indexes {
     }
 
     /// Loads both index files; `None` if one is missing, torn, empty after a power cut or does not
-    /// match `bytes` of batches.
+    /// match `bytes` of batches or the segment's summary.
     pub(crate) fn load(
         files: &Files,
         dir: &Path,
         base: Offset,
         bytes: u64,
+        summary: Option<Summary>,
     ) -> Result<Option<Self>, Error> {
         let Some(offsets) = read_file(files, &SegmentFile::OffsetIndex.path(dir, base))? else {
             return Ok(None);
@@ -96,7 +103,10 @@ impl Indexes {
         let Some(times) = read_file(files, &SegmentFile::TimeIndex.path(dir, base))? else {
             return Ok(None);
         };
-        if times.is_empty() && bytes > 0 {
+        let is_changed = summary.and_then(|summary| summary.indexes).is_some_and(|recorded| {
+            recorded.offsets != crc32c(&offsets) || recorded.times != crc32c(&times)
+        });
+        if is_changed || (times.is_empty() && bytes > 0) {
             return Ok(None);
         }
         let parsed = OffsetIndex::parse(base, &offsets, bytes).zip(TimeIndex::parse(base, &times));
@@ -155,6 +165,8 @@ pub(crate) struct Segment {
     /// `None` if not in memory. Always in memory for the active segment.
     indexes: RwLock<Option<Indexes>>,
     aborted: RwLock<AbortedTransactions>,
+    /// The content of the summary file, if there is a valid one. Boxed, as an idle log has none.
+    summary: RwLock<Option<Box<Summary>>>,
     active: AtomicBool,
     /// Batches that were not checked when the log was opened.
     pub(crate) old: OldBytes,
@@ -206,6 +218,7 @@ impl Segment {
             active: AtomicBool::new(indexes.is_some()),
             indexes: RwLock::new(indexes),
             aborted: RwLock::default(),
+            summary: RwLock::default(),
             old: OldBytes::default(),
             used: AtomicBool::new(false),
             is_damaged: AtomicBool::new(false),
@@ -233,6 +246,15 @@ impl Segment {
 
     pub(crate) fn set_max_timestamp(&self, timestamp: TimestampMs) {
         self.max_timestamp.store(timestamp.0, Ordering::Release);
+    }
+
+    /// What the writer last recorded about the segment.
+    pub(crate) fn summary(&self) -> Option<Summary> {
+        self.summary.read().as_deref().copied()
+    }
+
+    pub(crate) fn set_summary(&self, summary: Option<Summary>) {
+        *self.summary.write() = summary.map(Box::new);
     }
 
     /// Readers that still hold this segment must look for its replacement.
@@ -314,11 +336,20 @@ impl Segment {
             ReadMode::CachedOnly => return Err(Error::WouldBlock),
             ReadMode::MayBlock => {}
         }
-        let loaded = Indexes::load(files, &self.dir, self.base, self.bytes())?;
+        let loaded = Indexes::load(files, &self.dir, self.base, self.bytes(), self.summary())?;
         self.log.check_not_replaced()?;
-        // The indexes were checked when the log was opened. If they were damaged since, the only
-        // cost is a scan from the start of the segment.
-        let loaded = loaded.unwrap_or_else(|| Indexes::new(self.base));
+        // A start checks only their ends. If they are damaged elsewhere, the only cost is a scan
+        // from the start of the segment.
+        let loaded = loaded.unwrap_or_else(|| {
+            if self.max_timestamp() > TimestampMs::NONE {
+                tracing::warn!(
+                    path = %self.path().display(),
+                    "reads of this segment are slow, because an index is damaged. To rebuild it, \
+                     stop the node and remove the segment's .index file"
+                );
+            }
+            Indexes::new(self.base)
+        });
         let result = read(&loaded);
         let mut indexes = self.indexes.write();
         if indexes.is_none() {

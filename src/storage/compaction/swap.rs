@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::ids::Offset;
 
-use super::{Interruption, Order};
+use super::Interruption;
 use crate::active_segment::ActiveSegment;
 use crate::disk::DirectoryEntry;
 use crate::error::Error;
@@ -26,6 +26,7 @@ use crate::open_files::Files;
 use crate::read_view::ReadView;
 use crate::scan::Scan;
 use crate::segment::{Segment, SegmentFile, create_empty_transaction_index};
+use crate::summary::Order;
 
 /// The end of the name once the swap has begun.
 pub(crate) const SWAP: &str = ".swap";
@@ -105,14 +106,14 @@ impl<'a> Swap<'a> {
         let path = self.swap_path();
         let bytes = files.disk.size(&path).map_err(|error| Error::io("stat", &path, &error))?;
         let segment = Segment::replacement(self.dir, self.base, bytes, vec![path.clone()]);
-        let mut order = Order { next: self.base, end: self.end };
+        let mut order = Order::new(&segment, self.end);
         let mut scan = Scan::whole(&segment, files, 0, bytes);
         let mut read = || {
             while let Some(found) = scan.next()? {
                 order.check(&found.header, &segment)?;
                 scan.checked(&found)?;
             }
-            Ok(order.next > self.base)
+            Ok(order.next_offset() > self.base)
         };
         match read() {
             Ok(true) => Ok(()),

@@ -12,7 +12,9 @@ use protocol::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};
 
 use super::{Driver, LogDirOptions, OnFailed, Shared, WriterHandle, catch_panic, finish, report};
 use crate::background::{Background, for_each_on_threads};
-use crate::checkpoint::{PartitionMetadata, read_partition_metadata, take_clean_shutdown};
+use crate::checkpoint::{
+    CleanShutdown, LOG_START_FILE, PartitionMetadata, read_partition_metadata, take_clean_shutdown,
+};
 use crate::checkpoints::Checkpoints;
 use crate::command::Queue;
 use crate::disk::{DirectoryEntry, Disk};
@@ -37,7 +39,8 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     let (last_use, sync_failed) = last_use::read(&disk, path)?;
     let checkpoints = Checkpoints::read(&disk, path)?;
     // From here on, every stop is unclean unless the writer records a clean one.
-    let previous_broker_epoch = take_clean_shutdown(&disk, path)?;
+    let clean_shutdown = take_clean_shutdown(&disk, path)?;
+    let previous_broker_epoch = clean_shutdown.map(|mark| mark.broker_epoch);
     let files = Files::new(disk.clone(), Arc::clone(&options.open_files));
     let stop = match previous_broker_epoch {
         Some(_) => Stop::Clean,
@@ -49,7 +52,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
     let logs = open_logs(&files, path, dirs, &options, &checkpoints, stop, sync_failed)?;
     let found: Vec<_> = logs.iter().map(|log| log.id.clone()).collect();
     let missing = find_missing(path, checkpoints.ends_of_others(&found, stop), &deleted);
-    let incomplete = (0..logs.len()).filter(|at| logs[*at].may_lack_records()).collect();
+    let incomplete = find_incomplete(path, &logs, clean_shutdown);
     let missing_logs = missing.keys().cloned().collect();
     let queue = Arc::new(Queue::default());
     let broker_epoch = Arc::new(AtomicI64::new(BrokerEpoch::NONE.0));
@@ -58,7 +61,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         Driver::Inline => Background::Inline,
         Driver::Thread => Background::threads(&name, &queue),
     };
-    let is_new = found.is_empty() && missing.is_empty();
+    let is_intact = clean_shutdown.is_some() || (found.is_empty() && missing.is_empty());
     let set_aside = Arc::clone(&files.set_aside);
     let mut writer = Writer::new(WriterParts {
         path: path.to_owned(),
@@ -80,9 +83,7 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         // What could not be synced has been written again.
         LastUse::SameBoot if sync_failed => writer.record_boot(true),
         LastUse::SameBoot => {}
-        LastUse::OtherBoot if previous_broker_epoch.is_some() || is_new => {
-            writer.record_boot(true)
-        }
+        LastUse::OtherBoot if is_intact => writer.record_boot(true),
         LastUse::OtherBoot | LastUse::Unregistered => writer.record_boot(was_registered),
     }
     let writer = match options.driver {
@@ -104,6 +105,19 @@ pub(super) fn open(disk: Disk, path: &Path, options: LogDirOptions) -> Result<Sh
         on_queued: options.on_queued.filter(|_| options.driver == Driver::Inline),
         writer,
     })
+}
+
+/// The positions of the logs that should not lead before they have followed another replica. With
+/// outdated starts that is all of them: any might serve deleted records again.
+fn find_incomplete(path: &Path, logs: &[PartitionLog], mark: Option<CleanShutdown>) -> Vec<usize> {
+    let are_starts_suspect = mark.is_some_and(|mark| !mark.has_same_log_starts);
+    if are_starts_suspect {
+        tracing::warn!(
+            path = %path.join(LOG_START_FILE).display(),
+            "the file has changed since the node stopped, so other replicas lead where possible"
+        );
+    }
+    (0..logs.len()).filter(|at| are_starts_suspect || logs[*at].may_lack_records()).collect()
 }
 
 fn subdirectories(disk: &Disk, path: &Path) -> Result<Vec<DirectoryEntry>, Error> {

@@ -3,6 +3,7 @@
 
 mod catch_up;
 mod compaction;
+mod contradictions;
 mod crash;
 mod damage;
 mod flush;

@@ -191,7 +191,7 @@ impl PartitionLog {
             if base_offset < next && (at > 0 || !self.may_begin_below(&placed.header)) {
                 return Err(Error::NotContiguous { base_offset, log_end: next });
             }
-            if epoch > LeaderEpoch::NONE && epoch < latest {
+            if epoch != LeaderEpoch::NONE && epoch < latest {
                 return Err(Error::EpochDecreased { base_offset, epoch, latest });
             }
             if epoch > append.leader_epoch {

@@ -14,8 +14,9 @@ use crate::error::Error;
 use crate::offset_index;
 use crate::open_files::Files;
 use crate::scan::Scan;
-use crate::segment::{Segment, SegmentFile};
+use crate::segment::{Segment, SegmentFile, read_file};
 use crate::set_aside;
+use crate::summary::Summary;
 
 /// Ends the log at its first broken segment, and renames the later ones to keep them. `orphan` is
 /// the first segment of which only the indexes are left. Returns whether the log was broken.
@@ -77,6 +78,11 @@ fn is_short(files: &Files, dir: &Arc<Path>, base: Offset, next: Offset) -> Resul
         return Ok(false);
     }
     // The index may be the damaged file.
+    let summary = read_file(files, &SegmentFile::Summary.path(dir, base))?;
+    if summary.as_deref().and_then(Summary::parse).is_some_and(|known| known.extent.bytes == bytes)
+    {
+        return Ok(false);
+    }
     let segment = Segment::new(dir, base, bytes, TimestampMs::NONE, None);
     let mut scan = Scan::headers(&segment, files, 0, bytes, ReadMode::MayBlock);
     let mut end = base;

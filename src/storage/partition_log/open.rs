@@ -244,7 +244,6 @@ impl PartitionLog {
             true => CompactionState::load(&files, &dir, next_offset)?,
             false => CompactionState::default(),
         };
-        let must_write_compaction = compaction.is_lowered();
         view.set_compaction(compaction.reaches());
         view.install(LogState {
             segments: recovered.segments,
@@ -285,11 +284,21 @@ impl PartitionLog {
             // A log that never had a record has nothing to lose.
             changed: !recovered.trusted && had_records,
         };
-        if must_write_compaction {
-            log.write_compaction_state()?;
-        }
+        log.write_recovered_state()?;
         log.check_in_debug();
         Ok(log)
+    }
+
+    /// Writes what the recovery has corrected and the next start relies on.
+    fn write_recovered_state(&mut self) -> Result<(), Error> {
+        if self.compaction.is_lowered() {
+            self.write_compaction_state()?;
+        }
+        if self.changed {
+            // After a kill, the batches are compared with this file.
+            self.complete_epochs()?;
+        }
+        Ok(())
     }
 
     /// A placeholder for a log that cannot be opened because of `error`: closed and empty until a
@@ -449,7 +458,7 @@ fn tidy_directory(
     for &(base, file) in &others {
         if file != SegmentFile::ProducerSnapshot && bases.binary_search(&base).is_err() {
             remove(files, &file.path(dir, base))?;
-            if file != SegmentFile::TransactionIndex {
+            if matches!(file, SegmentFile::OffsetIndex | SegmentFile::TimeIndex) {
                 orphan = Some(orphan.map_or(base, |first| first.min(base)));
             }
         }

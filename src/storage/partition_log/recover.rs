@@ -6,10 +6,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use protocol::batch::{self, BatchHeader, RecordBatch};
+use protocol::batch::BatchHeader;
 use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
 
+use self::verify::{RecordedGaps, Summaries, read_summaries};
 use super::aborts::{read_aborted, replace_aborted};
 use super::listing::Listing;
 use super::open::{LogCheckpoint, Stop, remove, remove_all_segments};
@@ -22,9 +22,14 @@ use crate::epochs::{Epochs, LEADER_EPOCH_FILE};
 use crate::error::Error;
 use crate::open_files::Files;
 use crate::producers::ProducerStates;
-use crate::scan::{FoundBatch, Scan, size_of_batch};
+use crate::scan::{FoundBatch, Scan};
 use crate::segment::{Indexes, Segment, SegmentFile};
-use crate::set_aside;
+use crate::{set_aside, summary};
+
+mod verify;
+
+/// Stands for the end of the last segment, which no other segment limits.
+const NO_END: Offset = Offset(i64::MAX);
 
 /// The state of a recovered log.
 pub(super) struct RecoveredLog {
@@ -62,7 +67,12 @@ impl RecoveredLog {
         let first = bases.first().copied().unwrap_or(Offset::ZERO);
         let log_start = checkpoint.log_start.unwrap_or(first).max(first);
         let aborted = read_all_aborted(files, dir, &listing)?;
+        let may_lack_end = checkpoint.stop == Stop::Unclean;
+        let recorded_epochs =
+            epochs.clone().filter(|all| !may_lack_end && !all.entries().is_empty());
         let mut walk = Walk {
+            summaries: read_summaries(files, dir, &listing)?,
+            recorded_epochs,
             files,
             dir,
             config,
@@ -74,7 +84,7 @@ impl RecoveredLog {
             producers: ProducerStates::new(log_start),
             next_offset: first,
             last_epoch: LeaderEpoch::NONE,
-            may_lack_end: checkpoint.stop == Stop::Unclean,
+            may_lack_end,
             clean_end: checkpoint.recovery_point.filter(|_| checkpoint.stop == Stop::Clean),
             rewrite_from: rewrite.then(|| checkpoint.recovery_point.unwrap_or(first)),
             damage: None,
@@ -85,7 +95,7 @@ impl RecoveredLog {
         // A leader that lacks the epochs of its records has its followers truncate them.
         let mut suspect = match walk.epochs_changed || walk.lacks_all_epochs(first, last)? {
             true => Some(first),
-            false => bases.iter().zip(&aborted).find(|(_, one)| one.is_none()).map(|(at, _)| *at),
+            false => walk.first_suspect(bases, &aborted)?,
         };
         if checkpoint.stop == Stop::Clean && suspect.is_none() {
             match walk.trust(bases, aborted.clone()) {
@@ -115,10 +125,8 @@ impl RecoveredLog {
         };
         let from = suspect.map_or(known, |suspect| suspect.min(known));
         if from < known.min(last) {
-            tracing::warn!(
-                dir = %dir.display(), %from,
-                "reading the log to rebuild its transaction indexes and leader epochs"
-            );
+            let dir = dir.display();
+            tracing::warn!(%dir, %from, "reading the log to rebuild its indexes and epochs");
         }
         let active = walk.check(bases, aborted, from)?;
         walk.finish(Some(active), false)
@@ -132,7 +140,7 @@ fn read_all_aborted(
     listing: &Listing,
 ) -> Result<Vec<Option<AbortedTransactions>>, Error> {
     let bases = &listing.bases;
-    let ends = bases.iter().skip(1).copied().chain([Offset(i64::MAX)]);
+    let ends = bases.iter().skip(1).copied().chain([NO_END]);
     bases
         .iter()
         .zip(ends)
@@ -149,6 +157,9 @@ struct Walk<'a> {
     log_start: Offset,
     /// The sealed segments so far.
     segments: Vec<Arc<Segment>>,
+    summaries: Summaries,
+    /// The content of the epochs file, if every batch must agree with it.
+    recorded_epochs: Option<Epochs>,
     epochs: Epochs,
     epochs_changed: bool,
     producers: ProducerStates,
@@ -199,14 +210,13 @@ impl Walk<'_> {
         for pair in bases.windows(2) {
             self.push_sealed(pair[0], pair[1], aborted.next())?;
         }
-        let active = self.resume_last(*last)?;
+        let active = self.resume_last(*last, aborted.next())?;
         if let Some(end) = self.clean_end.filter(|end| *end != self.next_offset) {
             let (path, found) = (active.segment.path().display(), self.next_offset);
             let reason = format!("{path} ends at offset {found}, but ended at {end} earlier");
             return Err(Error::invalid(reason));
         }
         active.segment.set_unchecked();
-        set_aborted(&active.segment, aborted.next());
         self.producers = self.load_snapshot(bases[0], self.next_offset)?;
         let mut segments = self.segments.clone();
         segments.push(Arc::clone(&active.segment));
@@ -249,12 +259,8 @@ impl Walk<'_> {
 
     /// Whether the first batch of a segment is newer than the file with the epochs.
     fn starts_in_unknown_epoch(&self, base: Offset) -> Result<bool, Error> {
-        let segment = Segment::new(self.dir, base, self.size_of(base)?, TimestampMs::NONE, None);
-        let mut header = [0; batch::HEADER_BYTES];
-        let filled = segment.read_at(self.files, 0, &mut header, ReadMode::MayBlock)?;
-        segment.close_unwritten(self.files);
-        let first = BatchHeader::parse(&header[..filled]);
-        Ok(first.is_ok_and(|first| first.leader_epoch > self.epochs.latest()))
+        let first = self.first_header(base)?;
+        Ok(first.is_some_and(|first| first.leader_epoch > self.epochs.latest()))
     }
 
     /// Checks the `unchecked` segments, up to the first bad batch.
@@ -275,7 +281,7 @@ impl Walk<'_> {
             write_snapshot(self.files, self.dir, unchecked[at + 1], &self.producers)?;
             self.segments.push(active.segment);
         }
-        Ok(self.check_segment(*last, Offset(i64::MAX))?.0)
+        Ok(self.check_segment(*last, NO_END)?.0)
     }
 
     /// Completes the recovery. A log that ends below its start restarts there, empty.
@@ -334,24 +340,16 @@ impl Walk<'_> {
         let mut active = ActiveSegment::over(Arc::clone(&segment));
         let mut aborted = AbortedTransactions::new();
         let mut scan = Scan::whole(&segment, self.files, 0, bytes);
+        let gaps = self.recorded_gaps(&segment, end);
+        let summary = self.summary(base);
         let fault = loop {
-            match self.next_good(&mut scan, end) {
+            if summary.is_some_and(|summary| summary.extent.agrees_with(&active.extent())) {
+                segment.set_summary(summary);
+            }
+            match self.next_good(&mut scan, end, gaps) {
                 Ok(None) => break None,
                 Ok(Some((found, bytes))) => {
-                    if self.rewrite_from.is_some_and(|from| found.header.next_offset() > from) {
-                        let written = segment.file(self.files)?.write_at(found.position, &bytes);
-                        written.map_err(|error| Error::io("write", segment.path(), &error))?;
-                    }
-                    let epoch = found.header.leader_epoch;
-                    // After a truncation, a lower epoch may follow a deleted batch.
-                    let is_deleted = found.header.next_offset() <= self.log_start;
-                    let base = found.header.base_offset;
-                    if !is_deleted && epoch >= LeaderEpoch(0) {
-                        if self.epochs.epoch_at(base) != Some(epoch) {
-                            self.epochs.assign(epoch, base);
-                        }
-                        self.last_epoch = epoch;
-                    }
+                    self.accept(&segment, &found, &bytes)?;
                     active.note(&found.header, self.config);
                     self.next_offset = found.header.next_offset();
                     if let Some(one) = replay_batch(&mut self.producers, &found.header, bytes) {
@@ -362,18 +360,31 @@ impl Walk<'_> {
                 Err(error) => return Err(error),
             }
         };
+        let is_unconfirmed = self.summaries.contains_key(&base) && segment.summary().is_none();
+        // The summary does not say which batch has moved, so none of them can be kept.
+        if let RecordedGaps::In(recorded) = gaps
+            && is_unconfirmed
+            && (fault.is_none() || recorded.extent.bytes <= active.bytes())
+        {
+            return Err(summary::contradiction(&segment));
+        }
         if let Some(error) = &fault {
             let (path, kept) = (segment.path(), active.bytes());
             tracing::warn!(
                 path = %path.display(), kept, bytes, %error, "log truncated at a bad batch"
             );
-            if !self.may_lack_end && !self.is_torn(&segment, kept, bytes)? {
+            // Only the write to the last segment can have been interrupted.
+            if !self.may_lack_end && (end != NO_END || !self.is_torn(&segment, kept)?) {
                 self.damage.get_or_insert_with(|| format!("{}: {error}", path.display()));
                 set_aside::copy_damaged(self.files, &segment)?;
             }
             set_len(&*segment.file(self.files)?, kept, path)?;
         }
         active.publish();
+        match is_unconfirmed {
+            true => active.write_summary(self.files, self.dir, None)?,
+            false => active.update_summary(self.files, self.dir)?,
+        }
         if !aborted.entries().is_empty()
             || self.listing.may_have(base, SegmentFile::TransactionIndex)
         {
@@ -383,56 +394,29 @@ impl Walk<'_> {
         Ok((active, fault.is_none()))
     }
 
-    /// Whether the file ends inside the batch at `position`, after an interrupted write.
-    fn is_torn(&self, segment: &Segment, position: u64, end: u64) -> Result<bool, Error> {
-        let mut header = [0; batch::HEADER_BYTES];
-        let filled = segment.read_at(self.files, position, &mut header, ReadMode::MayBlock)?;
-        let torn = |header: BatchHeader| position + size_of_batch(&header) > end;
-        Ok(filled < header.len() || BatchHeader::parse(&header).is_ok_and(torn))
-    }
-
-    /// The next batch, if it is complete, undamaged and in its place.
-    fn next_good(
-        &self,
-        scan: &mut Scan<'_>,
-        end: Offset,
-    ) -> Result<Option<(FoundBatch, Bytes)>, Error> {
-        let Some(found) = scan.next()? else { return Ok(None) };
-        found.header.check_offsets().map_err(Error::corrupt)?;
-        if found.header.base_offset < self.next_offset {
-            let (base_offset, log_end) = (found.header.base_offset, self.next_offset);
-            return Err(Error::invalid(format!(
-                "offset {base_offset} is below the expected offset {log_end}"
-            )));
+    /// Notes the epoch of a checked batch, and writes the batch again if a sync has failed.
+    fn accept(
+        &mut self,
+        segment: &Segment,
+        found: &FoundBatch,
+        bytes: &[u8],
+    ) -> Result<(), Error> {
+        let header = &found.header;
+        if self.rewrite_from.is_some_and(|from| header.next_offset() > from) {
+            let written = segment.file(self.files)?.write_at(found.position, bytes);
+            written.map_err(|error| Error::io("write", segment.path(), &error))?;
         }
-        if found.header.next_offset() > end || self.is_misplaced(scan, &found.header)? {
-            let (base_offset, expected) = (found.header.base_offset, self.next_offset);
-            return Err(Error::invalid(format!(
-                "offset {base_offset} is damaged: expected {expected}"
-            )));
+        let epoch = header.leader_epoch;
+        // After a truncation, a lower epoch may follow a deleted batch.
+        let is_deleted = header.next_offset() <= self.log_start;
+        if !is_deleted && epoch >= LeaderEpoch(0) {
+            let first = header.base_offset.max(self.log_start);
+            if self.epochs.epoch_at(first) != Some(epoch) || self.epochs.contradicts(header) {
+                self.epochs.assign(epoch, first);
+            }
+            self.last_epoch = epoch;
         }
-        let (epoch, latest) = (found.header.leader_epoch, self.last_epoch);
-        if epoch >= LeaderEpoch(0) && epoch < latest {
-            // A truncation removed this segment, but a power cut brought it back.
-            return Err(Error::invalid(format!("leader epoch {epoch} follows epoch {latest}")));
-        }
-        let bytes = scan.bytes_of(&found)?;
-        let batch = RecordBatch { header: found.header, bytes: bytes.clone() };
-        batch.verify_crc().map_err(Error::corrupt)?;
-        Ok(Some((found, bytes)))
-    }
-
-    /// Whether a gap before a batch comes from a damaged base offset, which no checksum covers.
-    /// That is so if the batch would end at the log's known end without the gap, or overlaps the
-    /// next batch. After a power cut stale bytes may follow, which prove nothing.
-    fn is_misplaced(&self, scan: &mut Scan<'_>, header: &BatchHeader) -> Result<bool, Error> {
-        let gap = header.base_offset.since(self.next_offset);
-        if gap == 0 || self.may_lack_end {
-            return Ok(false);
-        }
-        let end = header.next_offset();
-        Ok(self.clean_end == Some(Offset(end.0 - gap))
-            || scan.peek()?.is_some_and(|next| next.header.base_offset < end))
+        Ok(())
     }
 
     /// Adds a segment without checking its batches, which end below `end`; missing or damaged
@@ -444,17 +428,26 @@ impl Walk<'_> {
         aborted: Option<AbortedTransactions>,
     ) -> Result<(), Error> {
         let bytes = self.size_of(base)?;
-        let segment = match Indexes::probe(self.files, self.dir, base, end, bytes)? {
-            Some(largest) => Segment::new(self.dir, base, bytes, largest, None),
+        let summary = self.summary(base);
+        let recorded = summary.and_then(|summary| summary.indexes);
+        let largest = Indexes::probe(self.files, self.dir, base, end, bytes)?
+            .filter(|largest| recorded.is_none_or(|recorded| recorded.max_timestamp == *largest));
+        let segment = match largest {
+            Some(largest) => {
+                let segment = Segment::new(self.dir, base, bytes, largest, None);
+                segment.set_summary(summary);
+                set_aborted(&segment, aborted);
+                segment
+            }
             None => {
                 let mut active = self.rebuild_indexes(base, bytes)?;
+                set_aborted(&active.segment, aborted);
                 active.create_indexes(self.files, self.dir)?;
                 active.segment.seal();
                 active.segment
             }
         };
         segment.set_unchecked();
-        set_aborted(&segment, aborted);
         self.segments.push(segment);
         Ok(())
     }
@@ -498,26 +491,29 @@ impl Walk<'_> {
 
     /// Opens the last segment after a clean stop: its indexes are complete, if it needs any, and
     /// its end is the log's.
-    fn resume_last(&mut self, base: Offset) -> Result<ActiveSegment, Error> {
-        let bytes = self.size_of(base)?;
+    fn resume_last(
+        &mut self,
+        base: Offset,
+        aborted: Option<AbortedTransactions>,
+    ) -> Result<ActiveSegment, Error> {
+        let (bytes, summary) = (self.size_of(base)?, self.summary(base));
         self.next_offset = base;
         let is_unindexed = bytes <= UNINDEXED_BYTES_MAX
             && !self.listing.may_have(base, SegmentFile::OffsetIndex)
             && !self.listing.may_have(base, SegmentFile::TimeIndex);
-        let indexes =
-            if is_unindexed { None } else { Indexes::load(self.files, self.dir, base, bytes)? };
+        let indexes = match is_unindexed {
+            true => None,
+            false => Indexes::load(self.files, self.dir, base, bytes, summary)?,
+        };
+        let must_create_indexes = indexes.is_none() && !is_unindexed && bytes > 0;
         let mut active = match indexes {
-            None if is_unindexed || bytes == 0 => self.rebuild_indexes(base, bytes)?,
-            None => {
-                let mut active = self.rebuild_indexes(base, bytes)?;
-                active.create_indexes(self.files, self.dir)?;
-                active
-            }
+            None => self.rebuild_indexes(base, bytes)?,
             Some(indexes) => {
                 let from = indexes.offsets.last().map_or(0, |entry| u64::from(entry.position));
                 let largest =
                     indexes.times.last().map_or(TimestampMs::NONE, |last| last.timestamp);
                 let segment = Segment::new(self.dir, base, bytes, largest, Some(indexes));
+                segment.set_summary(summary);
                 let mut active = ActiveSegment::over(segment);
                 active.resume(bytes, self.first_timestamp(&active.segment)?);
                 active.set_bytes_since_entry(bytes - from);
@@ -525,15 +521,29 @@ impl Walk<'_> {
             }
         };
         let segment = Arc::clone(&active.segment);
+        segment.set_summary(summary);
+        set_aborted(&segment, aborted);
         let from = segment.with_indexes(self.files, ReadMode::MayBlock, |indexes| {
             indexes.offsets.last().map_or(0, |entry| u64::from(entry.position))
         })?;
         let mut scan = Scan::headers(&segment, self.files, from, bytes, ReadMode::MayBlock);
         while let Some(found) = scan.next()? {
+            self.check_follows(&found.header)?;
+            // A newer epoch has the whole log checked, since the file may be an older copy.
+            if found.header.leader_epoch <= self.epochs.latest() {
+                self.check_epoch(&found.header)?;
+            }
             self.next_offset = found.header.next_offset();
             self.last_epoch = found.header.leader_epoch;
             active.note_timestamp(&found.header);
             active.note_last(&found.header, found.position);
+        }
+        active.end_at(self.next_offset);
+        if summary.is_some_and(|summary| !summary.extent.agrees_with(&active.extent())) {
+            return Err(summary::contradiction(&segment));
+        }
+        if must_create_indexes {
+            active.create_indexes(self.files, self.dir)?;
         }
         Ok(active)
     }

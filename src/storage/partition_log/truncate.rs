@@ -197,7 +197,8 @@ impl PartitionLog {
         self.syncing.retain(|sealed| sealed.base() < kept.base);
         self.remove_segments(removed)?;
         self.active.truncate_files(&self.files, &self.dir)?;
-        self.refresh_first_timestamp()?;
+        self.refresh_active()?;
+        self.active.update_summary(&self.files, &self.dir)?;
         self.view.change_epochs(|epochs| epochs.truncate_from_end(point.log_end));
         self.write_epochs()?;
         self.truncate_aborts(point.log_end)?;
@@ -219,8 +220,8 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Recomputes the first and the largest timestamp of the active segment from its batches.
-    pub(super) fn refresh_first_timestamp(&mut self) -> Result<(), Error> {
+    /// Recomputes the active segment's first and largest timestamp and its end from its batches.
+    fn refresh_active(&mut self) -> Result<(), Error> {
         let segment = Arc::clone(&self.active.segment);
         let end = segment.bytes();
         let mut scan = Scan::headers(&segment, &self.files, 0, end, ReadMode::MayBlock);
@@ -230,9 +231,12 @@ impl PartitionLog {
             indexes.offsets.last().map_or(0, |entry| u64::from(entry.position))
         })?;
         let mut scan = Scan::headers(&segment, &self.files, from, end, ReadMode::MayBlock);
+        let mut next_offset = segment.base;
         while let Some(found) = scan.next()? {
             self.active.note_timestamp(&found.header);
+            next_offset = found.header.next_offset();
         }
+        self.active.end_at(next_offset);
         Ok(())
     }
 

@@ -1,22 +1,42 @@
-//! Checks the offsets of batches. Damage is an error that names the file; readers never lose
-//! records silently.
+//! Checks the offsets and leader epochs of batches. Damage is an error that names the file;
+//! readers never lose records silently.
 //!
 //! A batch's checksum does not cover its base offset. A damaged one creates a gap or overlaps a
 //! neighbour. But gaps can be valid: compaction leaves them, and mirrors and followers copy them.
-//! So the first gap that a reader finds in a segment triggers a check of all its offsets.
+//! So the first gap that a reader finds in a segment triggers a check of all its offsets, and of
+//! its gaps against its summary.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use protocol::batch::BatchHeader;
 use protocol::ids::Offset;
 
 use super::ReadView;
 use crate::disk::ReadMode;
+use crate::epochs::LEADER_EPOCH_FILE;
 use crate::error::Error;
 use crate::scan::Scan;
 use crate::segment::Segment;
+use crate::summary::Order;
 
 impl ReadView {
+    /// Checks a batch's leader epoch against the log's epochs. A follower that copied a damaged
+    /// one would refuse the batches after it.
+    pub(super) fn check_epoch(
+        &self,
+        segment: &Segment,
+        header: &BatchHeader,
+    ) -> Result<(), Error> {
+        if self.with_epochs(|epochs| epochs.contradicts(header)) {
+            let (offset, epoch) = (header.base_offset, header.leader_epoch);
+            return Err(segment.damaged(format!(
+                "leader epoch {epoch} at offset {offset} contradicts {LEADER_EPOCH_FILE}"
+            )));
+        }
+        Ok(())
+    }
+
     /// Checks the segments between `offset` and the batch found for it after a gap.
     pub(super) fn check_gap(
         &self,
@@ -56,44 +76,38 @@ impl ReadView {
         let bytes = segment.bytes();
         let end = next.map_or_else(|| self.written_end(), |next| next.base);
         let mut scan = Scan::headers(segment, &self.files, 0, bytes, ReadMode::MayBlock);
-        let mut expected = segment.base;
+        let mut order = Order::new(segment, end);
         while let Some(found) = scan.next_whole()? {
-            let (from, to) = (found.header.base_offset, found.header.next_offset());
-            if from < expected || to > end {
-                let position = found.position;
-                return Err(segment.damaged(format!(
-                    "the batch at position {position} has the offsets {from} to {to}, outside the \
-                     expected {expected} to {end}"
-                )));
-            }
-            expected = to;
+            order.check(&found.header, segment)?;
         }
         old.note_in_order();
         Ok(())
     }
 
-    /// Checks that no gap follows batches from before the log was opened, which begin at
-    /// `position`, before a reader first gets them.
+    /// Checks batches from before the log was opened, when a reader first gets them. They are at
+    /// `positions` and end before `next_offset`, where the next batch should begin.
     pub(super) fn check_old(
         &self,
         segments: &[Arc<Segment>],
         segment: &Segment,
-        position: u64,
-        batches: &Bytes,
+        positions: Range<u64>,
+        next_offset: Offset,
         mode: ReadMode,
     ) -> Result<(), Error> {
-        let checked = segment.old.checked();
-        let end = position + length(batches);
-        if checked.start <= position && end <= checked.end {
+        if !segment.old.contains(positions.start) {
             return Ok(());
         }
-        let last = protocol::batch::split(batches.clone()).flatten().last();
-        let expected = last.map(|batch| batch.header.next_offset());
-        let next = self.next_base(segments, segment, end, mode)?;
-        if next.is_some_and(|next| Some(next) != expected) {
+        let checked = segment.old.checked();
+        if checked.start <= positions.start && positions.end <= checked.end {
+            return Ok(());
+        }
+        // A batch that has moved within a real gap may meet the next one.
+        let has_gaps = segment.summary().is_some_and(|summary| summary.extent.may_have_gaps());
+        let next = self.next_base(segments, segment, positions.end, mode)?;
+        if has_gaps || next.is_some_and(|next| next != next_offset) {
             self.check_order(segments, segment, mode)?;
         }
-        segment.old.note_checked(position..end);
+        segment.old.note_checked(positions);
         Ok(())
     }
 
@@ -113,8 +127,4 @@ impl ReadView {
         }
         Ok(segments.iter().map(|other| other.base).find(|base| *base > segment.base))
     }
-}
-
-fn length(bytes: &[u8]) -> u64 {
-    u64::try_from(bytes.len()).expect("a length fits")
 }

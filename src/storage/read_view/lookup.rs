@@ -195,7 +195,7 @@ impl ReadView {
     ) -> Result<Option<TimestampedOffset>, Error> {
         let segments = self.segments();
         for segment in segments.iter().filter(|segment| segment.max_timestamp() >= timestamp) {
-            if let Some(found) = self.record_at(segment, timestamp, from, mode)? {
+            if let Some(found) = self.record_at(&segments, segment, timestamp, from, mode)? {
                 return Ok(Some(found).filter(|found| found.offset < bound));
             }
         }
@@ -227,6 +227,7 @@ impl ReadView {
 
     fn record_at(
         &self,
+        segments: &[Arc<Segment>],
         segment: &Segment,
         timestamp: TimestampMs,
         from: Offset,
@@ -235,9 +236,16 @@ impl ReadView {
         let position = self.position_before(segment, timestamp, mode)?;
         let mut scan = Scan::headers(segment, &self.files, position, segment.bytes(), mode);
         while let Some(found) = scan.next()? {
-            if found.header.max_timestamp < timestamp || found.header.last_offset() < from {
+            if found.header.max_timestamp < timestamp {
                 continue;
             }
+            let (positions, next_offset) =
+                (found.position..found.end(), found.header.next_offset());
+            self.check_old(segments, segment, positions, next_offset, mode)?;
+            if next_offset <= from {
+                continue;
+            }
+            self.check_epoch(segment, &found.header)?;
             // A small batch may take seconds to unpack: it counts as not cached.
             let is_plain = matches!(found.header.compression(), Ok(Compression::None));
             if mode == ReadMode::CachedOnly && !is_plain {

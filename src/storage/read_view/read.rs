@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::batch::{BatchHeader, HEADER_BYTES, RecordBatch};
-use protocol::ids::{LeaderEpoch, Offset};
+use protocol::ids::Offset;
 
 use super::buffers::BUFFERS;
 use super::lookup::aborted_in;
@@ -199,12 +199,11 @@ impl ReadView {
         if whole.has_gap {
             self.check_order(&segments, &segment, request.mode)?;
         }
-        if segment.old.contains(found.position) && !bytes.is_empty() {
-            self.check_old(&segments, &segment, found.position, &bytes, request.mode)?;
-        }
         if let Some(next_offset) = whole.next_offset {
             let read = u64::try_from(bytes.len()).expect("a length fits");
             let position = found.position + read;
+            let positions = found.position..position;
+            self.check_old(&segments, &segment, positions, next_offset, request.mode)?;
             let hint =
                 Hint { offset: next_offset, segment: segment.serial, position, truncations };
             self.hints.note(request.offset, hint);
@@ -263,7 +262,7 @@ impl ReadView {
         let mut buffer = BUFFERS.fill(bytes, |buffer| {
             segment.read_at(&self.files, first.position, buffer, request.mode)
         })?;
-        let whole = whole_batches(segment, &buffer, bound)?;
+        let whole = whole_batches(self, segment, &buffer, bound)?;
         if whole.next_offset.is_none() {
             // Less than the first batch was cached, or the file was truncated meanwhile.
             return Err(match request.mode {
@@ -290,7 +289,12 @@ struct WholeBatches {
 
 /// The whole, undamaged batches below `bound`. The batches before a damaged one are served; the
 /// next read reports it.
-fn whole_batches(segment: &Segment, buffer: &Bytes, bound: Offset) -> Result<WholeBatches, Error> {
+fn whole_batches(
+    view: &ReadView,
+    segment: &Segment,
+    buffer: &Bytes,
+    bound: Offset,
+) -> Result<WholeBatches, Error> {
     let (mut whole, mut has_gap) = (0, false);
     let mut last: Option<BatchHeader> = None;
     while buffer.len() - whole >= HEADER_BYTES {
@@ -299,19 +303,12 @@ fn whole_batches(segment: &Segment, buffer: &Bytes, bound: Offset) -> Result<Who
             Err(error) if last.is_none() => return Err(segment.damaged(error)),
             Ok(None) | Err(_) => break,
         };
-        // No checksum covers the offset and the epoch, so either batch may be the damaged one.
-        if let Some(last) = last
-            && (header.base_offset < last.next_offset()
-                || (LeaderEpoch(0)..last.leader_epoch).contains(&header.leader_epoch))
-        {
-            return Err(segment.damaged(format!(
-                "offset {} of leader epoch {} follows offset {} of epoch {}",
-                header.base_offset,
-                header.leader_epoch,
-                last.last_offset(),
-                last.leader_epoch
-            )));
+        // No checksum covers the offset, so either batch may be the damaged one.
+        if let Some(last) = last.filter(|last| header.base_offset < last.next_offset()) {
+            let (offset, before) = (header.base_offset, last.last_offset());
+            return Err(segment.damaged(format!("offset {offset} follows offset {before}")));
         }
+        view.check_epoch(segment, &header)?;
         has_gap |= last.is_some_and(|last| last.next_offset() < header.base_offset);
         whole += header.size_in_bytes();
         last = Some(header);

@@ -1,5 +1,5 @@
-"""A byte of a segment changes on the disk of a running leader. A real consumer still reads every
-record as it was written, and the replica ends up equal to the others."""
+"""A byte of a segment changes on the disk of a leader. A real consumer still reads every record
+as it was written, and the replica ends up equal to the others."""
 
 import harness
 import pytest
@@ -48,6 +48,32 @@ def test_consumer_reads_everything_although_the_leader_is_damaged(cluster):
     topic = harness.create_topic(cluster, "flipped", 1)
     produce(cluster, topic, RECORDS, **{"batch.num.messages": 50})
     damage_leader_and_read(cluster, topic)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("end", ["kill", "stop"])
+@pytest.mark.parametrize("byte", [5, 14], ids=["base_offset", "leader_epoch"])
+def test_damaged_header_of_the_last_batch_is_repaired_after_a_restart(cluster, end, byte):
+    topic = harness.create_topic(cluster, f"header-{end}-{byte}", 1)
+    produce(cluster, topic, RECORDS, **{"batch.num.messages": 100})
+    cluster.wait_in_sync()
+    directory, = segments.directories(cluster.data(harness.leader(cluster, topic)), topic, 0)
+    segment, = directory.glob("*.log")
+    getattr(cluster, end)(*cluster.nodes)
+    written = segment.read_bytes()
+    last = following = 0
+    while following < len(written):
+        last = following
+        following += 12 + int.from_bytes(written[last + 8:last + 12], "big")
+    damaged = bytearray(written)
+    damaged[last + byte] ^= 1
+    segment.write_bytes(damaged)
+    cluster.start(*cluster.nodes)
+
+    harness.eventually(lambda: segment.read_bytes() == written, what="the new copy")
+    cluster.wait_in_sync()
+    values = [value for _, _, _, value in load.read_all(cluster.bootstrap, topic, 1)]
+    assert values == [f"{number} ".encode() + b"v" * 20 for number in range(RECORDS)]
 
 
 def test_damaged_mirror_topic_is_repaired_and_keeps_mirroring(cluster):

@@ -82,6 +82,16 @@ fn damage(simulation: &Simulation, node: NodeId, batch: usize) {
     disk.open(&path).unwrap().write_at(last as u64, &[bytes[last] ^ 1]).unwrap();
 }
 
+/// Flips a bit in the header of the last batch of a node's log.
+fn damage_last_header(simulation: &Simulation, node: NodeId, byte: usize) {
+    let path = format!("/simulated/node-{node}/data/{TOPIC}-0/00000000000000000000.log");
+    let (disk, path) = (Disk::Memory(simulation.disk(node).clone()), PathBuf::from(path));
+    let bytes = disk.read(&path).unwrap();
+    let last = protocol::batch::split(bytes.clone().into()).last().unwrap().unwrap();
+    let position = bytes.len() - last.bytes.len() + byte;
+    disk.open(&path).unwrap().write_at(position as u64, &[bytes[position] ^ 1]).unwrap();
+}
+
 /// Reads a node's replica as a consumer in its rack would. Returns whether it is undamaged.
 fn is_readable(simulation: &Simulation, node: NodeId) -> bool {
     let Some(view) = view(simulation, node) else { return false };
@@ -230,6 +240,25 @@ async fn a_repair_is_interrupted(simulation: &mut Simulation) {
     check_repaired(simulation, &history).await;
 }
 
+/// The whole cluster restarts, and the leader's last batch has changed where no checksum shows it.
+async fn the_last_header_is_damaged(simulation: &mut Simulation, byte: usize, is_killed: bool) {
+    let ([first, second, third], mut history) = filled(simulation).await;
+    if is_killed {
+        simulation.crash(&[first, second, third], Crash::Kill).await;
+    } else {
+        for node in [third, second, first] {
+            simulation.stop(node).await;
+        }
+    }
+    damage_last_header(simulation, first, byte);
+    simulation.heal().await;
+    assert_eq!(files_set_aside(simulation, first), 1, "the start has found the damage");
+    history.acknowledged.push(write(simulation, "second").await);
+    assert_ne!(partition(simulation, second).leader, Some(first));
+    check_repaired(simulation, &history).await;
+    assert_eq!([second, third].map(|node| files_set_aside(simulation, node)), [0; 2]);
+}
+
 /// One node's disk keeps damaging records that all replicas have, while other things break.
 async fn damage_meets_other_faults(simulation: &mut Simulation) {
     let (replicas, mut history) = filled(simulation).await;
@@ -283,6 +312,19 @@ fn damaged_replica_stays_in_sync_while_the_minimum_needs_it() {
 #[test]
 fn crash_of_all_nodes_during_a_repair_loses_nothing() {
     simulation::run(34, 3, async |cluster| Box::pin(a_repair_is_interrupted(cluster)).await);
+}
+
+#[test]
+fn leader_with_a_damaged_last_header_is_repaired_before_it_leads_again() {
+    const BASE_OFFSET: usize = 5;
+    const LENGTH: usize = 9;
+    const LEADER_EPOCH: usize = 14;
+    for (byte, is_killed) in
+        [(BASE_OFFSET, true), (LENGTH, true), (LEADER_EPOCH, true), (BASE_OFFSET, false)]
+    {
+        let story = the_last_header_is_damaged;
+        simulation::run(38, 3, async |cluster| Box::pin(story(cluster, byte, is_killed)).await);
+    }
 }
 
 #[test]

@@ -32,9 +32,9 @@ enum Damage {
 const ALL: [Damage; 5] =
     [Damage::Bit, Damage::Half, Damage::Empty, Damage::Missing, Damage::Older];
 
-type Files = BTreeMap<PathBuf, Vec<u8>>;
+pub(super) type Files = BTreeMap<PathBuf, Vec<u8>>;
 
-fn files(disk: &Disk) -> Files {
+pub(super) fn files(disk: &Disk) -> Files {
     let mut found = Files::new();
     let mut directories = vec![PathBuf::from(DIR)];
     while let Some(directory) = directories.pop() {

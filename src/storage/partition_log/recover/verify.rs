@@ -1,0 +1,233 @@
+//! Decides during a recovery whether a log's files agree with each other. Never changes a file.
+//!
+//! A batch's checksum covers neither its base offset, its length nor its leader epoch. But a new
+//! epoch reaches the epochs file before its first batch is written, and a gap reaches the
+//! segment's summary first. So unless the power was cut, a batch that contradicts them is damaged.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use bytes::Bytes;
+use protocol::batch::{self, BatchHeader, RecordBatch, crc32c};
+use protocol::ids::{LeaderEpoch, Offset, TimestampMs};
+
+use super::{NO_END, Walk};
+use crate::aborted::AbortedTransactions;
+use crate::disk::ReadMode;
+use crate::epochs::LEADER_EPOCH_FILE;
+use crate::error::Error;
+use crate::open_files::Files;
+use crate::partition_log::listing::Listing;
+use crate::scan::{FoundBatch, Scan, size_of_batch};
+use crate::segment::{Segment, SegmentFile, read_file};
+use crate::summary::Summary;
+
+/// The summaries that exist, by segment; `None` for one that is unusable.
+pub(super) type Summaries = BTreeMap<Offset, Option<Summary>>;
+
+pub(super) fn read_summaries(
+    files: &Files,
+    dir: &Path,
+    listing: &Listing,
+) -> Result<Summaries, Error> {
+    let mut summaries = Summaries::new();
+    for &base in &listing.bases {
+        if listing.may_have(base, SegmentFile::Summary)
+            && let Some(bytes) = read_file(files, &SegmentFile::Summary.path(dir, base))?
+        {
+            summaries.insert(base, Summary::parse(&bytes));
+        }
+    }
+    Ok(summaries)
+}
+
+/// What is known about the gaps of a segment that is being checked.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RecordedGaps {
+    /// Any gap may be real.
+    Unknown,
+    /// The segment has no summary, so none was written.
+    None,
+    /// Those of the batches that the summary describes, and none after them.
+    In(Summary),
+}
+
+impl Walk<'_> {
+    pub(super) fn summary(&self, base: Offset) -> Option<Summary> {
+        self.summaries.get(&base).copied().flatten()
+    }
+
+    /// The first segment that must be checked, because its transaction index is unusable or its
+    /// summary does not describe its files.
+    pub(super) fn first_suspect(
+        &self,
+        bases: &[Offset],
+        aborted: &[Option<AbortedTransactions>],
+    ) -> Result<Option<Offset>, Error> {
+        for (&base, aborted) in bases.iter().zip(aborted) {
+            let is_sound = match (aborted, self.summaries.get(&base)) {
+                (None, _) | (_, Some(None)) => false,
+                (Some(_), None) => true,
+                (Some(aborted), Some(Some(Summary { extent, indexes }))) => {
+                    indexes.is_some_and(|indexes| indexes.aborted == crc32c(&aborted.to_bytes()))
+                        && extent.bytes == self.size_of(base)?
+                }
+            };
+            if !is_sound {
+                return Ok(Some(base));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What is known about the gaps of a segment, whose batches end at or below `end`.
+    pub(super) fn recorded_gaps(&self, segment: &Segment, end: Offset) -> RecordedGaps {
+        match self.summaries.get(&segment.base) {
+            _ if self.may_lack_end => RecordedGaps::Unknown,
+            None => RecordedGaps::None,
+            Some(None) => RecordedGaps::Unknown,
+            // A write or a truncation was interrupted.
+            Some(Some(summary)) if end == NO_END && summary.extent.bytes > segment.bytes() => {
+                RecordedGaps::Unknown
+            }
+            Some(Some(summary)) => RecordedGaps::In(*summary),
+        }
+    }
+
+    /// The next batch, if it is complete, undamaged and in its place.
+    pub(super) fn next_good(
+        &mut self,
+        scan: &mut Scan<'_>,
+        end: Offset,
+        gaps: RecordedGaps,
+    ) -> Result<Option<(FoundBatch, Bytes)>, Error> {
+        let Some(found) = scan.next()? else { return Ok(None) };
+        self.check_follows(&found.header)?;
+        if found.header.next_offset() > end || self.is_misplaced(scan, &found, end, gaps)? {
+            let (base_offset, expected) = (found.header.base_offset, self.next_offset);
+            return Err(Error::invalid(format!(
+                "offset {base_offset} is damaged: expected {expected}"
+            )));
+        }
+        let (epoch, latest) = (found.header.leader_epoch, self.last_epoch);
+        if epoch != LeaderEpoch::NONE && epoch < latest {
+            // A truncation removed this segment, but a power cut brought it back.
+            return Err(Error::invalid(format!("leader epoch {epoch} follows epoch {latest}")));
+        }
+        let bytes = scan.bytes_of(&found)?;
+        let batch = RecordBatch { header: found.header, bytes: bytes.clone() };
+        batch.verify_crc().map_err(Error::corrupt)?;
+        if let Err(error) = self.check_epoch(&found.header) {
+            if !self.is_newer_than_epochs(scan, &found.header, end)? {
+                return Err(error);
+            }
+            self.recorded_epochs = None;
+        }
+        Ok(Some((found, bytes)))
+    }
+
+    /// Checks that a batch begins at or above the end of the one before it.
+    pub(super) fn check_follows(&self, header: &BatchHeader) -> Result<(), Error> {
+        header.check_offsets().map_err(Error::corrupt)?;
+        let (base_offset, log_end) = (header.base_offset, self.next_offset);
+        if base_offset < log_end {
+            return Err(Error::invalid(format!(
+                "offset {base_offset} is below the expected offset {log_end}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Checks a batch's leader epoch against the epochs file.
+    pub(super) fn check_epoch(&self, header: &BatchHeader) -> Result<(), Error> {
+        let is_deleted = header.next_offset() <= self.log_start;
+        let epochs = self.recorded_epochs.as_ref().filter(|_| !is_deleted);
+        if epochs.is_some_and(|epochs| epochs.contradicts(header)) {
+            let (offset, epoch) = (header.base_offset, header.leader_epoch);
+            return Err(Error::invalid(format!(
+                "leader epoch {epoch} at offset {offset} contradicts {LEADER_EPOCH_FILE}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Whether the epochs file is an older copy: it ends before this batch's epoch, which the next
+    /// batch confirms.
+    fn is_newer_than_epochs(
+        &self,
+        scan: &mut Scan<'_>,
+        header: &BatchHeader,
+        end: Offset,
+    ) -> Result<bool, Error> {
+        let newest = self.recorded_epochs.as_ref().and_then(|epochs| epochs.entries().last());
+        let is_newer = newest.is_some_and(|newest| {
+            newest.epoch < header.leader_epoch && newest.start <= header.base_offset
+        });
+        let next = match scan.peek()? {
+            None if end != NO_END => self.first_header(end)?,
+            next => next.map(|next| next.header),
+        };
+        Ok(is_newer && next.is_some_and(|next| next.leader_epoch >= header.leader_epoch))
+    }
+
+    /// The header of a segment's first batch, if it has a readable one.
+    pub(super) fn first_header(&self, base: Offset) -> Result<Option<BatchHeader>, Error> {
+        let segment = Segment::new(self.dir, base, self.size_of(base)?, TimestampMs::NONE, None);
+        let mut header = [0; batch::HEADER_BYTES];
+        let filled = segment.read_at(self.files, 0, &mut header, ReadMode::MayBlock)?;
+        segment.close_unwritten(self.files);
+        Ok(BatchHeader::parse(&header[..filled]).ok())
+    }
+
+    /// Whether a gap before a batch comes from a damaged base offset. After a power cut stale
+    /// bytes may follow, which prove nothing.
+    fn is_misplaced(
+        &self,
+        scan: &mut Scan<'_>,
+        found: &FoundBatch,
+        end: Offset,
+        gaps: RecordedGaps,
+    ) -> Result<bool, Error> {
+        if found.header.base_offset == self.next_offset || self.may_lack_end {
+            return Ok(false);
+        }
+        let next = scan.peek()?;
+        if next.as_ref().is_some_and(|next| next.header.base_offset < found.header.next_offset()) {
+            return Ok(true);
+        }
+        Ok(match gaps {
+            RecordedGaps::Unknown => false,
+            RecordedGaps::In(Summary { extent, .. }) if found.end() <= extent.bytes => {
+                !extent.may_have_gaps()
+            }
+            // If a batch follows in order, it is the summary that is missing or an older copy.
+            RecordedGaps::None | RecordedGaps::In(_) => next.is_none() && end == NO_END,
+        })
+    }
+
+    /// Whether the file ends inside the batch at `position`, after an interrupted write.
+    pub(super) fn is_torn(&self, segment: &Segment, position: u64) -> Result<bool, Error> {
+        let mut bytes = [0; batch::HEADER_BYTES];
+        let filled = segment.read_at(self.files, position, &mut bytes, ReadMode::MayBlock)?;
+        let Ok(header) = BatchHeader::parse(&bytes[..filled]) else {
+            return Ok(filled < bytes.len());
+        };
+        let fits = |header: &BatchHeader| position + size_of_batch(header) <= segment.bytes();
+        if fits(&header) {
+            return Ok(false);
+        }
+        // A flipped bit in the length looks the same, but the batch is whole without that bit.
+        for bit in 0..i32::BITS {
+            let shorter =
+                BatchHeader { batch_length: header.batch_length & !(1 << bit), ..header };
+            if BatchHeader::parse(&shorter.to_bytes()).is_ok() && fits(&shorter) {
+                let mut whole = vec![0; shorter.size_in_bytes()];
+                segment.read_at(self.files, position, &mut whole, ReadMode::MayBlock)?;
+                if (RecordBatch { header: shorter, bytes: whole.into() }).verify_crc().is_ok() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    }
+}

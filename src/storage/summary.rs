@@ -1,0 +1,183 @@
+//! The summary of a segment: what its writer knew about the parts that have no checksum, which are
+//! the base offsets of its batches, and its indexes. Defines the file format but does no I/O.
+//!
+//! Gaps between offsets can be real: compaction leaves them, and mirrors and followers copy them.
+//! Only the summary distinguishes such a gap from a damaged base offset. So it is written before a
+//! batch that follows a gap, and otherwise together with the indexes.
+//!
+//! Kafka has no such file. `<base>.summary` is big-endian, and −1 stands for an unknown checksum:
+//!
+//! | width | field |
+//! |---|---|
+//! | 8 | bytes of batches that it describes, from the segment's start |
+//! | 8 | the offset after these batches |
+//! | 8 | checksum of their gaps; 0 if there are none |
+//! | 8 | the last timestamp of the time index |
+//! | 8 each | CRC-32C of the offset index, the time index and the transaction index |
+//! | 4 | CRC-32C of everything before this field |
+
+use protocol::batch::{BatchHeader, crc32c};
+use protocol::ids::{Offset, TimestampMs};
+
+use crate::error::Error;
+use crate::scan::size_of_batch;
+use crate::segment::Segment;
+
+const FIELDS: usize = 7;
+const UNKNOWN: i64 = -1;
+const NO_GAPS: Option<u32> = Some(0);
+
+/// What the writer recorded about a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Summary {
+    pub(crate) extent: Extent,
+    /// `None` if the indexes were not written with it.
+    pub(crate) indexes: Option<IndexChecksums>,
+}
+
+/// Identifies the contents of a segment's index files.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct IndexChecksums {
+    /// A start reads only the end of the time index, and retention relies on it.
+    pub(crate) max_timestamp: TimestampMs,
+    pub(crate) offsets: u32,
+    pub(crate) times: u32,
+    pub(crate) aborted: u32,
+}
+
+/// The bytes and offsets that the first batches of a segment take up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Extent {
+    pub(crate) bytes: u64,
+    /// The offset after the last batch.
+    pub(crate) next_offset: Offset,
+    /// A checksum of where each gap begins and ends. `None` if computing it would take a scan of
+    /// the segment, as after the truncation of one with gaps.
+    gaps: Option<u32>,
+}
+
+impl Extent {
+    /// No batches, in the segment that starts at `base`.
+    pub(crate) fn empty(base: Offset) -> Self {
+        Self { bytes: 0, next_offset: base, gaps: NO_GAPS }
+    }
+
+    /// The first `bytes` of a segment, which end before `next_offset`. `whole` describes at least
+    /// these bytes, if it is known.
+    pub(crate) fn part_of(whole: Option<Self>, bytes: u64, next_offset: Offset) -> Self {
+        let known = whole.filter(|whole| whole.bytes == bytes || !whole.may_have_gaps());
+        let gaps = if bytes == 0 { NO_GAPS } else { known.and_then(|whole| whole.gaps) };
+        Self { bytes, next_offset, gaps }
+    }
+
+    /// Adds the next batch. Returns whether it follows a gap.
+    pub(crate) fn add(&mut self, header: &BatchHeader) -> bool {
+        let follows_gap = header.base_offset != self.next_offset;
+        if follows_gap && let Some(earlier) = self.gaps {
+            let fields = [i64::from(earlier), self.next_offset.0, header.base_offset.0];
+            self.gaps = Some(crc32c(fields.map(i64::to_be_bytes).as_flattened()).max(1));
+        }
+        self.bytes += size_of_batch(header);
+        self.next_offset = header.next_offset();
+        follows_gap
+    }
+
+    pub(crate) fn may_have_gaps(&self) -> bool {
+        self.gaps != NO_GAPS
+    }
+
+    /// Whether both can describe the same batches.
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+        let gaps = self.gaps.zip(other.gaps);
+        (self.bytes, self.next_offset) == (other.bytes, other.next_offset)
+            && gaps.is_none_or(|(one, other)| one == other)
+    }
+}
+
+impl Summary {
+    /// The bytes of the file. Their number is always the same, so it can be overwritten in place.
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        let Self { extent, indexes } = self;
+        let checksum = |value: Option<u32>| value.map_or(UNKNOWN, i64::from);
+        let fields: [i64; FIELDS] = [
+            extent.bytes.cast_signed(),
+            extent.next_offset.0,
+            checksum(extent.gaps),
+            indexes.map_or(TimestampMs::NONE, |indexes| indexes.max_timestamp).0,
+            checksum(indexes.map(|indexes| indexes.offsets)),
+            checksum(indexes.map(|indexes| indexes.times)),
+            checksum(indexes.map(|indexes| indexes.aborted)),
+        ];
+        let mut bytes = fields.map(i64::to_be_bytes).concat();
+        bytes.extend(crc32c(&bytes).to_be_bytes());
+        bytes
+    }
+
+    /// Parses the file; `None` if it is torn or damaged.
+    pub(crate) fn parse(file: &[u8]) -> Option<Self> {
+        let (content, crc) = file.split_last_chunk()?;
+        if crc32c(content) != u32::from_be_bytes(*crc) {
+            return None;
+        }
+        let fields: [[u8; 8]; FIELDS] = content.as_chunks::<8>().0.try_into().ok()?;
+        let [bytes, next_offset, gaps, max_timestamp, offsets, times, aborted] =
+            fields.map(i64::from_be_bytes);
+        let [gaps, offsets, times, aborted] =
+            [gaps, offsets, times, aborted].map(|field| u32::try_from(field).ok());
+        let max_timestamp = TimestampMs(max_timestamp);
+        let indexes = match (offsets, times, aborted) {
+            (Some(offsets), Some(times), Some(aborted)) => {
+                Some(IndexChecksums { max_timestamp, offsets, times, aborted })
+            }
+            _ => None,
+        };
+        let (bytes, next_offset) = (bytes.cast_unsigned(), Offset(next_offset));
+        Some(Self { extent: Extent { bytes, next_offset, gaps }, indexes })
+    }
+}
+
+/// Checks that a segment's batches follow each other up to its end, with the gaps that its summary
+/// records.
+pub(crate) struct Order {
+    seen: Extent,
+    recorded: Option<Extent>,
+    end: Offset,
+}
+
+impl Order {
+    /// Begins at the first batch of a segment whose batches must end at or below `end`.
+    pub(crate) fn new(segment: &Segment, end: Offset) -> Self {
+        let recorded = segment.summary().map(|summary| summary.extent);
+        Self { seen: Extent::empty(segment.base), recorded, end }
+    }
+
+    /// The offset after the last checked batch.
+    pub(crate) fn next_offset(&self) -> Offset {
+        self.seen.next_offset
+    }
+
+    /// Checks the next batch.
+    ///
+    /// # Errors
+    /// [`Error::CorruptBatch`] if its offset is damaged, or that of an earlier batch.
+    pub(crate) fn check(&mut self, header: &BatchHeader, segment: &Segment) -> Result<(), Error> {
+        let (from, to, end) = (header.base_offset, header.next_offset(), self.end);
+        let Extent { bytes: position, next_offset: expected, .. } = self.seen;
+        if from < expected || to > end {
+            return Err(segment.damaged(format!(
+                "the batch at position {position} has the offsets {from} to {to}, outside the \
+                 expected {expected} to {end}"
+            )));
+        }
+        self.seen.add(header);
+        match self.recorded.filter(|recorded| recorded.bytes == self.seen.bytes) {
+            Some(recorded) if !recorded.agrees_with(&self.seen) => Err(contradiction(segment)),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// The error for a segment whose batches do not match its summary.
+pub(crate) fn contradiction(segment: &Segment) -> Error {
+    segment.damaged("the offsets of its batches differ from those that its .summary file records")
+}
