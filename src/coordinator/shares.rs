@@ -23,6 +23,13 @@ pub use partition::{Demand, LogBatch, RENEW, ShareLimits, SharePartition, ShareT
 pub use protocol::messages::share_snapshot_value::StateBatch;
 use stored::Stored;
 
+/// A start offset that `share.auto.offset.reset` decides, at the first fetch.
+pub const START_BY_SETTING: i64 = -1;
+
+/// The start offset 0, unless there is state. A plain 0 would rewind a group if an earlier call
+/// has set its offset, but was never confirmed.
+pub const START_AT_BEGINNING: i64 = -2;
+
 /// Copies state batches into another message's type for them.
 #[macro_export]
 macro_rules! state_batches {
@@ -93,7 +100,8 @@ pub enum Operation {
     Initialize {
         /// −1 for the next one.
         state_epoch: i32,
-        /// −1 keeps existing state, and otherwise leaves the choice to the leader.
+        /// An offset, [`START_BY_SETTING`] or [`START_AT_BEGINNING`]. Only an offset replaces
+        /// existing state.
         start_offset: i64,
     },
     /// Loads it for a leader, and fences earlier ones.

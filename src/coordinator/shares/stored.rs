@@ -9,7 +9,7 @@ use protocol::ids::TimestampMs;
 use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue};
 
 use super::deliveries::Deliveries;
-use super::{NO_STATE, Operation, ShareKey, ShareState};
+use super::{NO_STATE, Operation, START_AT_BEGINNING, ShareKey, ShareState};
 use crate::groups::MirroredPartitions;
 use crate::record_form::{self, KEY_STRING_BYTES_MAX};
 use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
@@ -110,6 +110,7 @@ pub(super) fn decide(
                 return Err(ErrorCode::FencedStateEpoch);
             }
             let state_epoch = if state_epoch < 0 { before.saturating_add(1) } else { state_epoch };
+            let start_offset = if start_offset == START_AT_BEGINNING { 0 } else { start_offset };
             let current = mirrored.and_then(|it| it.leader_epoch(key.id()));
             Stored {
                 snapshot_epoch,

@@ -167,6 +167,18 @@ fn state_survives_late_writes_snapshots_and_pruning_until_its_topic_is_deleted()
 }
 
 #[test]
+fn start_at_the_beginning_applies_only_without_state() {
+    let initialize = || Operation::Initialize { state_epoch: 7, start_offset: START_AT_BEGINNING };
+    let mut fresh = Coordinator(ShareMachine::new(2), Vec::new());
+    fresh.one(initialize()).unwrap();
+    assert_eq!(fresh.read(3, &[]), Ok(0));
+    let mut used = Coordinator::new();
+    used.write(10, 2).unwrap();
+    used.one(initialize()).unwrap();
+    assert_eq!(used.read(3, &[]), Ok(10));
+}
+
+#[test]
 fn later_leaders_and_resets_fence_writes() {
     let mut it = Coordinator::new();
     it.write(10, 2).unwrap();

@@ -45,9 +45,9 @@ def alter(cluster, topic, **settings):
     admin.incremental_alter_configs([resource])[resource].result(20)
 
 
-def delete_records(kafka, topic, before):
+def delete_records(kafka, topic, before, partition=0):
     """Deletes a topic's records below an offset, and returns the new log start."""
-    partition = TopicPartition(topic, 0, before)
+    partition = TopicPartition(topic, partition, before)
     admin = harness.admin(kafka.bootstrap)  # a dropped admin client never responds
     deleted = admin.delete_records([partition])
     return deleted[partition].result(20).low_watermark

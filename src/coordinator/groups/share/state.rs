@@ -18,12 +18,10 @@ use super::ShareGroup;
 use crate::groups::modern::member::{Partition, Partitions};
 use crate::groups::modern::records::Key;
 use crate::groups::{Context, Groups};
+use crate::shares::{START_AT_BEGINNING, START_BY_SETTING};
 
 /// How long a call without a report counts as being in progress.
 const CALL_TIMEOUT_MS: i32 = 30_000;
-
-/// Lets `share.auto.offset.reset` decide, at the first fetch. It never resets existing state.
-const NO_START_OFFSET: i64 = -1;
 
 #[derive(Debug, Default)]
 pub(super) struct TopicState {
@@ -36,6 +34,22 @@ pub(super) struct TopicState {
     call: Option<(i32, TimestampMs)>,
     /// When it was added, unless it was loaded.
     added_at: Option<TimestampMs>,
+    /// The number of partitions that the topic had when the group first subscribed to it. Not
+    /// stored: after a load, an unfinished initialization starts at the beginning.
+    first_size: i32,
+}
+
+impl TopicState {
+    fn is_new(&self) -> bool {
+        self.initialized.is_empty() && self.initializing.is_empty()
+    }
+
+    /// `share.auto.offset.reset` applies only to a topic that is new to the group. The group must
+    /// get all records of a partition that is added later.
+    fn start_of(&self, partition: i32) -> i64 {
+        let is_original = self.is_new() || partition < self.first_size;
+        if is_original { START_BY_SETTING } else { START_AT_BEGINNING }
+    }
 }
 
 impl ShareGroup {
@@ -61,7 +75,7 @@ impl ShareGroup {
         for (name, (id, size)) in self.topics(cx) {
             let topic = self.protocol.topics.get(&id).unwrap_or(&unknown);
             let missing = (0..size).filter(|index| !topic.initialized.contains(index));
-            let missing = Vec::from_iter(missing.map(|index| (index, NO_START_OFFSET)));
+            let missing = Vec::from_iter(missing.map(|index| (index, topic.start_of(index))));
             let is_busy = topic.call.is_some_and(|it| cx.is_within(it.1, CALL_TIMEOUT_MS));
             is_complete &= missing.is_empty();
             if !missing.is_empty() && !is_busy {
@@ -89,6 +103,10 @@ impl ShareGroup {
         let (topic, state_epoch) =
             (self.protocol.topics.entry(topic_id).or_insert(new), self.epoch);
         (topic.is_deleting, topic.call) = (false, Some((state_epoch, cx.now)));
+        if topic.is_new() {
+            let original = starts.iter().filter(|(_, start)| *start == START_BY_SETTING);
+            topic.first_size = original.map(|(index, _)| index + 1).max().unwrap_or(0);
+        }
         let indexes = starts.iter().map(|(index, _)| *index);
         topic.initializing.extend(indexes.filter(|index| !topic.initialized.contains(index)));
         self.changed.insert(Key::Topics);

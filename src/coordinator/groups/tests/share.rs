@@ -4,6 +4,7 @@ use protocol::messages::{InitializeShareGroupStateRequest as Call, ShareGroupHea
 
 use super::shard::{Shard, client, code, topic_id};
 use crate::groups::*;
+use crate::shares::{START_AT_BEGINNING, START_BY_SETTING};
 
 pub(super) fn heartbeat(member_epoch: i32) -> GroupCommand {
     let request = ShareGroupHeartbeatRequest {
@@ -52,6 +53,23 @@ fn partitions_are_assigned_only_once_their_state_is_initialized() {
     shard.send(GroupCommand::TopicsDeleted { topics, until });
     let (assigned, call) = join(&mut shard);
     assert_eq!((assigned.len(), call.unwrap().topics[0].partitions.len()), (0, 2));
+}
+
+#[test]
+fn only_partitions_of_a_new_topic_start_by_the_setting() {
+    let starts = |call: &Option<Call>| {
+        let partitions = &call.as_ref().unwrap().topics[0].partitions;
+        Vec::from_iter(partitions.iter().map(|one| (one.partition, one.start_offset)))
+    };
+    let mut shard = Shard::new(&[("t", 1)]);
+    assert_eq!(starts(&join(&mut shard).1), [(0, START_BY_SETTING)]);
+    shard.set_topic("t", 2);
+    shard.now += 30_000;
+    let (_, repeated) = join(&mut shard);
+    assert_eq!(starts(&repeated), [(0, START_BY_SETTING), (1, START_AT_BEGINNING)]);
+    confirm(&mut shard, repeated, &[0]);
+    shard.reload();
+    assert_eq!(starts(&join(&mut shard).1), [(1, START_AT_BEGINNING)]);
 }
 
 #[test]
