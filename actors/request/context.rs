@@ -137,10 +137,13 @@ impl RequestContext {
     /// restrict that, even where brokers and clients share a listener. This process itself uses no
     /// listener.
     pub fn administers_mirrors(&self) -> bool {
-        let confined = &self.broker.host.config.mirror_admin_listeners;
-        self.session.internal
-            || confined.is_empty()
-            || confined.iter().any(|name| **name == *self.listener_name)
+        self.broker.host.config.mirror_admin_listeners.is_empty() || self.is_on_admin_listener()
+    }
+
+    /// Whether `mirror.admin.listeners` names this listener, or the caller is this process.
+    pub(crate) fn is_on_admin_listener(&self) -> bool {
+        let named = &self.broker.host.config.mirror_admin_listeners;
+        self.session.internal || named.iter().any(|name| **name == *self.listener_name)
     }
 
     /// The last start that has made one of these topics read-only, if any has.
@@ -168,9 +171,12 @@ impl RequestContext {
 
     /// The Kafka release that limits this caller; `None` for our own nodes, mirrors and tools.
     pub(crate) fn kafka_release(&self) -> Option<KafkaRelease> {
-        let is_own = self.is_heliograph.as_ref()?.load(Ordering::Relaxed)
-            || self.session.internal
-            || self.claimed_node.is_some();
+        self.kafka_release_for(self.is_heliograph.as_ref()?.load(Ordering::Relaxed))
+    }
+
+    /// The same, given whether the caller names Heliograph as its software.
+    pub(crate) fn kafka_release_for(&self, is_heliograph: bool) -> Option<KafkaRelease> {
+        let is_own = is_heliograph || self.session.internal || self.claimed_node.is_some();
         self.broker.host.peers.neighbours().kafka_release.get().copied().filter(|_| !is_own)
     }
 

@@ -10,7 +10,7 @@ use client::text::printable;
 use futures_util::future::join_all;
 use net::{Dialect, PeerVersions};
 use protocol::api::ApiKey;
-use protocol::messages::ApiVersionsResponse;
+use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 use crate::{cluster, say};
 
@@ -18,11 +18,15 @@ const EXAMPLES: &str = "\
 Examples:
   heliograph kafka-broker-api-versions --bootstrap-server localhost:9092
 
-\"usable\" is the version that Heliograph's own tools would send.
+These are the versions that ordinary clients are offered. \"usable\" is the highest
+of them that this tool knows.
 
 Exit codes:
   0  at least one broker responded; the others are listed with ERROR
   1  invalid usage, or no response";
+
+/// Under Heliograph's own name, the tool would be offered more than other clients are.
+const SOFTWARE_NAME: &str = "kafka-broker-api-versions";
 
 /// The APIs of Kafka 4.4's brokers that Heliograph has no messages for.
 const OTHER_APIS: [(i16, &str); 3] =
@@ -69,8 +73,11 @@ async fn execute(arguments: &Arguments) -> Result<ExitCode> {
 /// Prints the versions of each node that `admin` knows. Fails if none responds.
 pub(crate) async fn print(admin: &Admin) -> ExitCode {
     let brokers = admin.client().view().brokers;
-    let calls =
-        brokers.keys().map(|id| admin.call::<ApiVersionsResponse>(*id, versions_request()));
+    let request = ApiVersionsRequest {
+        client_software_name: SOFTWARE_NAME.to_owned(),
+        ..versions_request()
+    };
+    let calls = brokers.keys().map(|id| admin.call::<ApiVersionsResponse>(*id, request.clone()));
     let responses = join_all(calls).await;
     for (broker, response) in brokers.values().zip(&responses) {
         let (host, port, id) = (&broker.host, broker.port, broker.node_id);

@@ -54,7 +54,8 @@ pub fn api_versions(
     if let Some(noted) = &context.is_heliograph {
         noted.fetch_or(is_heliograph, Ordering::Relaxed);
     }
-    let offers_mirroring = is_heliograph || context.administers_mirrors();
+    // Kafka may yet define the KIP's versions differently, which would break its new clients.
+    let offers_mirroring = is_heliograph || context.is_on_admin_listener();
     let listed = served.iter().copied().filter(|key| is_heliograph || !key.is_private());
     let offered = |key| match net::last_version_without_mirroring(key) {
         Some(max_version) if !offers_mirroring => {
@@ -70,7 +71,7 @@ pub fn api_versions(
         finalized_features: finalized_features(&image),
         ..ApiVersionsResponse::default()
     };
-    limited(response, context.kafka_release())
+    limited(response, context.kafka_release_for(is_heliograph))
 }
 
 /// Removes from a response what the release, if any, does not have.

@@ -208,7 +208,10 @@ def test_unsupported_api_keys_and_versions_are_handled_as_in_kafka(clusters):
     served = {}
     for cluster in clusters:
         with wire.Connection(cluster.bootstrap.split(",")[0]) as connection:
-            served[cluster.name] = wire.api_versions(connection)
+            listed = wire.api_versions(connection)
+            # Three versions of KIP-1279 are served, but listed only for Heliograph's own clients.
+            with_own = wire.api_versions(connection, "heliograph")
+            served[cluster.name] = {key: with_own[key] for key in listed}
     not_here = (set(served["kafka"]) | set(range(-1, 130)) | {999, 1000, 1001, 1002}
                 ) - set(served["heliograph"])
     not_there = [key for key in range(-1, 130) if key not in served["kafka"]]

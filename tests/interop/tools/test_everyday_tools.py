@@ -212,6 +212,9 @@ def test_api_versions_are_listed_for_every_broker(tools):
     text = tools("broker-api-versions")
     assert len(re.findall(r"\(id: \d rack: null isFenced: false\) -> \(\n\tProduce\(0\): 0 to 13 "
                           r"\[usable: 13\],\n", text)) == tools.cluster.nodes
+    # As in Kafka 4.4: the next version of each is offered only to Heliograph's own clients.
+    for line in "Fetch(1): 4 to 18 ", "CreateTopics(19): 2 to 7 ", "FindCoordinator(10): 0 to 6 ":
+        assert line in text, text
 
 
 @pytest.mark.promise_acknowledged_is_kept

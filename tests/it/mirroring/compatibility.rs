@@ -114,8 +114,9 @@ async fn mirror_settings_of_a_topic_are_listed_only_if_set_or_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn listener_without_mirror_administration_offers_the_kips_versions_only_to_heliograph() {
-    for (listeners, for_java) in [("", [19, 8, 7]), ("CONTROLLER", [18, 7, 6])] {
+async fn kips_versions_are_offered_only_to_heliograph_and_on_named_admin_listeners() {
+    let cases = [("", [18, 7, 6]), ("CONTROLLER", [18, 7, 6]), ("PLAINTEXT", [19, 8, 7])];
+    for (listeners, for_java) in cases {
         let settings = [("mirror.admin.listeners", listeners)];
         let mut here = Fixture::start("here", 1, LinkMode::Local, &settings).await;
         let keys = [ApiKey::Fetch, ApiKey::CreateTopics, ApiKey::FindCoordinator];
