@@ -86,7 +86,7 @@ pub struct AppendRequest {
     /// Whole record batches, checked by the connection.
     pub batches: Bytes,
     /// A client's batch as it was sent, if a mirror may forward it.
-    pub original: Option<Bytes>,
+    pub original: Option<OriginalBatch>,
     /// The kind of writer.
     pub origin: Origin,
     /// What the response waits for.
@@ -100,6 +100,15 @@ pub struct AppendRequest {
     /// Gets the time at which the leader's log had the append: from then on only the followers are
     /// awaited.
     pub taken: Option<oneshot::Sender<Instant>>,
+}
+
+/// A client's batch as it was sent.
+#[derive(Debug)]
+pub struct OriginalBatch {
+    /// One well-formed batch.
+    pub records: Bytes,
+    /// Whether it breaks the rules of the topic here, so that only the source may store it.
+    pub is_only_for_source: bool,
 }
 
 /// What a follower learned from its leader in one fetch.

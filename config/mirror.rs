@@ -20,6 +20,9 @@ use crate::syntax::host_port::HostPort;
 use crate::syntax::throttled_replicas::ThrottledReplicas;
 use crate::topic::MIRROR_THROTTLED_REPLICAS;
 
+/// Topic settings that depend on a cluster's own brokers, and so are never copied.
+const REPLICATION_SETTINGS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+
 /// A mirror's settings as plain data.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MirrorConfig {
@@ -29,7 +32,8 @@ pub struct MirrorConfig {
     pub topics_include: Vec<String>,
     /// `mirror.topics.exclude`, patterns.
     pub topics_exclude: Vec<String>,
-    /// `mirror.topic.properties.exclude`, patterns, and with `mirror.local.retention` those keys.
+    /// `mirror.topic.properties.exclude`, patterns. Also has the settings of replication, and with
+    /// `mirror.local.retention` those of retention.
     pub topic_properties_exclude: Vec<String>,
     /// `mirror.groups.include`, patterns.
     pub groups_include: Vec<String>,
@@ -79,6 +83,11 @@ impl MirrorConfig {
             split_list(settings.get(name).map_or_else(default, String::as_str))
         };
         let mut topic_properties_exclude = list("mirror.topic.properties.exclude");
+        for name in REPLICATION_SETTINGS.map(str::to_owned) {
+            if !topic_properties_exclude.contains(&name) {
+                topic_properties_exclude.push(name);
+            }
+        }
         if has_local_retention(settings) {
             topic_properties_exclude.push(r"retention\.(ms|bytes)".to_owned());
         }

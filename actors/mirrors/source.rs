@@ -32,6 +32,7 @@ use protocol::messages::{
 use raft::ExplicitSettings;
 
 use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
+use super::sync::write_rules::add_implied_limits;
 use crate::host::Host;
 use crate::host::faults::Party;
 use crate::partition::mirror::services::SourcePartition;
@@ -542,6 +543,7 @@ fn settings_of(
             settings.explicit.insert(config.name, value);
         }
     }
+    add_implied_limits(&mut settings.effective, &settings.explicit);
     Ok(settings)
 }
 

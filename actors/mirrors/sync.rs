@@ -20,6 +20,7 @@ pub(crate) mod settings;
 pub(super) mod share_groups;
 mod topics;
 pub(crate) mod write_rights;
+pub(crate) mod write_rules;
 
 pub use offset_copy::copy_offsets;
 

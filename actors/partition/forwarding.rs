@@ -433,9 +433,9 @@ impl PartitionState {
     }
 
     /// Forwards a write, or appends it to the log.
-    pub(super) fn on_append(&mut self, mut append: AppendRequest, reply: AppendReply) {
-        let original = append.original.take().filter(|_| self.forwarding.is_some());
-        match original.and_then(|bytes| batch::split(bytes).next()?.ok()) {
+    pub(super) fn on_append(&mut self, append: AppendRequest, reply: AppendReply) {
+        let original = append.original.as_ref().filter(|_| self.forwarding.is_some());
+        match original.and_then(|sent| batch::split(sent.records.clone()).next()?.ok()) {
             Some(batch) => {
                 self.with_forwarding(|it, this| it.on_write(this, batch, append, reply))
             }

@@ -253,6 +253,11 @@ impl PartitionState {
             Some(mirror) => mirror.check_writable()?,
             None => {}
         }
+        // Its retry is refused by this topic's rules, with their error.
+        if append.original.as_ref().is_some_and(|original| original.is_only_for_source) {
+            let why = "its mirror no longer forwards writes".to_owned();
+            return Err(Refusal::ForwardingFailed { why, is_in_doubt: false }.into());
+        }
         self.check_acks(append.acks).map(|()| leader.epoch)
     }
 

@@ -8,8 +8,7 @@ pub(crate) mod validation;
 use std::pin::Pin;
 use std::time::Duration;
 
-use bytes::Bytes;
-use protocol::batch::{ProduceRules, RecordBatch, RefusedBatch};
+use protocol::batch::{BatchHeader, ProduceRules, RecordBatch, RefusedBatch};
 use protocol::compression::Compression;
 use protocol::error_code::ErrorCode;
 use protocol::ids::{PartitionIndex, ProducerId, TopicId, TopicIdPartition, TopicName};
@@ -31,7 +30,7 @@ use crate::api::cluster::listener_view::leader_endpoints;
 use crate::api::mirrors::early_writes::EarlyWrites;
 use crate::error::{Error, Refusal};
 use crate::limits::admission::AppendPermit;
-use crate::partition::{Acks, AppendRequest, AppendResult, PartitionHandle};
+use crate::partition::{Acks, AppendRequest, AppendResult, OriginalBatch, PartitionHandle};
 use crate::request::access::Denial;
 use crate::request::context::RequestContext;
 use crate::request::started::{Reply, StartedRequest};
@@ -206,7 +205,14 @@ async fn begin_partition(
         return refused(id.partition, &Error::from_code(ErrorCode::NotLeaderOrFollower));
     };
     let records = data.records.unwrap_or_default();
-    let produced = match validation.check(records.clone(), rules).await {
+    let mut checked = validation.check(records.clone(), rules).await;
+    let is_only_for_source = matches!(checked, Some(Err(_)))
+        && image.forwards_writes(id.topic_id)
+        && BatchHeader::parse(&records).is_ok_and(|header| !header.is_transactional());
+    if is_only_for_source {
+        checked = Box::pin(validation.check(records.clone(), without_topic_rules(rules))).await;
+    }
+    let produced = match checked {
         Some(Ok(produced)) => produced,
         Some(Err(refusal)) => return refused_records(id.partition, &refusal),
         None => return refused(id.partition, &Error::from_code(ErrorCode::UnknownServerError)),
@@ -215,7 +221,23 @@ async fn begin_partition(
         let batch = TransactionalBatch { partition: handle, batch: produced.batch };
         return Pending::Unverified(Box::new(batch));
     }
-    append(context, &handle, produced.batch, Some(records), acks, TransactionGuard::None).await
+    let original = Some(OriginalBatch { records, is_only_for_source });
+    append(context, &handle, produced.batch, original, acks, TransactionGuard::None).await
+}
+
+/// Accepts every well-formed batch. For a forwarded write, the source applies the topic's rules.
+fn without_topic_rules(rules: ProduceRules) -> ProduceRules {
+    ProduceRules {
+        produce_version: rules.produce_version,
+        max_message_bytes: usize::MAX,
+        timestamp_type: protocol::batch::TimestampType::CreateTime,
+        timestamp_before_max_ms: i64::MAX,
+        timestamp_after_max_ms: i64::MAX,
+        compacted: false,
+        compression: None,
+        decompressed_record_bytes_max: i64::MAX,
+        now: rules.now,
+    }
 }
 
 /// Verifies the request's transactional batches, and hands them to their partitions.
@@ -252,7 +274,7 @@ async fn append(
     context: &RequestContext,
     handle: &PartitionHandle,
     batch: RecordBatch,
-    original: Option<Bytes>,
+    original: Option<OriginalBatch>,
     acks: Acks,
     guard: TransactionGuard,
 ) -> Pending {

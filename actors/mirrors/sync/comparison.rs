@@ -11,10 +11,11 @@ use mirror::patterns::{PatternSet, TopicPatterns};
 use mirror::readiness::Severity::{self, Blocker, Unknown, Warning};
 use mirror::readiness::{Comparison, Finding, Subject};
 use net::Dialect;
-use raft::{Listing, MetadataImage, ResourceKind};
+use raft::{ExplicitSettings, Listing, MetadataImage, ResourceKind};
 use tokio::time::{Instant, timeout_at};
 
 use super::write_rights::{self, NEEDS_WRITE};
+use super::write_rules::{OLD_TIMESTAMP_LIMIT, refuses_more};
 use super::{
     SOURCE_DEADLINE, SyncContext, explain, group_settings, groups, join_errors, list_source,
     settings,
@@ -201,12 +202,10 @@ impl Comparer<'_> {
 
     async fn settings(&self) -> Findings {
         let SyncContext { host, client, .. } = self.context;
-        let excluded = PatternSet::new(&self.config.topic_properties_exclude)
-            .map_err(|error| error.to_string())?;
         let names = self.image.mirror_topics(self.context.mirror()).map(|it| it.name.clone());
         let names = names.filter(|name| !self.ignored.matches(name)).collect();
         let found = source::topic_configs(client.clone(), names, SOURCE_DEADLINE).await;
-        let (mut differing, mut errors) = (Vec::new(), Vec::new());
+        let (mut refusing, mut differing, mut errors) = (Vec::new(), Vec::new(), Vec::new());
         // Most topics have the same settings.
         let mut values = BTreeMap::new();
         for (name, theirs) in found.map_err(explain)? {
@@ -215,14 +214,35 @@ impl Comparer<'_> {
             let ours = values
                 .entry(explicit)
                 .or_insert_with(|| settings::effective(explicit, host.settings().broker()));
-            let mut wanted = settings::to_copy(&theirs, ours);
-            wanted.extend(settings::not_copied(&theirs, &excluded));
-            wanted.retain(|key, _| !config::is_never_mirrored(key) && !self.ignored.matches(key));
-            let phrases = settings::differences(ours, &wanted, false).join("; ");
-            differing.extend((!phrases.is_empty()).then(|| format!("{name} ({phrases})")));
+            let counts = |key: &str| !config::is_never_mirrored(key) && !self.ignored.matches(key);
+            // A stopped topic has its producers here already.
+            let is_copy =
+                self.image.topics.by_name(&name).is_some_and(|topic| topic.is_read_only());
+            let compared = theirs.effective.clone().into_iter().filter(|(key, _)| counts(key));
+            let (stricter, others): (ExplicitSettings, ExplicitSettings) = compared
+                .partition(|(key, _)| is_copy && refuses_more(key, ours, &theirs.effective));
+            let unknown = theirs.explicit.iter().filter(|(key, _)| {
+                !ours.contains_key(*key) && *key != OLD_TIMESTAMP_LIMIT && counts(key)
+            });
+            let mut phrases = settings::differences(ours, &others, false);
+            phrases.extend(unknown.map(|(key, there)| format!("{key} is {there} only there")));
+            let named = |phrases: Vec<String>| {
+                (!phrases.is_empty()).then(|| format!("{name} ({})", phrases.join("; ")))
+            };
+            refusing.extend(named(settings::differences(ours, &stricter, false)));
+            differing.extend(named(phrases));
         }
         join_errors(errors)?;
-        let fault = Subject::Settings.finding(Warning, "topic settings differ").about(differing);
-        Ok(or_ok(Subject::Settings, [fault], "the topics have the source's settings"))
+        let of = Subject::Settings;
+        let faults = [
+            of.finding(Blocker, "topics would refuse writes that the source accepts")
+                .advise(
+                    "Give these topics the source's values with kafka-configs, or remove the \
+                     settings from mirror.topic.properties.exclude.",
+                )
+                .about(refusing),
+            of.finding(Warning, "topic settings differ").about(differing),
+        ];
+        Ok(or_ok(of, faults, "the topics have the source's settings"))
     }
 }

@@ -1,5 +1,6 @@
 //! Copies the settings of the source's topics: the explicit ones, and defaults that decide what a
-//! topic keeps. Settings that the mirror excludes are left alone, and named where they differ.
+//! topic keeps and accepts. Settings that the mirror excludes are left alone, and named where they
+//! differ.
 
 use std::collections::BTreeSet;
 
@@ -14,6 +15,7 @@ use raft::{ExplicitSettings, ResourceKind};
 
 use super::delayed_settings::{Delay, DelayedSettings};
 use super::locate::CopiedTopics;
+use super::write_rules::refuses_more;
 use super::{SOURCE_DEADLINE, SyncContext, explain, join_errors, refusal, send_to_controller};
 use crate::mirrors::source::{self, SourceSettings};
 
@@ -26,12 +28,18 @@ const DELETE: i8 = 1;
 const TOPICS_MAX: usize = 500;
 
 /// Settings that decide what a topic keeps and accepts. The source's defaults for them are copied
-/// too: ours could delete its history after a failover.
-const DECISIVE: [&str; 7] = [
+/// too: after a failover, ours could delete its history or refuse its producers. The defaults that
+/// tune files and flushing belong to each cluster's disks.
+const DECISIVE: [&str; 12] = [
     "cleanup.policy",
+    "compression.type",
     "delete.retention.ms",
     "max.compaction.lag.ms",
+    "max.decompressed.message.bytes",
     "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
     "min.compaction.lag.ms",
     "retention.bytes",
     "retention.ms",
@@ -144,7 +152,7 @@ pub fn effective(explicit: &ExplicitSettings, broker: &DynamicConfig) -> Explici
 /// The explicit settings that a copy of a topic needs, given our defaults. Includes excluded ones.
 pub fn to_copy(theirs: &SourceSettings, defaults: &ExplicitSettings) -> ExplicitSettings {
     let decisive = theirs.effective.iter().filter(|(key, value)| {
-        DECISIVE.contains(&key.as_str())
+        (DECISIVE.contains(&key.as_str()) || refuses_more(key, defaults, &theirs.effective))
             && defaults.get(*key).is_none_or(|ours| differs(ours, value))
     });
     decisive.chain(&theirs.explicit).map(|(key, value)| (key.clone(), value.clone())).collect()
@@ -223,6 +231,14 @@ mod tests {
         let of_copy = "retention.ms is 2 there, and this copy deletes what the source deletes (1 \
                        applies only after a stop)";
         assert_eq!(differences(&ours, &theirs, true), [of_copy]);
+    }
+
+    #[test]
+    fn defaults_are_copied_unless_they_only_tune_files() {
+        let defaults = [("compression.type", "producer"), ("flush.messages", "1")];
+        let effective = [("compression.type", "zstd"), ("flush.messages", "1000")];
+        let theirs = SourceSettings { effective: settings(&effective), explicit: settings(&[]) };
+        assert_eq!(to_copy(&theirs, &settings(&defaults)), settings(&effective[..1]));
     }
 
     #[test]

@@ -2,11 +2,12 @@
 leader epochs; 2.8, which compares them; and 3.9, the last with ZooKeeper."""
 
 import shutil
+import time
 
 import harness
 import pytest
 from confluent_kafka.admin import NewTopic
-from harness import segments
+from harness import confluent, segments
 from harness.mirror_sync import check_following, check_group
 from harness.mirrors import first_write
 from harness.topics import write_single_batches
@@ -81,6 +82,20 @@ def old(request):
 def test_groups_topics_and_settings_of_an_old_source_are_synced(old, synced, unique):
     check_group(old, synced, unique, "classic")
     check_following(old, synced, unique)
+
+
+def test_future_timestamps_that_an_old_source_accepts_are_accepted_here(old, destination, unique):
+    topic, cli = harness.create_topic(old, unique("future"), 1), destination.mirrors()
+    cli.create(topic, old.bootstrap)
+    cli.must("--start", "--mirror", topic, "--topics", topic, "--wait")
+    cli.stop(topic, topic)
+    errors = []
+    for cluster in old, destination:
+        client = confluent.producer(cluster)
+        client.produce(topic, "", timestamp=int((time.time() + 86400) * 1000),
+                       on_delivery=lambda error, _: errors.append(error))
+        client.flush(30)
+    assert len(errors) == 2 and not any(errors), errors
 
 
 @pytest.mark.promise_mirrored_is_byte_equal

@@ -74,7 +74,8 @@ def fill(kafka):
                  "acls --add --allow-principal User:mirror --operation Read "
                  "--operation DescribeConfigs --topic *"]:
         at_source(kafka, line)
-    harness.create_topic(kafka, "orders", 1, **{"message.timestamp.type": "LogAppendTime"})
+    harness.create_topic(kafka, "orders", 1, **{"message.timestamp.type": "LogAppendTime",
+                                                "message.timestamp.after.max.ms": 2**63 - 1})
     harness.create_topic(kafka, "wages", 1)
     commit(kafka, "audit", "orders", [0])
     Producer({"bootstrap.servers": kafka.bootstrap, "transactional.id": "till",

@@ -29,6 +29,7 @@ async fn forward_writes(pair: &Pair) {
 
 async fn start(site: &Site) {
     site.start(Start::Discard).await;
+    site.set(TOPIC_RESOURCE, TOPIC, "min.insync.replicas", "2").await;
     site.wait_for("MIRRORING", |row| row.state == "MIRRORING" && row.lag == 0).await;
 }
 

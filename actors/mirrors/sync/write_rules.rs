@@ -1,0 +1,92 @@
+//! Compares the topic settings that decide which writes a source and this cluster accept.
+
+use raft::ExplicitSettings;
+
+const TIMESTAMP_LIMITS: [&str; 2] =
+    ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+
+/// Before Kafka 3.6 this was the only limit. Until 4.0 it stood in for those that were not set.
+pub const OLD_TIMESTAMP_LIMIT: &str = "message.timestamp.difference.max.ms";
+
+const DECOMPRESSED_LIMIT: &str = "max.decompressed.message.bytes";
+
+/// Adds the limits that are in force at an older source, under the names that they have here.
+pub fn add_implied_limits(effective: &mut ExplicitSettings, explicit: &ExplicitSettings) {
+    if let Some(old_limit) = effective.get(OLD_TIMESTAMP_LIMIT).cloned() {
+        for key in TIMESTAMP_LIMITS {
+            if !explicit.contains_key(key) && limit(effective, key) == i64::MAX {
+                effective.insert(key.to_owned(), old_limit.clone());
+            }
+        }
+    }
+    // The default of this setting is the highest value that it can have.
+    let key = config::topic_keys().iter().find(|key| key.name == DECOMPRESSED_LIMIT);
+    if let Some(highest) = key.and_then(|key| key.default) {
+        effective.entry(DECOMPRESSED_LIMIT.to_owned()).or_insert_with(|| highest.to_owned());
+    }
+}
+
+/// Whether our value of `key` can make us refuse a write that the source accepts. Both arguments
+/// are all values in force.
+pub fn refuses_more(key: &str, ours: &ExplicitSettings, theirs: &ExplicitSettings) -> bool {
+    let (Some(here), Some(there)) = (ours.get(key), theirs.get(key)) else { return false };
+    let is_lower = || limit(ours, key) < limit(theirs, key);
+    match key {
+        // Compacted topics refuse records without a key.
+        "cleanup.policy" => here.contains("compact") && !there.contains("compact"),
+        // The size limit applies again to a batch that was compressed differently.
+        "compression.type" => here != there && here != "producer",
+        "max.message.bytes" | DECOMPRESSED_LIMIT => is_lower(),
+        // A batch has to fit into one segment.
+        "segment.bytes" => is_lower() && limit(ours, key) < limit(theirs, "max.message.bytes"),
+        "message.timestamp.type" => {
+            checks_timestamps(ours)
+                && !checks_timestamps(theirs)
+                && TIMESTAMP_LIMITS.iter().any(|key| limit(ours, key) < i64::MAX)
+        }
+        _ => TIMESTAMP_LIMITS.contains(&key) && checks_timestamps(ours) && is_lower(),
+    }
+}
+
+fn checks_timestamps(settings: &ExplicitSettings) -> bool {
+    settings.get("message.timestamp.type").is_none_or(|value| value != "LogAppendTime")
+}
+
+fn limit(settings: &ExplicitSettings, key: &str) -> i64 {
+    settings.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AFTER: &str = TIMESTAMP_LIMITS[0];
+
+    fn settings(pairs: &[(&str, &str)]) -> ExplicitSettings {
+        pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    #[test]
+    fn only_a_stricter_value_here_refuses_more() {
+        for (key, strict, lenient) in [
+            ("cleanup.policy", "compact,delete", "delete"),
+            ("compression.type", "uncompressed", "producer"),
+            ("max.message.bytes", "900", "1000"),
+            ("segment.bytes", "1000000", "9000000"),
+            ("message.timestamp.type", "CreateTime", "LogAppendTime"),
+            (AFTER, "900", "1000"),
+        ] {
+            let with =
+                |value| settings(&[("max.message.bytes", "2000000"), (AFTER, "5"), (key, value)]);
+            assert!(refuses_more(key, &with(strict), &with(lenient)), "{key}");
+            assert!(!refuses_more(key, &with(lenient), &with(strict)), "{key}");
+        }
+    }
+
+    #[test]
+    fn old_timestamp_limit_stands_in_for_those_that_are_not_set() {
+        let mut effective = settings(&[(OLD_TIMESTAMP_LIMIT, "7"), (AFTER, "5")]);
+        add_implied_limits(&mut effective, &settings(&[]));
+        assert_eq!(TIMESTAMP_LIMITS.map(|key| limit(&effective, key)), [5, 7]);
+    }
+}
