@@ -21,6 +21,7 @@ pub mod rows;
 pub mod selection;
 pub mod syncs;
 pub mod timestamp;
+pub mod unmatched;
 
 use self::admin::MirrorAdmin;
 use self::outcome::{Change, Outcome};

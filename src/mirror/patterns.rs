@@ -158,7 +158,13 @@ pub fn is_literal(argument: &str) -> bool {
 /// pattern, or stops everything.
 #[must_use]
 pub fn ends_discovery(stopped: &[String], included: &str) -> bool {
-    stopped.iter().any(|pattern| [included, ".*", "*"].contains(&pattern.trim()))
+    stopped.iter().any(|pattern| pattern.trim() == included || is_everything(pattern))
+}
+
+/// Whether a pattern is one of the two usual ways to say "all topics".
+#[must_use]
+pub fn is_everything(pattern: &str) -> bool {
+    [".*", "*"].contains(&pattern.trim())
 }
 
 fn compile_once(patterns: &[&str]) -> Result<Regex, Error> {

@@ -411,6 +411,9 @@ async fn start_topics(
         StartMode::Export(file) => Box::pin(export::start(admin, request, file)).await?,
         StartMode::DryRun { discard } => return dry_run::start(admin, request, *discard).await,
     };
+    if outcome.failures.is_empty() {
+        Box::pin(wait::report_unmatched(admin, request, waits, &mut outcome)).await?;
+    }
     if request.redirect_clients || !outcome.started.is_empty() {
         let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
         outcome.notes.extend(bootstrap::start_notes(admin, request, &started, false).await);

@@ -224,10 +224,13 @@ fn lag_of(
     }
 }
 
-/// The last offset copied before a stop, once that is final.
+/// The last offset of the source that was here at a stop, once that is final.
 fn last_copied(role: &MirrorRole, report: &MirrorReport) -> Option<Offset> {
     match role {
-        MirrorRole::Stopped { stop, .. } => Some(stop.last_mirrored_offset),
+        MirrorRole::Stopped { stop, .. } if !stop.was_mirrored() => {
+            Some(stop.last_mirrored_offset)
+        }
+        MirrorRole::Stopped { stop, .. } => Some(Offset(stop.missing_from().0 - 1)),
         MirrorRole::Mirroring { .. } | MirrorRole::Ordinary { .. } => {
             let row = report.row.as_ref().filter(|row| row.stop_point_is_final())?;
             Some(row.last_mirrored_offset)
@@ -536,7 +539,7 @@ fn lag_at_stop(lag: Lag, stop: &MirrorStop) -> Lag {
     if stop.source_end == Offset::NONE || stop.last_mirrored_offset == NEVER_COMPARED {
         return lag;
     }
-    let lacks = stop.source_end.since(stop.last_mirrored_offset.next()).max(0);
+    let lacks = stop.source_end.since(stop.missing_from()).max(0);
     let lag_ms = if lacks == 0 { 0 } else { -1 };
     Lag { source_offset: stop.source_end.0, lag: lacks, lag_ms, ..lag }
 }

@@ -3,6 +3,8 @@
 //! A copy never begins above the last stable offset. So it has all of a transaction that is still
 //! open, and the marker of any other that it begins in.
 
+mod samples;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -10,6 +12,7 @@ use config::StartPosition;
 use futures_util::future::try_join_all;
 use mirror::SourceError;
 use net::Client;
+use protocol::api::ApiKey;
 use protocol::ids::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -19,6 +22,7 @@ use protocol::messages::{
 };
 use tokio::time::Instant;
 
+pub use self::samples::Sample;
 use super::{CallError, EARLIEST, LATEST, SourceSettings, SurveyPlan, check_partition};
 use crate::partition::mirror::services::SourcePartition;
 
@@ -29,6 +33,10 @@ const DEADLINE: Duration = Duration::from_millis(DEADLINE_MS as u64);
 /// How long to wait for elections at the source, and how often to check.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(3);
 const ELECTION_PAUSE: Duration = Duration::from_millis(200);
+
+/// ListOffsets' timestamp for the first offset on the broker's own disk, and its first version.
+const EARLIEST_LOCAL: i64 = -4;
+const EARLIEST_LOCAL_FROM: i16 = 8;
 
 /// Isolation levels.
 const UNCOMMITTED: i8 = 0;
@@ -45,15 +53,33 @@ pub struct CopyRange {
     pub start: i64,
     /// The high watermark.
     pub end: i64,
-    /// The size of the whole log, if the source shows it.
-    log_bytes: Option<i64>,
+    /// The first offset on the leader's disk. Those before it are in tiered storage.
+    local_start: i64,
+    /// The size of the log on that disk, if the source shows it.
+    local_bytes: Option<i64>,
+    /// What the range begins with, if it was read.
+    pub sample: Option<Sample>,
 }
 
 impl CopyRange {
-    /// The size of the range, if all records of the log are equally large.
+    /// Whether some of the range is only in tiered storage, whose size Kafka does not report.
+    pub fn is_tiered(&self) -> bool {
+        self.start < self.local_start
+    }
+
+    /// The size of the range, if its records are as large as those that were measured.
     pub fn bytes(&self) -> Option<i64> {
-        let bytes = i128::from(self.log_bytes?) * i128::from(self.end - self.start);
-        (bytes / i128::from(self.end - self.log_start).max(1)).try_into().ok()
+        let local = self.local_bytes.map(|bytes| (bytes, self.end - self.local_start));
+        let sampled = match self.sample {
+            Some(Sample::Batches { bytes, offsets }) if self.is_tiered() => Some((bytes, offsets)),
+            Some(Sample::Batches { .. } | Sample::OldFormat { .. }) | None => None,
+        };
+        let (bytes, offsets) = local.into_iter().chain(sampled).max_by_key(|(_, span)| *span)?;
+        if offsets <= 0 {
+            return (self.start == self.end).then_some(0);
+        }
+        let bytes = i128::from(bytes) * i128::from(self.end - self.start);
+        (bytes / i128::from(offsets)).try_into().ok()
     }
 }
 
@@ -143,15 +169,32 @@ impl RangeQuery<'_> {
         };
         let ends = self.offsets(leader, led, LATEST, UNCOMMITTED).await?;
         let sizes = if self.with_sizes { self.sizes(leader, led).await } else { None };
+        let local_starts = self.local_starts(leader, led).await;
         let ranges = led.iter().enumerate().map(|(at, partition)| {
             let log_start = log_starts[at].max(0);
             // -1 means that all records are older.
             let start = if wanted[at] < 0 { stable[at] } else { wanted[at].min(stable[at]) };
             let start = start.max(log_start);
-            let log_bytes = sizes.as_ref().and_then(|sizes| sizes.get(&key(partition)).copied());
-            CopyRange { log_start, start, end: ends[at].max(start), log_bytes }
+            let end = ends[at].max(start);
+            let local_start = local_starts.as_ref().map_or(log_start, |starts| starts[at]);
+            let local_start = local_start.clamp(log_start, end);
+            let local_bytes = sizes.as_ref().and_then(|sizes| sizes.get(&key(partition)).copied());
+            CopyRange { log_start, start, end, local_start, local_bytes, sample: None }
         });
-        Ok(ranges.collect())
+        let mut ranges: Vec<CopyRange> = ranges.collect();
+        if self.with_sizes {
+            Box::pin(samples::add(self.client, leader, led, &mut ranges)).await;
+        }
+        Ok(ranges)
+    }
+
+    /// Best effort, and only for sizes. Older sources would take the query for a time.
+    async fn local_starts(&self, leader: i32, led: &[SourcePartition]) -> Option<Vec<i64>> {
+        let connection = self.client.reconnecting(leader, 0).open_connection()?;
+        if !self.with_sizes || connection.version(ApiKey::ListOffsets)? < EARLIEST_LOCAL_FROM {
+            return None;
+        }
+        self.offsets(leader, led, EARLIEST_LOCAL, UNCOMMITTED).await.ok()
     }
 
     /// An offset for each of `led`.

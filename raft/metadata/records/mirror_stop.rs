@@ -42,6 +42,16 @@ impl MirrorStop {
         self.leader_epoch != LeaderEpoch::NONE
             && self.last_mirrored_offset != mirror::NEVER_COMPARED
     }
+
+    /// The offset from which the source's records were missing here at the stop. A stop that
+    /// cancels the start after a push-back keeps the pushed records, which lie past the copy.
+    pub fn missing_from(&self) -> Offset {
+        let pushed = self.push_back.as_ref().map(|push_back| push_back.pushed);
+        let earlier = pushed
+            .filter(|range| range.source_epoch != LeaderEpoch::NONE && range.end <= self.log_end);
+        let copied_end = self.last_mirrored_offset.next();
+        earlier.map_or(copied_end, |range| range.end.max(copied_end))
+    }
 }
 
 /// The push-back of one partition.

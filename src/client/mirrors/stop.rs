@@ -102,7 +102,7 @@ async fn stop(
     // After a drain the source has just been watched, and the clients are waiting.
     let window = if is_drained { Duration::ZERO } else { WRITE_WINDOW };
     let included = discovery::included(admin, request.mirror).await;
-    let compared = source::mirroring_now(admin, request.mirror).await;
+    let before = source::rows_now(admin, request.mirror).await;
     let outcomes = match is_drained {
         true => admin.stop_drained(request).await?,
         false => admin.stop(request).await?,
@@ -132,7 +132,7 @@ async fn stop(
         source::observe(admin, request, &names, window),
         Removals::count(admin, request.mirror, &names, &running)
     );
-    source.compared = compared;
+    source.note_logs(&before, &description.rows, &running);
     let is_alive = source.status.heard_ms >= 0;
     outcome.notes.extend(stop_notes(admin, request, &description, false, is_alive).await);
     let grown = source.remove_moved_ends(&description.rows, &running);

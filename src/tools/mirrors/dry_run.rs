@@ -7,6 +7,7 @@ use client::mirrors::bootstrap::start_notes;
 use client::mirrors::count::Count;
 use client::mirrors::request::{LocalRecordsPolicy, TopicRequest};
 use client::mirrors::start::{in_the_way, notes, obstacles, to_be_stopped};
+use client::mirrors::unmatched;
 use client::text::plural;
 use indicatif::DecimalBytes;
 use serde_json::{Value, json};
@@ -43,6 +44,8 @@ pub(super) async fn start(
             )
         });
     }
+    let unmatched = Box::pin(unmatched::find(admin, request, &names)).await?;
+    outcome.notes.extend(unmatched.into_iter().map(|found| found.explanation));
     outcome.notes.extend(notes(previews.iter().map(|preview| &preview.outcome)));
     if !existing.is_empty() {
         outcome.notes.push(FOLLOWS_DELETIONS.to_owned());
@@ -73,7 +76,7 @@ fn add_total(previews: &[TopicPreview], outcome: &mut Printout) {
             &format!("Together, for each replica of {} topics: {size}.\n", new.len());
     }
     if new.iter().any(|it| it.bytes_to_copy.is_none()) {
-        let note = "The source shows no sizes. They need DESCRIBE on its cluster.";
+        let note = "The source did not show all sizes. They need DESCRIBE on its cluster.";
         outcome.notes.push(note.to_owned());
     }
 }

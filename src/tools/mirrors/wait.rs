@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::mirrors::admin::MirrorAdmin;
-use client::mirrors::catch_up;
+use client::mirrors::request::TopicRequest;
 use client::mirrors::wait::{WaitOptions, WaitStatus};
+use client::mirrors::{catch_up, unmatched};
 
 use super::Printout;
 use crate::cluster::warn;
@@ -17,6 +18,29 @@ use crate::terminal_width;
 
 /// Interval between lines of progress.
 const LINE_PERIOD: Duration = Duration::from_secs(5);
+
+/// Adds the patterns that have started no topic. They are failures if the operator `waits`,
+/// because success would then mean that their topics are copied.
+pub(super) async fn report_unmatched(
+    admin: &MirrorAdmin,
+    request: &TopicRequest<'_>,
+    waits: bool,
+    outcome: &mut Printout,
+) -> Result<()> {
+    let started = Vec::from_iter(outcome.started.iter().map(String::as_str));
+    for found in unmatched::find(admin, request, &started).await? {
+        if !waits {
+            outcome.notes.push(found.explanation);
+            continue;
+        }
+        outcome.failures.push(format!(
+            "{} Nothing was copied for this pattern. It is saved for future topics; to remove \
+             it, run --stop --topics '{}'.",
+            found.explanation, found.pattern
+        ));
+    }
+    Ok(())
+}
 
 /// Waits for the topics that `outcome` says were started, and adds the result to it.
 pub(super) async fn until_caught_up(

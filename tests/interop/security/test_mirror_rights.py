@@ -188,3 +188,13 @@ def test_copying_offsets_needs_read_on_every_group_that_may_match(users):
     admin.create("m", [nowhere])
     operator.set("m", "bootstrap.servers=127.0.0.1:2", CLUSTER, include)
     operator.set("m", f"bootstrap.servers=127.0.0.1:2,{include}=")
+
+
+def test_stop_by_a_user_who_cannot_read_patterns_says_that_they_are_removed(users):
+    admin, operator = users
+    admin.create("m", ["bootstrap.servers=127.0.0.1:1", "mirror.topics.include=a.*,b.*"])
+    admin.run(f"{DENY} DescribeConfigs --cluster-mirror m")
+    for pattern, note in [("a.*", "are removed from mirror.topics.include, if it has them: a.*"),
+                          (".*", "All patterns are removed")]:
+        text = operator.run(f"mirrors --stop --mirror m --topics {pattern}", "No topic", note)
+        assert "go on discovering" not in text, text

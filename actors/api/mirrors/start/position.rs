@@ -11,7 +11,9 @@ use protocol::messages::start_mirror_topics_response::MirrorTopicResult;
 
 use super::{SOURCE_DEADLINE, StartError, handle, refusal_of};
 use crate::mirrors::source::CallError;
-use crate::mirrors::source::copy_ranges::{CopyRanges, RangeQuery, copy_starts};
+use crate::mirrors::source::copy_ranges::{
+    CopyRange, CopyRanges, RangeQuery, Sample, copy_starts,
+};
 use crate::request::context::RequestContext;
 
 const EXISTS: &str = "The start position applies only to topics that are new here. Others \
@@ -19,12 +21,18 @@ const EXISTS: &str = "The start position applies only to topics that are new her
 const COMPACTED: &str = "Compacted topics are copied whole, whatever the start position is.";
 const SKIPS: &str = "Records before the start position are not copied. After a failover, groups \
                      that have not read them yet skip them.";
+const TIERED: &str = "The source does not report the size of records in tiered storage, so it \
+                      can only be estimated from a few records.";
+const UNREAD: &str = "The first records of some partitions could not be read in time, so their \
+                      format was not checked. The mirror's user needs READ on the topic.";
 
 /// What a start copies.
 #[derive(Debug, Default)]
 pub(super) struct StartRanges {
     ranges: CopyRanges,
     notes: BTreeMap<String, &'static str>,
+    /// Whether this is a dry run that has sampled the ranges.
+    is_estimate: bool,
 }
 
 impl StartRanges {
@@ -71,6 +79,7 @@ impl StartRanges {
             let query = RangeQuery { position: StartPosition::Earliest, ..query };
             found.ranges.extend(query.run(&whole).await.unwrap_or_default());
         }
+        found.is_estimate = with_sizes && request.validate_only;
         request.copy_starts = copy_starts(&found.ranges);
         Ok(found)
     }
@@ -79,17 +88,42 @@ impl StartRanges {
     pub(super) fn report(&self, results: &mut [MirrorTopicResult]) {
         for result in results.iter_mut().filter(|result| result.error_code == 0) {
             let mut note = self.notes.get(&result.name).copied();
+            let mut caveats = Vec::new();
             if let Some(ranges) = self.ranges.get(&result.name) {
+                if self.is_estimate {
+                    if let Some(message) = old_format(ranges) {
+                        let code = ErrorCode::UnsupportedForMessageFormat;
+                        *result = StartError::new(code, message).result(result.name.clone());
+                        continue;
+                    }
+                    let is_unread =
+                        |range: &CopyRange| range.start < range.end && range.sample.is_none();
+                    caveats.extend(ranges.iter().any(CopyRange::is_tiered).then_some(TIERED));
+                    caveats.extend(ranges.iter().any(is_unread).then_some(UNREAD));
+                }
                 let offsets = ranges.iter().map(|range| range.end - range.start);
                 result.offsets_to_copy = offsets.fold(0, i64::saturating_add);
                 let bytes = ranges.iter().try_fold(0, |sum, it| it.bytes()?.checked_add(sum));
                 result.bytes_to_copy = bytes.unwrap_or(-1);
                 note = note.or(ranges.iter().any(|it| it.start > it.log_start).then_some(SKIPS));
             }
-            let notes = note.map(str::to_owned).into_iter().chain(result.error_message.take());
+            let notes = note.into_iter().chain(caveats).map(str::to_owned);
+            let notes = notes.chain(result.error_message.take());
             result.error_message = notes.reduce(|first, second| format!("{first} {second}"));
         }
     }
+}
+
+/// Why a topic can never be copied, if a partition begins with a record of an old format.
+fn old_format(ranges: &[CopyRange]) -> Option<String> {
+    ranges.iter().enumerate().find_map(|(partition, range)| {
+        let Some(Sample::OldFormat { offset }) = range.sample else { return None };
+        Some(format!(
+            "partition {partition} has a record of format v0 or v1 at offset {offset}, which \
+             cannot be copied. If the topic is compacted, write the keys of such records again at \
+             the source, and wait for its compaction. Otherwise start after them, with --from."
+        ))
+    })
 }
 
 fn refusal(error: CallError) -> StartError {

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use config::schema::split_list;
-use mirror::patterns::{PatternSet, ends_discovery, is_literal};
+use mirror::patterns::{PatternSet, ends_discovery, is_everything, is_literal};
 
 use crate::admin::configs::{MIRROR, Resource};
 use crate::mirrors::admin::{MirrorAdmin, TopicOutcome};
@@ -38,7 +38,7 @@ pub fn outcome(
     let mut outcome = Outcome::of(Change::Stopped, topics);
     let mut notes = Vec::new();
     if included.is_none() {
-        notes.push(format!("{INCLUDE} could not be read: patterns may go on discovering topics."));
+        notes.push(note_without_list(&request.topics.patterns, are));
     }
     let (removed, kept): (Vec<String>, Vec<String>) = included
         .into_iter()
@@ -63,6 +63,21 @@ pub fn outcome(
         notes.push(format!("These patterns go on discovering topics until stopped: {kept}"));
     }
     Outcome { notes, ..outcome }
+}
+
+/// What is known without reading the mirror's patterns, for which the caller may lack the right.
+fn note_without_list(stopped: &[String], are: &str) -> String {
+    if stopped.iter().any(|pattern| is_everything(pattern)) {
+        return format!("All patterns {are} removed from {INCLUDE}.");
+    }
+    if stopped.is_empty() {
+        return format!("{INCLUDE} could not be read: patterns may go on discovering topics.");
+    }
+    format!(
+        "These patterns {are} removed from {INCLUDE}, if it has them: {}. It could not be read \
+         to see whether it has others.",
+        stopped.join(",")
+    )
 }
 
 fn matches_none(pattern: &str, topics: &[TopicOutcome]) -> bool {

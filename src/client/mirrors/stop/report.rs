@@ -69,6 +69,13 @@ impl Report {
                 }
                 (Some(_), None) => row.missing().map_or(Count::Unknown, Count::AtLeast),
             };
+            let uncopied = match (copied_end(row), past_copy(row, &source)) {
+                (Some(copied), maybe_there @ 1..) if uncopied != Count::Unknown => {
+                    let source_end = end.unwrap_or(row.source_offset);
+                    Count::AtLeast((source_end - copied - maybe_there).max(0))
+                }
+                (Some(_) | None, _) => uncopied,
+            };
             let source_heard_ms = end.map_or(row.source_heard_ms, |_| source.status.heard_ms);
             let row = PartitionRow { source_heard_ms, ..row.clone() };
             let aborted = removals.aborted(&row, aborted_producers(&row));
@@ -148,6 +155,7 @@ impl Report {
                 problems::last_heard(&stale)
             ));
         }
+        lines.extend(self.uncompared_line());
         lines.extend(self.forwarding_line());
         for (topic, _, losses) in self.topics() {
             let truncated: i64 = losses.iter().map(|loss| loss.row.records_truncated).sum();
@@ -162,6 +170,21 @@ impl Report {
         lines.extend(syncs::offset_copies(&self.description.rows));
         lines.extend(self.rewind_line());
         lines
+    }
+
+    fn uncompared_line(&self) -> Option<String> {
+        let rows = self.description.rows.iter().filter(|row| past_copy(row, &self.source) > 0);
+        let rows: Vec<&PartitionRow> = rows.collect();
+        let offsets: i64 = rows.iter().map(|row| past_copy(row, &self.source)).sum();
+        (offsets > 0).then(|| {
+            format!(
+                "The stop came before {} had been compared with the source. This cluster has {} \
+                 past the copy there. Unless they were pushed or mirrored back to the source, up \
+                 to that many more records are lost.",
+                problems::places_of(&rows),
+                plural(offsets, "offset")
+            )
+        })
     }
 
     fn forwarding_line(&self) -> Option<String> {
@@ -360,6 +383,12 @@ impl Report {
 /// The producers whose transactions the stop has aborted. Before it, a row has an earlier stop's.
 fn aborted_producers(row: &PartitionRow) -> &[i64] {
     if row.is(MirroringState::Stopped) { &row.aborted_producers } else { &[] }
+}
+
+/// How many offsets a log had past its copy when the stop began. The source may have them too.
+fn past_copy(row: &PartitionRow, source: &Observation) -> i64 {
+    let log_end = source.uncompared_ends.get(&(row.topic.clone(), row.partition));
+    log_end.zip(copied_end(row)).map_or(0, |(log_end, copied)| (log_end - copied).max(0))
 }
 
 /// The first offset that was not copied; `None` if the log is not known to be a copy.

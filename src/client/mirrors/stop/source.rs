@@ -35,6 +35,9 @@ pub struct Observation {
     /// The partitions that were MIRRORING when the stop began. Nothing has compared the others
     /// with the source, which may have lost records and taken new ones at the same offsets.
     pub compared: BTreeSet<(String, i32)>,
+    /// Where the logs of those others ended here. If a start had not truncated one yet, it has
+    /// records past its copy, and a push-back or a failback may have taken them to the source.
+    pub uncompared_ends: BTreeMap<(String, i32), i64>,
 }
 
 impl Observation {
@@ -64,6 +67,24 @@ impl Observation {
         grown.into_iter().map(str::to_owned).collect()
     }
 
+    /// Notes what the partitions of the `running` topics held, from rows `before` and `after`
+    /// the stop. Either log end may be too high: a truncation or a write may lie between them.
+    pub fn note_logs(
+        &mut self,
+        before: &[PartitionRow],
+        after: &[PartitionRow],
+        running: &BTreeSet<&str>,
+    ) {
+        self.compared = mirroring(before);
+        for row in before.iter().chain(after) {
+            let (key, end) = ((row.topic.clone(), row.partition), row.destination_offset);
+            if end >= 0 && running.contains(row.topic.as_str()) && !self.compared.contains(&key) {
+                let lowest = self.uncompared_ends.entry(key).or_insert(end);
+                *lowest = end.min(*lowest);
+            }
+        }
+    }
+
     /// Whether the source may have more of a topic than it reported.
     pub fn may_grow(&self, topic: &str) -> bool {
         self.is_unconfirmed || self.growing.contains(topic) || self.below_min_isr.contains(topic)
@@ -76,12 +97,10 @@ pub fn mirroring(rows: &[PartitionRow]) -> BTreeSet<(String, i32)> {
     rows.map(|row| (row.topic.clone(), row.partition)).collect()
 }
 
-/// The same for a whole mirror. None if the cluster does not say in time: the stop matters more.
-pub async fn mirroring_now(admin: &MirrorAdmin, mirror: &str) -> BTreeSet<(String, i32)> {
-    match timeout(STATES_TIMEOUT, Box::pin(admin.describe(Some(mirror)))).await {
-        Ok(Ok(rows)) => mirroring(&rows),
-        Ok(Err(_)) | Err(_) => BTreeSet::new(),
-    }
+/// The partitions of a mirror. None if the cluster does not say in time: the stop matters more.
+pub async fn rows_now(admin: &MirrorAdmin, mirror: &str) -> Vec<PartitionRow> {
+    let rows = timeout(STATES_TIMEOUT, Box::pin(admin.describe(Some(mirror)))).await;
+    rows.ok().and_then(Result::ok).unwrap_or_default()
 }
 
 /// Queries the source about `topics`, and again after `window` unless that is zero.

@@ -79,6 +79,31 @@ fn loss_is_a_lower_bound_unless_the_partition_was_mirroring() {
 }
 
 #[test]
+fn stop_while_preparing_does_not_count_records_that_were_taken_to_the_source() {
+    let lost = |state: &str, log_end, mut seen: Observation| {
+        let before = PartitionRow {
+            state: state.to_owned(),
+            destination_offset: log_end,
+            ..row("a", 0, 0)
+        };
+        let after = PartitionRow {
+            destination_offset: log_end + 1,
+            source_offset: 212,
+            lag: 112,
+            ..stopped(0)
+        };
+        seen.note_logs(&[before], std::slice::from_ref(&after), &["a"].into());
+        report(after, &seen)
+    };
+    for seen in [source(&[212]), Observation::default()] {
+        let (count, text) = lost("PREPARING", 202, seen.clone());
+        assert!(count == "at least 10" && text.contains("102 offsets past"), "{count}: {text}");
+        let (count, text) = lost("PAUSED", 100, seen);
+        assert!(count == "at least 112" && !text.contains("offsets past"), "{count}: {text}");
+    }
+}
+
+#[test]
 fn offset_to_rewind_to_is_given_unless_everything_was_copied() {
     let rewind = |row, source| {
         let description = Description { rows: vec![row], ..Description::default() };
