@@ -10,7 +10,7 @@ use protocol::messages::{ShareSnapshotKey, ShareSnapshotValue, ShareUpdateValue}
 use protocol::offset_origin::OffsetOrigin;
 
 use super::deliveries::Deliveries;
-use super::{NO_STATE, Operation, ShareKey, ShareState};
+use super::{NO_STATE, Operation, START_AT_BEGINNING, ShareKey, ShareState};
 use crate::groups::MirroredPartitions;
 use crate::record_form::{self, KEY_STRING_BYTES_MAX};
 use crate::{CoordinatorRecord, UnreadableRecord, state_batches};
@@ -142,6 +142,7 @@ pub(super) fn decide(
                 return Err(ErrorCode::FencedStateEpoch);
             }
             let state_epoch = if state_epoch < 0 { before.saturating_add(1) } else { state_epoch };
+            let start_offset = if start_offset == START_AT_BEGINNING { 0 } else { start_offset };
             let current = mirrored.and_then(|it| it.leader_epoch(key.id()));
             Stored {
                 snapshot_epoch,
