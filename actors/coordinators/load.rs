@@ -291,7 +291,14 @@ fn replay_control<M: ShardMachine>(
         Ok(Some(ControlRecord::EndTransaction { end, .. })) => {
             machine.replay_marker(batch.header.producer_id, end);
         }
-        Ok(Some(ControlRecord::MirrorPidReset { .. } | ControlRecord::Other { .. }) | None) => {}
+        Ok(
+            Some(
+                ControlRecord::MirrorPidReset { .. }
+                | ControlRecord::MirrorGap { .. }
+                | ControlRecord::Other { .. },
+            )
+            | None,
+        ) => {}
         Err(error) => tracing::error!(%partition, %error, "a marker is unreadable"),
     }
 }

@@ -174,6 +174,8 @@ pub struct MirrorState {
     myself: ActorRef<MirrorMsg>,
     /// The settings that the client was created from.
     settings: HiddenSettings,
+    /// Whether the client requests topics by name.
+    requires_topic_names: bool,
     client: Client,
     surveys: Surveys,
     fetching: Fetching,
@@ -201,6 +203,7 @@ impl Supervisor for MirrorState {
         let MirrorArgs { host, partitions, node_bytes, rate, shared } = args;
         let image = host.image();
         let settings = image.configs.mirror(&shared.name);
+        let requires_topic_names = image.requires_topic_names(&shared.name);
         let client = new_client(&host, &shared)?;
         let name = format!("mirror/{}", shared.name);
         let children = host.children(&name, &myself, MirrorMsg::Child, |_| RestartPolicy::Always);
@@ -212,6 +215,7 @@ impl Supervisor for MirrorState {
             shared,
             myself,
             settings: settings.map(|settings| hidden(settings)).unwrap_or_default(),
+            requires_topic_names,
             client,
             surveys: Surveys::default(),
             fetching: Fetching::default(),

@@ -11,6 +11,7 @@
 
 mod contact;
 mod epoch_check;
+mod gap;
 mod history_check;
 mod obstacles;
 mod pacing;
@@ -27,8 +28,9 @@ use config::MirrorFetchConfig;
 use mirror::{MirrorEvent, SourceError, SourceEvent};
 use net::Client;
 use protocol::error_code::ErrorCode;
-use protocol::ids::{LeaderEpoch, Offset, TimestampMs, TopicIdPartition};
+use protocol::ids::{LeaderEpoch, TimestampMs, TopicIdPartition};
 use ractor::{ActorRef, DerivedActorRef, RpcReplyPort};
+use storage::epochs::EpochStart;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -53,6 +55,7 @@ use crate::supervision::worker::{Worker, WorkerActor};
 
 use contact::{Contact, ContactReports};
 use epoch_check::EpochCheck;
+use gap::PendingGap;
 use history_check::HistoryCheck;
 use request::SourceResponse;
 use responses::Outstanding;
@@ -129,8 +132,8 @@ pub enum MirrorFetcherMsg {
         partition: TopicIdPartition,
         /// The `valid_from` of the assignment it belongs to.
         valid_from: u64,
-        /// The first offset.
-        start: Result<Offset, CallError>,
+        /// The first offset, and its leader epoch.
+        start: Result<EpochStart, CallError>,
     },
     /// A partition's log was compared with the source's.
     HistoryCompared {
@@ -250,6 +253,8 @@ struct AssignedPartition {
     source_epoch: LeaderEpoch,
     /// Whether this log's history was compared with that of the source's current leader.
     history: HistoryCheck,
+    /// Set while it is fetched from above its log end.
+    gap: Option<PendingGap>,
     /// The first request with this assignment's position. Responses to earlier ones are ignored.
     valid_from: u64,
     /// Not fetched until it is assigned again.
@@ -354,6 +359,7 @@ impl MirrorFetcherState {
             leader_epoch,
             source_epoch,
             history: same_leader.map_or(HistoryCheck::Due, |before| before.history),
+            gap: None,
             valid_from: self.number + 1,
             parked: false,
             contact: before.map(|before| before.contact).unwrap_or_default(),

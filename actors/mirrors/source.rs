@@ -20,6 +20,7 @@ use protocol::messages::describe_configs_response::DescribeConfigsResult;
 use protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use protocol::messages::list_offsets_response::ListOffsetsPartitionResponse;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -30,6 +31,7 @@ use protocol::messages::{
     OffsetForLeaderEpochResponse,
 };
 use raft::ExplicitSettings;
+use storage::epochs::EpochStart;
 
 use self::survey::{SourceMirrors, Survey, metadata_request, mirrors_of_ours};
 use crate::host::Host;
@@ -109,6 +111,7 @@ pub fn client(host: &Host, config: &config::MirrorConfig, mirror: &str) -> Clien
     let mut options = ClientOptions::new(servers, client_id, host.entropy.next_u64());
     options.connector = host.peers.neighbours().source_connector();
     options.connection.connect_timeout = host.config.network.connection_setup_timeout;
+    options.connection.requires_topic_names = host.image().requires_topic_names(mirror);
     let route = host.peers.injected().route(Party::Mirror(mirror.to_owned()), Party::Source);
     options.connector = route.connector(options.connector);
     Client::new(options.secured(&config.security))
@@ -351,7 +354,7 @@ fn check_sample(
     }
 }
 
-/// The start of a partition's log at its leader.
+/// The start of a partition's log at its leader, and the leader epoch there if that is reported.
 ///
 /// # Errors
 /// As [`epoch_end`].
@@ -360,12 +363,13 @@ pub async fn log_start(
     partition: SourcePartition,
     leader: i32,
     deadline: Duration,
-) -> Result<Offset, CallError> {
-    let start = list_offset(&client, &partition, leader, EARLIEST, deadline).await?;
+) -> Result<EpochStart, CallError> {
+    let found = list_partition(&client, &partition, leader, EARLIEST, deadline).await?;
+    let start = Offset(found.offset);
     if start < Offset::ZERO {
         return Err(CallError::other(format!("the source's log starts at offset {start}")));
     }
-    Ok(start)
+    Ok(EpochStart { epoch: LeaderEpoch(found.leader_epoch), start })
 }
 
 /// The high watermarks of partitions with this leader, without those that it refuses.
@@ -427,15 +431,25 @@ async fn list_offset(
     timestamp: i64,
     deadline: Duration,
 ) -> Result<Offset, CallError> {
+    Ok(Offset(list_partition(client, partition, leader, timestamp, deadline).await?.offset))
+}
+
+async fn list_partition(
+    client: &Client,
+    partition: &SourcePartition,
+    leader: i32,
+    timestamp: i64,
+    deadline: Duration,
+) -> Result<ListOffsetsPartitionResponse, CallError> {
     let response = list_offsets(client, &[partition], leader, timestamp, deadline).await?;
     let found = response
         .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
+        .into_iter()
+        .flat_map(|topic| topic.partitions)
         .find(|found| found.partition_index == partition.partition.0)
         .ok_or_else(|| CallError::other("ListOffsets left the partition out".to_owned()))?;
     check_partition("ListOffsets", partition, found.error_code)?;
-    Ok(Offset(found.offset))
+    Ok(found)
 }
 
 /// Checks a partition's error in its leader's response.

@@ -148,10 +148,10 @@ impl SourceChecker<'_> {
         only_below_min_isr: bool,
         status: &mut SourceStatus,
     ) {
+        let image = self.host.image();
         let found = metadata.topics.iter().filter_map(|topic| {
             let name = TopicName::from(topic.name.as_deref()?);
-            // Sources before Kafka 2.8 have no topic ids.
-            let is_same = |id: &TopicId| topic.topic_id.is_nil() || id.0 == topic.topic_id;
+            let is_same = |id: &TopicId| image.may_be_same_topic(*id, TopicId(topic.topic_id));
             topics.get(&name).is_some_and(is_same).then_some((name, topic))
         });
         let found: Vec<_> = found.collect();

@@ -18,6 +18,7 @@ mod partitions;
 mod quotas;
 pub(crate) mod settings;
 pub(super) mod share_groups;
+mod topic_ids;
 mod topics;
 pub(crate) mod write_rights;
 
@@ -83,6 +84,8 @@ pub async fn run(context: SyncContext) {
     Box::pin(acls::sync(&context, Ok(()))).await;
     Box::pin(quotas::sync(&context, Ok(()))).await;
     let copied = locate::copied_topics(&context).await;
+    let survey = survey.with_local_ids(&context.host.image());
+    Box::pin(topic_ids::record_first(&context, &survey, &copied.mirroring)).await;
     record(
         Step::Partitions,
         partitions::sync(&context, &survey, &copied.all).await.map(|()| None),

@@ -442,10 +442,7 @@ impl MirrorRunner {
                 let (desired, record) = (self.desired, self.record);
                 self.feed(partition, LeadershipEvent::ControllerChanged { desired, record });
             }
-            MirrorInput::Discard => match self.allow_reset() {
-                true => self.feed(partition, MirrorEvent::TimerFired),
-                false => self.feed(partition, LeadershipEvent::DiscardAllowed),
-            },
+            MirrorInput::Discard => self.feed(partition, LeadershipEvent::DiscardAllowed),
             MirrorInput::SourceEnd(end) => {
                 self.history_end = self.history_end.or(Some(end));
                 if let Some(forwarding) = &mut partition.forwarding {

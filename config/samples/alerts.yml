@@ -58,13 +58,6 @@ groups:
           summary: "Mirror {{ $labels.mirror }} has failed partitions in {{ $labels.topic }}"
           description: "'heliograph kafka-mirrors --describe' says why, and what to do."
 
-      - alert: MirrorPartitionsBlocked
-        expr: sum by (job, mirror) (heliograph_mirror_blocked_partitions) > 0
-        labels: {severity: critical}
-        annotations:
-          summary: "Mirror {{ $labels.mirror }} copies nothing for {{ $value }} partitions"
-          description: "The source has deleted past their end. If by mistake, stop the mirror."
-
       - alert: MirrorPartitionsStuck
         expr: >-
           count by (job, mirror, topic, partition)

@@ -84,22 +84,6 @@ tests:
               summary: "Mirror m cannot reach the leaders of 3 partitions"
               description: "The source responds. Check the addresses that its brokers advertise."
 
-  - name: a delayed deletion that blocks the copy alerts at once
-    interval: 1m
-    input_series:
-      - series: 'heliograph_mirror_blocked_partitions{job="dr", mirror="m", instance="1"}'
-        values: 0x4 2x4 0x4
-    alert_rule_test:
-      - {alertname: MirrorPartitionsBlocked, eval_time: 4m, exp_alerts: []}
-      - {alertname: MirrorPartitionsBlocked, eval_time: 11m, exp_alerts: []}
-      - alertname: MirrorPartitionsBlocked
-        eval_time: 6m
-        exp_alerts:
-          - exp_labels: {severity: critical, job: dr, mirror: m}
-            exp_annotations:
-              summary: "Mirror m copies nothing for 2 partitions"
-              description: "The source has deleted past their end. If by mistake, stop the mirror."
-
   - name: a failure alerts until it ends
     interval: 1m
     input_series:

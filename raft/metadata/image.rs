@@ -87,7 +87,10 @@ impl MetadataImage {
             MetadataRecord::BrokerChanged(r) => self.replay_broker_changed(r)?,
             MetadataRecord::UnregisterBroker(r) => self.replay_unregister_broker(r)?,
             MetadataRecord::Topic(r) => self.replay_topic(r)?,
-            MetadataRecord::RemoveTopic(r) => self.replay_remove_topic(r)?,
+            MetadataRecord::RemoveTopic(r) => {
+                self.replay_remove_topic(r)?;
+                self.mirrors.forget_source_topic_id(r.topic_id);
+            }
             MetadataRecord::Partition(r) => self.replay_partition(r)?,
             MetadataRecord::PartitionChange(r) => self.replay_partition_change(r)?,
             MetadataRecord::ClearElr => self.replay_clear_elr()?,
@@ -105,6 +108,7 @@ impl MetadataImage {
             MetadataRecord::ProducerIds(r) => self.replay_producer_ids(r),
             MetadataRecord::MirrorClientsRedirected(r) => self.replay_clients_redirected(r),
             MetadataRecord::MirrorSourceClusterId(r) => self.replay_source_cluster_id(r),
+            MetadataRecord::MirrorSourceTopicId(r) => self.mirrors.replay_source_topic_id(r),
             MetadataRecord::MirrorTopicState(r) => self.replay_mirror_topic_state(r)?,
             MetadataRecord::MirrorTopicRemoved(r) => self.replay_mirror_topic_removed(r)?,
             MetadataRecord::MirrorPartitionStopped(r) => self.replay_partition_stopped(r)?,

@@ -6,6 +6,7 @@ mod bootstrap;
 mod history;
 pub(crate) mod patterns;
 mod push_back;
+mod source_ids;
 mod start;
 mod status;
 mod stop;

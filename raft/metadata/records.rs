@@ -12,7 +12,7 @@ mod mirror_stop;
 mod numbers;
 
 pub use eligibility::{Eligibility, LastKnownReplica, ReplicaFault, TruncationCause};
-pub use mirror_status::MirrorStatus;
+pub use mirror_status::{MirrorSourceTopicId, MirrorStatus};
 pub use mirror_stop::{MirrorStop, PushBack};
 
 #[cfg(test)]
@@ -73,6 +73,8 @@ pub enum MetadataRecord {
     ProducerIds(ProducerIds),
     /// The cluster id that a mirror's source reported.
     MirrorSourceClusterId(MirrorSourceClusterId),
+    /// The id that a mirror's source has for a topic.
+    MirrorSourceTopicId(MirrorSourceTopicId),
     /// Where a mirror's bootstrap port leads.
     MirrorClientsRedirected(MirrorClientsRedirected),
     /// What brokers have seen of a mirror.

@@ -11,6 +11,7 @@ pub mod wait;
 
 pub mod count;
 pub mod dialect;
+pub mod gaps;
 mod growth;
 mod min_isr;
 pub mod outcome;

@@ -86,8 +86,9 @@
 //!
 //! **Log start.** A copy has no retention of its own. Its log start follows the source's, up to
 //! the high watermark, so that both logs hold the same offsets. Records that the source deletes
-//! before they are copied are reported as a gap, except on the first copy. A mirror can
-//! delay both, and settings that keep less ([`deletion`]).
+//! before they are copied are reported as a gap, except on the first copy. A mirror can delay
+//! deletions, and settings that keep less ([`deletion`]). The records below a gap then stay, and
+//! copying continues above it.
 //!
 //! **Other commands.** Until a partition is STOPPED, only its source changes it: Produce and
 //! CreatePartitions fail with POLICY_VIOLATION. While a new leader does not know the state yet,

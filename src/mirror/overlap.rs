@@ -4,6 +4,7 @@
 //! different records in epochs of the same number, and only the records distinguish them.
 
 use protocol::batch::{self, BatchHeader, RecordBatch};
+use protocol::control::ControlRecord;
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use protocol::record::Record;
 
@@ -27,6 +28,9 @@ pub fn compare(
     ours: &RecordBatch,
     end: Offset,
 ) -> Result<Overlap, batch::Error> {
+    if ends_gap(theirs) || ends_gap(ours) {
+        return Ok(Overlap::Nothing);
+    }
     if theirs.bytes == ours.bytes && theirs.header.record_count > 0 {
         return Ok(Overlap::Same);
     }
@@ -50,6 +54,12 @@ pub fn compare(
         overlap = Overlap::Same;
     }
     Ok(overlap)
+}
+
+/// Such a batch stands for records that its log lacks. Another replica may have copied them.
+fn ends_gap(batch: &RecordBatch) -> bool {
+    batch.header.is_control()
+        && matches!(ControlRecord::of_batch(batch), Ok(Some(ControlRecord::MirrorGap { .. })))
 }
 
 /// What compaction keeps of a batch besides its records, and copies have in common.

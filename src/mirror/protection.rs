@@ -55,7 +55,6 @@ pub enum Cause {
     SourceDown,
     Failed,
     Offline,
-    Blocked,
     SourceSilent,
     Paused,
     PartlyStopped,
@@ -73,7 +72,6 @@ impl Cause {
             Cause::SourceDown => "its source cannot be used",
             Cause::Failed => "partitions have failed",
             Cause::Offline => "partitions have no working leader here",
-            Cause::Blocked => "a delayed deletion blocks the copy",
             Cause::SourceSilent => "the source does not respond to fetches",
             Cause::Paused => "topics are paused",
             Cause::PartlyStopped => "some topics are stopped, and no longer copied",
@@ -190,7 +188,6 @@ impl PartitionFacts<'_> {
             DesiredState::Active if is_source_down => Cause::SourceDown,
             DesiredState::Active if self.is(MirroringState::Failed) => Cause::Failed,
             DesiredState::Active if row.destination_offset < 0 => Cause::Offline,
-            DesiredState::Active if row.delayed_deletion.blocks_copy => Cause::Blocked,
             DesiredState::Active if is_current && !row.copy_incomplete => return None,
             DesiredState::Active if row.source_offset_age_ms >= SILENCE_MIN_MS => {
                 Cause::SourceSilent

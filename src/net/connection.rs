@@ -50,6 +50,8 @@ pub struct ConnectionOptions {
     /// A peer that has not responded to the oldest request this long after its deadline is
     /// disconnected.
     pub hang_timeout: Duration,
+    /// Whether requests identify topics by name, because the peer has other ids for them.
+    pub requires_topic_names: bool,
     /// Logs in, if the peer requires it.
     pub sasl: Option<Arc<Sasl>>,
     /// Makes it a link to this node of our own cluster: requests run concurrently, and keepalives
@@ -65,6 +67,7 @@ impl Default for ConnectionOptions {
             frame_bytes_max: 256 * 1024 * 1024,
             connect_timeout: Duration::from_secs(10),
             hang_timeout: Duration::from_secs(30),
+            requires_topic_names: false,
             sasl: None,
             link_to: None,
         }
@@ -150,10 +153,13 @@ impl Connection {
         let (reading, mut writing) = tokio::io::split(stream);
         let mut reader = FrameReader::new(reading, options.frame_bytes_max, Account::unlimited());
         let handshake = shake_hands(&mut reader, &mut writing, &peer, &options.client_id);
-        let versions = match tokio::time::timeout(options.connect_timeout, handshake).await {
+        let mut versions = match tokio::time::timeout(options.connect_timeout, handshake).await {
             Ok(versions) => versions?,
             Err(_) => return Err(Error::TimedOut { peer, after: options.connect_timeout }),
         };
+        if options.requires_topic_names {
+            versions.require_topic_names();
+        }
         let in_flight_max = u32::try_from(options.in_flight_max.max(1)).unwrap_or(u32::MAX);
         let (requests, queue) = mpsc::channel(options.in_flight_max.max(1));
         let link = Arc::new(Link {

@@ -14,6 +14,10 @@ const OWN_FEATURE: &str = "heliograph.version";
 const MIRRORING_VERSIONS: [(ApiKey, i16); 3] =
     [(ApiKey::Fetch, 19), (ApiKey::CreateTopics, 8), (ApiKey::FindCoordinator, 7)];
 
+/// The last versions that identify topics by name, of the APIs that a mirror sends.
+const LAST_VERSIONS_WITH_NAMES: [(ApiKey, i16); 3] =
+    [(ApiKey::Fetch, 12), (ApiKey::Produce, 12), (ApiKey::OffsetFetch, 9)];
+
 /// Keys that KIP-1279 leaves unused, within its range and right after it. Kafka numbers its APIs
 /// without gaps, so a peer that lists one of these means something else by the keys around it.
 const UNUSED_KEYS: [i16; 2] = [97, 106];
@@ -87,6 +91,15 @@ impl PeerVersions {
         let ours = key.versions();
         let version = high.min(*ours.end());
         (version >= low.max(*ours.start())).then_some(version)
+    }
+
+    /// Leaves out the versions that identify topics by id.
+    pub(crate) fn require_topic_names(&mut self) {
+        for (key, last) in LAST_VERSIONS_WITH_NAMES {
+            if let Some((_, high)) = self.served.get_mut(&key.as_i16()) {
+                *high = last.min(*high);
+            }
+        }
     }
 
     /// How much of cluster mirroring the peer understands.

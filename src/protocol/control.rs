@@ -1,4 +1,4 @@
-//! The keys and values of control records: transaction markers and mirroring's producer-id reset.
+//! The keys and values of control records: transaction markers, and those of mirroring.
 //!
 //! A control batch holds one record. Its key is `int16 version = 0, int16 type`, its value
 //! depends on the type:
@@ -8,8 +8,11 @@
 //! | 0 | ABORT | `int16 version = 0, int32 coordinator epoch` |
 //! | 1 | COMMIT | the same |
 //! | 7 | MIRROR_PID_RESET | `int16 version = 0, compact string source cluster id, no tags` |
+//! | 10000 | MIRROR_GAP | `int16 version = 0, int64 first offset of the gap` |
 //!
 //! Types 2 to 6 belong to Raft's log. Values of later versions start with the same fields.
+
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -20,9 +23,12 @@ use crate::record::Record;
 const KEY_VERSION: i16 = 0;
 const MARKER_VERSION: i16 = 0;
 const RESET_VERSION: i16 = 0;
+const GAP_VERSION: i16 = 0;
 const ABORT: i16 = 0;
 const COMMIT: i16 = 1;
 const MIRROR_PID_RESET: i16 = 7;
+/// Our own type, far from those that Kafka may assign.
+const MIRROR_GAP: i16 = 10_000;
 
 /// How a transaction ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -47,6 +53,12 @@ pub enum ControlRecord {
     MirrorPidReset {
         /// The id of the mirrored cluster; empty if it was never learned.
         source_cluster_id: String,
+    },
+    /// A mirror's source deleted the offsets up to and including this record's before they were
+    /// copied. Their markers are unknown, so every open transaction counts as aborted.
+    MirrorGap {
+        /// The first offset that was not copied.
+        from: Offset,
     },
     /// A type that partition logs ignore.
     Other {
@@ -101,6 +113,11 @@ impl ControlRecord {
                 check_version(take(&mut value).ok_or_else(value_error)?, offset)?;
                 let source_cluster_id = take_compact_string(&mut value).ok_or_else(value_error)?;
                 return Ok(ControlRecord::MirrorPidReset { source_cluster_id });
+            }
+            MIRROR_GAP => {
+                check_version(take(&mut value).ok_or_else(value_error)?, offset)?;
+                let from = take(&mut value).map(i64::from_be_bytes).ok_or_else(value_error)?;
+                return Ok(ControlRecord::MirrorGap { from: Offset(from) });
             }
             kind => return Ok(ControlRecord::Other { kind }),
         };
@@ -171,6 +188,19 @@ pub fn mirror_pid_reset(source_cluster_id: &str, timestamp: TimestampMs) -> Byte
         .leader_epoch(LeaderEpoch::NONE)
         .control()
         .record(timestamp, Some(&key(MIRROR_PID_RESET)), Some(&value))
+        .build()
+}
+
+/// Builds the batch that ends a gap in a mirror's log, at the last of the gap's offsets. It has no
+/// timestamp, so that searches by time find what they find at the source.
+#[must_use]
+pub fn mirror_gap(gap: &Range<Offset>, leader_epoch: LeaderEpoch) -> Bytes {
+    let value = [&GAP_VERSION.to_be_bytes()[..], &gap.start.0.to_be_bytes()[..]].concat();
+    BatchBuilder::new()
+        .base_offset(Offset(gap.end.0 - 1))
+        .leader_epoch(leader_epoch)
+        .control()
+        .record(TimestampMs::NONE, Some(&key(MIRROR_GAP)), Some(&value))
         .build()
 }
 

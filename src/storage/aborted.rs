@@ -51,6 +51,10 @@ impl AbortedTransaction {
         bytes
     }
 
+    fn precedes(&self, next: &AbortedTransaction) -> bool {
+        (self.last_offset, self.first_offset) < (next.last_offset, next.first_offset)
+    }
+
     fn parse(bytes: &[u8; ENTRY_BYTES]) -> Option<AbortedTransaction> {
         let version =
             i16::from_be_bytes(*bytes.first_chunk().expect("an entry begins with a version"));
@@ -68,7 +72,8 @@ impl AbortedTransaction {
 
 /// The aborted transactions of one segment, ordered by marker.
 ///
-/// Invariant: last offsets strictly increase.
+/// Invariant: last offsets increase. A mirror's gap can end several transactions at one offset;
+/// their first offsets increase.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AbortedTransactions {
     entries: Vec<AbortedTransaction>,
@@ -91,7 +96,7 @@ impl AbortedTransactions {
         let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(whole.len());
         for chunk in whole {
             let entry = AbortedTransaction::parse(chunk).ok_or("an entry's version is not 0")?;
-            let after = entries.last().is_none_or(|last| last.last_offset < entry.last_offset);
+            let after = entries.last().is_none_or(|last| last.precedes(&entry));
             if !after || entry.last_offset >= segment_end {
                 return Err(format!("the marker at {} is out of place", entry.last_offset));
             }
@@ -103,7 +108,7 @@ impl AbortedTransactions {
     /// Adds a transaction whose marker follows all others. Returns the bytes to append to the
     /// file.
     pub fn append(&mut self, entry: AbortedTransaction) -> [u8; ENTRY_BYTES] {
-        debug_assert!(self.entries.last().is_none_or(|last| last.last_offset < entry.last_offset));
+        debug_assert!(self.entries.last().is_none_or(|last| last.precedes(&entry)));
         self.entries.push(entry);
         entry.to_bytes()
     }

@@ -21,8 +21,11 @@
 //! A marker ends the producer's transaction and may raise its epoch. MIRROR_PID_RESET retires
 //! every producer: the rules treat it as unknown, but it may follow the failover and repeat what
 //! it last sent to the source. Open transactions remain until their markers arrive.
+//!
+//! MIRROR_GAP aborts every open transaction, because its marker may be among the missing records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::{EndTransactionMarker, TransactionEnd};
@@ -113,6 +116,8 @@ pub struct ProducerStates {
     unreplicated: BTreeMap<Offset, CompletedTransaction>,
     /// The offset of each producer's last marker. Snapshots do not have them.
     last_markers: BTreeMap<ProducerId, Offset>,
+    /// See [`Self::gaps`].
+    gaps: Vec<Range<Offset>>,
     end: Offset,
     /// The broker's time at the last check for idle producers.
     checked_at: TimestampMs,
@@ -129,6 +134,7 @@ impl ProducerStates {
             open: BTreeMap::new(),
             unreplicated: BTreeMap::new(),
             last_markers: BTreeMap::new(),
+            gaps: Vec::new(),
             end: start,
             checked_at: TimestampMs(0),
         }
@@ -146,10 +152,23 @@ impl ProducerStates {
         self.entries.get(&producer_id).map(Box::as_ref)
     }
 
-    /// Whether any producer has ended a transaction.
+    /// The offsets that a mirror's source deleted before they were copied, in order. The last
+    /// offset of each range has the MIRROR_GAP record.
+    #[must_use]
+    pub fn gaps(&self) -> &[Range<Offset>] {
+        &self.gaps
+    }
+
+    /// The first gap that ends above `offset`.
+    #[must_use]
+    pub fn next_gap(&self, offset: Offset) -> Option<Range<Offset>> {
+        self.gaps.get(self.gaps.partition_point(|gap| gap.end <= offset)).cloned()
+    }
+
+    /// Whether any transaction may have ended.
     #[must_use]
     pub fn has_markers(&self) -> bool {
-        self.entries.values().any(|entry| entry.coordinator_epoch >= 0)
+        !self.gaps.is_empty() || self.entries.values().any(|entry| entry.coordinator_epoch >= 0)
     }
 
     /// All producers by id.
@@ -225,6 +244,10 @@ impl ProducerStates {
                 TransactionEnd::Commit => self.aborted_last.remove(&producer_id),
             };
         }
+        for gap in changes.gaps {
+            let lowest = self.gaps.last().map_or(Offset::ZERO, |previous| previous.end);
+            self.gaps.push(gap.start.max(lowest)..gap.end);
+        }
         self.open.extend(changes.started.into_iter().map(|open| (open.first_offset, open)));
         let mut aborted = SmallVec::new();
         for completed in changes.completed {
@@ -244,16 +267,19 @@ impl ProducerStates {
         aborted
     }
 
-    /// Applies a batch that is already in the log, for recovery. Returns the transaction that it
+    /// Applies a batch that is already in the log, for recovery. Returns the transactions that it
     /// aborted, for the segment's index.
     ///
     /// # Errors
     /// [`Error::Control`] if a control batch cannot be read.
-    pub fn replay(&mut self, batch: &RecordBatch) -> Result<Option<AbortedTransaction>, Error> {
+    pub fn replay(
+        &mut self,
+        batch: &RecordBatch,
+    ) -> Result<SmallVec<[AbortedTransaction; 1]>, Error> {
         let mut update = self.begin(Origin::Replica);
         update.add(batch, batch.header.base_offset)?;
         let changes = update.finish();
-        Ok(self.commit(changes, batch.header.next_offset()).pop())
+        Ok(self.commit(changes, batch.header.next_offset()))
     }
 
     /// The first offset of an undecided transaction: one without a marker, or whose marker is not
@@ -283,6 +309,7 @@ impl ProducerStates {
     /// in Kafka, so that their sequences continue.
     pub fn advance_log_start(&mut self, log_start: Offset) {
         self.unreplicated.retain(|_, completed| completed.last_offset >= log_start);
+        self.gaps.retain(|gap| gap.end > log_start);
         self.end = self.end.max(log_start);
     }
 

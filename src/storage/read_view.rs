@@ -9,6 +9,7 @@
 //! counter again: if it is unchanged, none of the bytes were replaced.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
@@ -422,6 +423,18 @@ impl ReadView {
     #[must_use]
     pub fn open_transactions(&self) -> Vec<OpenTransaction> {
         self.producers.lock().open_transactions().copied().collect()
+    }
+
+    /// The offsets that a mirror's source deleted before they were copied, in order. The log may
+    /// start inside the first range.
+    #[must_use]
+    pub fn gaps(&self) -> Vec<Range<Offset>> {
+        self.producers.lock().gaps().to_vec()
+    }
+
+    /// The first of [`Self::gaps`] that ends above `offset`.
+    pub(crate) fn next_gap(&self, offset: Offset) -> Option<Range<Offset>> {
+        self.producers.lock().next_gap(offset)
     }
 
     /// The state of one producer, and the guard for a write that is verified from now on.

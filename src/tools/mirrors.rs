@@ -448,7 +448,8 @@ async fn delete(admin: &MirrorAdmin, mirror: &str) -> Result<Printout> {
 }
 
 async fn describe(admin: &MirrorAdmin, filter: Filter<'_>, json: bool) -> Result<Printout> {
-    let (description, failures) = filter.describe(admin).await?;
+    let (mut description, failures) = filter.describe(admin).await?;
+    client::mirrors::gaps::add_groups(admin, &mut description.rows).await;
     if json {
         // Rows carry what is known of their mirror; only mirrors without rows need a note.
         let Description { rows, mut problems, .. } = description;

@@ -7,6 +7,7 @@
 mod clients;
 mod delayed_deletion;
 mod forwarding;
+mod gaps;
 mod group_offsets;
 mod late_start;
 mod lost_tail;

@@ -17,9 +17,6 @@ pub async fn is_copy(broker: &Broker, at: TopicIdPartition) -> bool {
 /// Why a partition led here that was mirroring has to discard records to go on, if it has to.
 pub async fn blockage(broker: &Broker, at: TopicIdPartition) -> Option<Blockage> {
     let report = leader_report(&broker.partitions.get(&at)?).await?;
-    if report.delayed_deletion.blocks_copy {
-        return Some(Blockage::DelayedReset);
-    }
     let row = report.row.filter(|row| should_copy(row.state))?;
     if row.is_outdated() {
         return Some(Blockage::Outdated);

@@ -33,7 +33,7 @@ use crate::mirrors::throttled::is_throttled;
 use crate::partition::PartitionHandle;
 use crate::partition::min_isr::MinIsr;
 use crate::partition::mirror::services::SourcePartition;
-use crate::partition::mirror::{MirrorInput, MirrorReport};
+use crate::partition::mirror::{MirrorInput, MirrorReport, own_log};
 use crate::request::broker::Broker;
 
 /// Deadline for the report of one partition.
@@ -165,6 +165,7 @@ async fn report(
     described.forwarding = report.forwarding;
     described.high_watermark = high_watermark.0;
     described.delayed_deletion = delayed_deletion;
+    described.gaps = partition.shared().view().map(|log| own_log::gaps(&log)).unwrap_or_default();
     described.log_start_offset = partition.shared().view().map_or(-1, |view| view.log_start().0);
     if let Some(failure) = failure.filter(|_| state == MirroringState::Stopped) {
         // The advice that follows the cause no longer applies.

@@ -65,7 +65,7 @@ async fn refresh(
         partitions.iter().map(|one| one.partition.topic.clone()).collect();
     let names: Vec<TopicName> = names.into_iter().collect();
     let metadata = client.call_any(metadata_request(Some(&names)), DEADLINE).await?;
-    let survey = Survey::new(MetadataResponse::try_from(metadata)?);
+    let survey = Survey::new(MetadataResponse::try_from(metadata)?).with_local_ids(&host.image());
     check_cluster(host, &shared.name, survey.cluster_id.as_deref()).map_err(CallError::Source)?;
     let mut led: BTreeMap<i32, Vec<UnfetchedPartition>> = BTreeMap::new();
     for one in partitions {

@@ -289,7 +289,7 @@ impl MirrorState {
             let missing = survey.missing(topic);
             self.surveys.record(topic, missing);
         }
-        self.surveys.latest = Some(survey);
+        self.surveys.latest = Some(survey.with_local_ids(&self.host.image()));
         for query in queries {
             self.respond_to(query);
         }

@@ -44,10 +44,13 @@ impl MirrorState {
             return;
         };
         let settings = hidden(settings);
-        if self.settings == settings {
+        let requires_topic_names = image.requires_topic_names(&self.shared.name);
+        let changes_versions = requires_topic_names != self.requires_topic_names;
+        if self.settings == settings && !changes_versions {
             return;
         }
-        let reconnect = needs_reconnect(&self.settings, &settings);
+        let reconnect = changes_versions || needs_reconnect(&self.settings, &settings);
+        self.requires_topic_names = requires_topic_names;
         self.settings = settings;
         self.schedule_offset_copy();
         if let Some(sync) = self.sync.take() {

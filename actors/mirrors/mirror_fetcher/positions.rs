@@ -32,13 +32,14 @@ impl MirrorFetcherState {
             }
             Some(view) if !self.may_continue(id, &view) => self.session.remove(id),
             Some(view) => {
-                let Some(assigned) = self.partitions.get(&id) else {
+                let Some(assigned) = self.partitions.get_mut(&id) else {
                     return;
                 };
+                assigned.gap.take_if(|gap| gap.from != view.log_end());
                 let position = FetchPosition {
                     topic: assigned.partition.topic.clone(),
                     leader_epoch: assigned.source_epoch,
-                    offset: view.log_end(),
+                    offset: assigned.gap.map_or(view.log_end(), |gap| gap.to),
                     last_fetched_epoch: view.last_epoch(),
                     // Only leaders of our own cluster need these.
                     log_start: Offset::NONE,

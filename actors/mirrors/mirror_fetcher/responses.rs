@@ -13,6 +13,7 @@ use protocol::error_code::ErrorCode;
 use protocol::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicIdPartition};
 use protocol::messages::fetch_response::PartitionData;
 use ractor::RpcReplyPort;
+use storage::epochs::EpochStart;
 
 use super::history_check::HistoryCheck;
 use super::{FetcherReport, MirrorFetcherMsg, MirrorFetcherState, SourceResponse};
@@ -225,13 +226,21 @@ impl MirrorFetcherState {
             return;
         };
         let (leader_epoch, source_epoch) = (assigned.leader_epoch, assigned.source_epoch);
-        let fetched_from = position.offset;
-        let (_, records) = same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
-        let seen = batches::inspect(&records, fetched_from, leader_epoch);
+        let mut fetched_from = position.offset;
         let high_watermark = Offset(data.high_watermark);
+        let (_, mut records) =
+            same_epochs::split_at(&data.records.unwrap_or_default(), fetched_from);
+        let gap = assigned.gap;
+        self.note_fetch(id, &records, fetched_from, high_watermark);
+        if let Some(gap) = gap
+            && let Some(batches) = gap.batches(&records, high_watermark)
+            && let Some(assigned) = self.partitions.get_mut(&id)
+        {
+            (fetched_from, records, assigned.gap) = (gap.from, batches, None);
+        }
+        let seen = batches::inspect(&records, fetched_from, leader_epoch);
         // A source that never had the older records has not deleted them.
         let source_start = Offset(if data.is_copy_start { 0 } else { data.log_start_offset });
-        self.note_fetch(id, &records, fetched_from, high_watermark);
         if let Some((offset, last_fetched_epoch)) = seen.next {
             self.session.set(id, FetchPosition { offset, last_fetched_epoch, ..position });
             self.session.mark_served(id);
@@ -389,7 +398,7 @@ impl MirrorFetcherState {
         let Some(assigned) = self.partitions.get_mut(&id) else {
             return;
         };
-        assigned.valid_from = self.number + 1;
+        (assigned.valid_from, assigned.gap) = (self.number + 1, None);
         let (partition, valid_from) = (assigned.partition.clone(), assigned.valid_from);
         self.session.hold(id, true);
         let (client, broker, myself) = (self.client.clone(), self.id.broker, self.myself.clone());
@@ -407,14 +416,19 @@ impl MirrorFetcherState {
         &mut self,
         id: TopicIdPartition,
         valid_from: u64,
-        start: Result<Offset, CallError>,
+        start: Result<EpochStart, CallError>,
     ) {
         if self.partitions.get(&id).is_none_or(|assigned| assigned.valid_from != valid_from) {
             return;
         }
         let view = self.running.get(&id).and_then(|partition| partition.shared().view());
         match (start, view) {
-            (Ok(source_start), Some(view)) => {
+            (Ok(source), Some(view))
+                if source.start > view.log_end() && self.keeps_records(&view) =>
+            {
+                self.skip_to(id, source, &view);
+            }
+            (Ok(EpochStart { start: source_start, .. }), Some(view)) => {
                 self.end(id, FetchEvent::OutOfRange { source_start, log_end: view.log_end() });
             }
             (Err(failure), _) => self.on_query_failed(id, failure),

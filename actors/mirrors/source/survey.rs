@@ -12,6 +12,7 @@ use protocol::messages::{
     DescribeMirrorsResponse, ListMirrorsResponse, MetadataRequest, MetadataResponse,
     metadata_request::MetadataRequestTopic,
 };
+use raft::MetadataImage;
 
 use crate::partition::mirror::services::SourcePartition;
 
@@ -24,6 +25,8 @@ pub struct Survey {
     /// Whether the source has any of the topics. If not, its brokers may have just restarted, and
     /// know none yet.
     has_any: bool,
+    /// See [`Survey::first_ids`].
+    first_ids: BTreeMap<TopicId, TopicId>,
     /// The source's mirrors that copy from this cluster; `None` if the survey left them out.
     mirrors: Option<Result<SourceMirrors, SourceError>>,
 }
@@ -128,7 +131,7 @@ impl Survey {
             })
             .collect();
         let has_any = topics.values().any(|topic| !topic.is_missing());
-        Survey { cluster_id: metadata.cluster_id, topics, has_any, mirrors: None }
+        Survey { cluster_id: metadata.cluster_id, topics, has_any, ..Survey::default() }
     }
 
     /// Refuses topics that were requested but are missing from the response: only a faulty source
@@ -146,6 +149,30 @@ impl Survey {
     #[must_use]
     pub fn with_mirrors(self, mirrors: Result<SourceMirrors, SourceError>) -> Survey {
         Survey { mirrors: Some(mirrors), ..self }
+    }
+
+    /// Replaces the ids of topics that have another id here, because the source had none when they
+    /// were started. Until its first id is recorded, a topic counts as having none.
+    #[must_use]
+    pub fn with_local_ids(mut self, image: &MetadataImage) -> Survey {
+        for (name, topic) in &mut self.topics {
+            let SourceTopic::Found { topic_id: found, .. } = topic else { continue };
+            let Some(here) = image.topics.id_of(name).filter(|_| !found.is_zero()) else {
+                continue;
+            };
+            let known = image.mirrors.source_topic_id(here);
+            if known.is_zero() {
+                self.first_ids.insert(here, std::mem::replace(found, TopicId::ZERO));
+            } else if known == *found {
+                *found = here;
+            }
+        }
+        self
+    }
+
+    /// The source's ids that are not recorded yet, by the ids here.
+    pub fn first_ids(&self) -> &BTreeMap<TopicId, TopicId> {
+        &self.first_ids
     }
 
     /// Whether the survey includes the source's mirrors.

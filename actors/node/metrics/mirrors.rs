@@ -99,12 +99,6 @@ const LEADERS_DOWN: Definition = Definition {
     labels: &["mirror"],
 };
 
-const BLOCKED: Definition = Definition {
-    name: "heliograph_mirror_blocked_partitions",
-    help: "Partitions that copy nothing, because a delayed deletion keeps their records.",
-    labels: &["mirror"],
-};
-
 const SYNC_SUCCESS: Definition = Definition {
     name: "heliograph_mirror_sync_last_success_timestamp_seconds",
     help: "When a periodic sync last succeeded.",
@@ -124,14 +118,10 @@ pub async fn collect(broker: &Arc<Broker>, families: &mut Families) {
     let mirrors: Vec<String> = image.mirror_names().map(|name| name.to_string()).collect();
     let mut unreachable: BTreeMap<String, u32> =
         broker.mirrors.entries().into_iter().map(|(name, _)| (name.to_string(), 0)).collect();
-    let mut blocked = unreachable.clone();
     for ((mirror, topic, partition), row) in describe::led_here(broker, &image, &mirrors).await {
         let index = partition.to_string();
         let labels = [mirror.as_str(), topic.as_str(), index.as_str()];
         add_row(families, labels, &row);
-        if row.delayed_deletion.blocks_copy {
-            *blocked.entry(mirror.clone()).or_default() += 1;
-        }
         let Some(topic_id) = image.topics.id_of(&topic) else { continue };
         let id = TopicIdPartition { topic_id, partition };
         if let Some(running) = broker.partitions.get(&id) {
@@ -141,9 +131,6 @@ pub async fn collect(broker: &Arc<Broker>, families: &mut Families) {
         if is_copied(&row) && handle.is_some_and(|handle| handle.obstacle(id).is_some()) {
             *unreachable.entry(mirror).or_default() += 1;
         }
-    }
-    for (mirror, count) in blocked {
-        families.add(&BLOCKED, &[mirror.as_str()], f64::from(count));
     }
     for (mirror, count) in unreachable {
         families.add(&LEADERS_DOWN, &[mirror.as_str()], f64::from(count));

@@ -42,7 +42,7 @@ impl MirrorRunner {
             MirrorEffect::CompareLogs { epoch } => self.compare_logs(epoch),
             MirrorEffect::CountRemoval(plan) => self.count_removal(plan),
             MirrorEffect::Truncate { to } => return self.truncate(to),
-            MirrorEffect::Reset { start } => return self.reset(start),
+            MirrorEffect::Reset { start } => self.reset(start),
             MirrorEffect::CopyAgain => self.copy_again(),
             MirrorEffect::ReportGap { from, to } => self.report_gap(from, to),
             MirrorEffect::AwaitFollowers { end } => {

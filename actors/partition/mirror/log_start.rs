@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mirror::deletion::DelayedStarts;
-use mirror::{DesiredState, LogEvent, MirrorEvent, MirroringState};
+use mirror::{DesiredState, MirroringState};
 use protocol::ids::{Offset, TimestampMs};
 use protocol::messages::describe_mirrors_response::DelayedDeletion;
 use raft::ResourceKind;
@@ -70,28 +70,11 @@ impl MirrorRunner {
         }
     }
 
-    /// Empties the log because the source's begins above its end, unless the delay forbids that.
-    pub(super) fn reset(&mut self, start: Offset) -> Option<MirrorEvent> {
-        if self.deletion_delay_ms() > 0 {
-            self.on_source_start(start);
-            if self.is_reset_delayed() {
-                return Some(LogEvent::ResetDelayed { until: self.next_check() }.into());
-            }
-            // If the effect is repeated, it must not wait again.
-            self.source_start.wanted = Some(start);
-        }
+    /// Empties the log because the source's begins above its end. While a deletion delay keeps
+    /// records here, the fetcher leaves a gap instead.
+    pub(super) fn reset(&mut self, start: Offset) {
         self.source_start.delayed = DelayedStarts::default();
         self.change_log(LogChange::Reset(start));
-        None
-    }
-
-    /// Ends the delay if it keeps the partition from copying. Returns whether it did.
-    pub(super) fn allow_reset(&mut self) -> bool {
-        let is_delayed = self.is_reset_delayed();
-        if is_delayed {
-            self.source_start.wanted = std::mem::take(&mut self.source_start.delayed).newest();
-        }
-        is_delayed
     }
 
     pub(super) fn on_deletion_timeout(&mut self) {
@@ -106,7 +89,11 @@ impl MirrorRunner {
     pub(super) fn delayed_deletion(&self) -> DelayedDeletion {
         let (view, delayed) = (&self.lease.view, &self.source_start.delayed);
         let Some(start) = delayed.newest() else { return DelayedDeletion::default() };
-        let records = start.min(view.log_end()).0 - view.log_start().0;
+        let (from, to) = (view.log_start(), start.min(view.log_end()));
+        let gaps = view.gaps().into_iter();
+        let missing: i64 =
+            gaps.map(|gap| (gap.end.min(to).0 - gap.start.max(from).0).max(0)).sum();
+        let records = to.0 - from.0 - missing;
         let due = delayed.due_times(view.log_end(), self.deletion_delay_ms());
         let Some((first, last)) = due.filter(|_| records > 0) else {
             return DelayedDeletion::default();
@@ -116,7 +103,6 @@ impl MirrorRunner {
             records,
             first_due_ms: first.0.saturating_add(to_wall_time),
             last_due_ms: last.0.saturating_add(to_wall_time),
-            blocks_copy: self.is_reset_delayed(),
         }
     }
 
@@ -127,14 +113,6 @@ impl MirrorRunner {
     fn deletion_delay_ms(&self) -> i64 {
         let image = self.host.image();
         config::deletion_delay_ms(image.configs.settings(ResourceKind::Mirror, &self.mirror))
-    }
-
-    /// Whether the source's log begins above the end of ours, whose records are not due yet.
-    fn is_reset_delayed(&self) -> bool {
-        let (source, end) = (&self.source_start, self.lease.view.log_end());
-        self.is_copying()
-            && source.delayed.newest().is_some_and(|start| start > end)
-            && source.wanted.unwrap_or(Offset::ZERO).max(self.lease.view.log_start()) < end
     }
 
     fn next_check(&self) -> TimestampMs {

@@ -11,6 +11,7 @@ use mirror::truncation::LogFacts;
 use protocol::batch::{self, BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
 use protocol::ids::{LeaderEpoch, Offset, ProducerId, Sequence};
+use protocol::messages::describe_mirrors_response::LogGaps;
 use storage::{ReadMode, ReadUpTo, ReadView};
 use tokio::time::Instant;
 
@@ -54,6 +55,17 @@ pub fn facts(view: &ReadView) -> LogFacts {
         _ => view.newest_epoch_end().0,
     };
     LogFacts { start: view.log_start(), end, newest_epoch, open_transactions: open }
+}
+
+/// Sums up the gaps that still have records below them.
+pub fn gaps(view: &ReadView) -> LogGaps {
+    let mut gaps = view.gaps();
+    gaps.retain(|gap| gap.start > view.log_start());
+    LogGaps {
+        offsets: gaps.iter().map(|gap| gap.end.since(gap.start)).sum(),
+        first_offset: gaps.first().map_or(0, |gap| gap.start.0),
+        end_offset: gaps.last().map_or(0, |gap| gap.end.0),
+    }
 }
 
 /// The largest epoch in the log that is not above `limit`, and its end.
@@ -122,12 +134,15 @@ pub fn local_records(
         }
         Ok(())
     })?;
+    // No transaction continues across a gap.
+    let gap_ends = view.gaps().into_iter().map(|gap| gap.end);
+    let lowest = gap_ends.filter(|end| *end <= from).fold(view.log_start(), Offset::max);
     let mut end = from;
-    while !continued.is_empty() && end > view.log_start() {
+    while !continued.is_empty() && end > lowest {
         if end < from && Instant::now() >= until {
             return Ok(RecordCount { count: records.count.max(1), is_minimum: true, ..records });
         }
-        let offsets = Offset(end.0 - STEP_BACK).max(view.log_start())..end;
+        let offsets = Offset(end.0 - STEP_BACK).max(lowest)..end;
         add_unended(view, &offsets, &mut continued, &mut records)?;
         end = offsets.start;
     }

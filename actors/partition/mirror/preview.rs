@@ -42,8 +42,6 @@ pub struct PreviewedPartition {
 /// Why a copy has to discard records to go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Blockage {
-    /// The source's log begins above the end of ours, which the deletion delay keeps.
-    DelayedReset,
     /// The source's log no longer continues ours.
     Diverged,
     /// The log may lack keys, so it has to be emptied and copied again.
@@ -104,9 +102,7 @@ pub async fn preview(
                 let why = problem.take().unwrap_or_else(|| "the source does not answer".into());
                 return Err(why.into());
             }
-            PreviewStep::Removal(mut plan) => {
-                // Here it is the start that ends the delay, and so deletes the records.
-                plan.follows_deletions &= blockage != Some(Blockage::DelayedReset);
+            PreviewStep::Removal(plan) => {
                 let truncates = plan.to < view.log_end();
                 let removal = removal::of_start(host, view, plan, until).await?;
                 let is_changed = truncates || removal != StartRemoval::default();

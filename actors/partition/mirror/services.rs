@@ -23,7 +23,7 @@ use crate::partition::{Acks, AppendResult};
 pub struct SourcePartition {
     /// The topic's name, the same on both sides.
     pub topic: TopicName,
-    /// Its id here; the source's too, unless the source has no topic ids.
+    /// Its id here; the source's too, unless the source had none when the topic was started.
     pub topic_id: TopicId,
     /// The partition's index.
     pub partition: PartitionIndex,

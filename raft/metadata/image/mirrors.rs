@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use mirror::protection::Timeline;
-use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicName};
+use protocol::ids::{LeaderEpoch, MirrorIncarnation, TopicId, TopicName};
 
 use super::{MetadataImage, TopicImage};
 use crate::metadata::mirror_name::MirrorName;
 use crate::metadata::records::{
-    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId, MirrorStatus,
-    MirrorTopicListing, ResourceKind,
+    DeletedMirrorTopics, Listing, MirrorClientsRedirected, MirrorSourceClusterId,
+    MirrorSourceTopicId, MirrorStatus, MirrorTopicListing, ResourceKind,
 };
 
 /// The mirrors with data beyond their configuration.
@@ -20,6 +20,8 @@ use crate::metadata::records::{
 pub struct MirrorsImage {
     mirrors: OrdMap<MirrorName, Arc<MirrorImage>>,
     deleted_topics: DeletedMirrorTopics,
+    /// The source's ids by the ids here, where they differ. They outlast a stop and the mirror.
+    source_topic_ids: OrdMap<TopicId, TopicId>,
 }
 
 /// A mirror's data beyond its configuration.
@@ -88,6 +90,29 @@ impl MirrorsImage {
     /// both.
     pub(crate) fn first_leader_epoch(&self) -> LeaderEpoch {
         LeaderEpoch(self.deleted_topics.last_leader_epoch.0.saturating_add(1))
+    }
+
+    /// The id that a topic has at its source; zero if the source has reported none so far.
+    pub fn source_topic_id(&self, topic_id: TopicId) -> TopicId {
+        self.source_topic_ids.get(&topic_id).copied().unwrap_or(topic_id)
+    }
+
+    /// The topics whose id is not their source's.
+    pub(crate) fn source_topic_ids(&self) -> impl Iterator<Item = MirrorSourceTopicId> {
+        let ids = self.source_topic_ids.iter();
+        ids.map(|(&topic_id, &source_id)| MirrorSourceTopicId { topic_id, source_id })
+    }
+
+    pub(super) fn replay_source_topic_id(&mut self, record: &MirrorSourceTopicId) {
+        if record.source_id == record.topic_id {
+            self.forget_source_topic_id(record.topic_id);
+        } else {
+            self.source_topic_ids.insert(record.topic_id, record.source_id);
+        }
+    }
+
+    pub(super) fn forget_source_topic_id(&mut self, topic_id: TopicId) {
+        self.source_topic_ids.remove(&topic_id);
     }
 
     pub(super) fn note_incarnation(&mut self, incarnation: MirrorIncarnation) {

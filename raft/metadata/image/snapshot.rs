@@ -88,6 +88,7 @@ impl MetadataImage {
                 }));
             }
         }
+        records.extend(self.mirrors.source_topic_ids().map(MetadataRecord::MirrorSourceTopicId));
         let deleted = self.mirrors.deleted_topics();
         if deleted != DeletedMirrorTopics::default() {
             records.push(MetadataRecord::DeletedMirrorTopics(deleted));

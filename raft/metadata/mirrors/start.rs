@@ -13,6 +13,7 @@ use protocol::messages::{
 };
 
 use super::patterns::{self, Patterns};
+use super::source_ids::no_source_id;
 use super::stop::desired_record;
 use super::topic_name;
 use crate::metadata::acl::TopicAwaitsAcls;
@@ -218,6 +219,7 @@ impl MetadataImage {
             keeps_local_records: start.keeps_local_records,
             is_drained: false,
         }));
+        records.extend(source_id.is_zero().then(|| no_source_id(topic_id)));
         let offsets = start.copy_starts.get(&*requested.topic_name).copied().unwrap_or_default();
         let late = (0..requested.num_partitions).zip(offsets).filter(|(_, offset)| **offset > 0);
         records.extend(late.map(|(index, offset)| {
@@ -241,20 +243,11 @@ impl MetadataImage {
     ) -> Result<StartedTopic, Error> {
         let mirror = start.mirror;
         let source_id = TopicId(requested.topic_id);
-        if !source_id.is_zero() && source_id != topic.id {
+        if !self.may_be_same_topic(topic.id, source_id) {
             let (topic, here) = (topic.name.to_string(), topic.id);
             return Err(Error::InconsistentTopicId { topic, here, source_id });
         }
-        let current = topic.partition_count();
-        if requested.num_partitions > 0 && requested.num_partitions < current {
-            let reason = format!(
-                "Topic '{}' has {current} partitions here, but only {} on the source. Add the \
-                 missing ones there, or save what they hold here, delete the topic and start it \
-                 again.",
-                topic.name, requested.num_partitions
-            );
-            return Err(Error::InvalidPartitions { reason });
-        }
+        check_partition_count(topic, requested)?;
         let mut records = Vec::new();
         if let Some(membership) = &topic.mirror {
             if membership.mirror == *mirror && membership.desired == MirrorDesired::Active {
@@ -269,6 +262,9 @@ impl MetadataImage {
                 return Ok(StartedTopic { records, note: None });
             }
             check_restartable(mirror, topic, membership)?;
+        }
+        if source_id.is_zero() && topic.mirror.is_none() && !topic.was_mirrored() {
+            records.push(no_source_id(topic.id));
         }
         // A topic that was never in a mirror may hold local records. For a stopped one, its last
         // stop determines which records are local.
@@ -376,6 +372,21 @@ fn next_epoch(
     let change = PartitionChange::new(topic_id, partition);
     let change = PartitionChange { min_leader_epoch: Some(min), ..change };
     epochs::may_bump(min, min).then_some(MetadataRecord::PartitionChange(change))
+}
+
+/// Checks that the source has all partitions of a topic that exists here.
+fn check_partition_count(topic: &TopicImage, requested: &StartMirrorTopic) -> Result<(), Error> {
+    let current = topic.partition_count();
+    if requested.num_partitions > 0 && requested.num_partitions < current {
+        let reason = format!(
+            "Topic '{}' has {current} partitions here, but only {} on the source. Add the \
+             missing ones there, or save what they hold here, delete the topic and start it \
+             again.",
+            topic.name, requested.num_partitions
+        );
+        return Err(Error::InvalidPartitions { reason });
+    }
+    Ok(())
 }
 
 /// Checks that all partitions are stopped: only then can a mirror topic start again.

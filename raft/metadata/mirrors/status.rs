@@ -10,7 +10,7 @@ use crate::metadata::image::MetadataImage;
 use crate::metadata::records::{MetadataRecord, MirrorStatus};
 
 impl MetadataImage {
-    /// Stores a mirror's timeline, or its comparison with the source.
+    /// Stores a mirror's timeline, its comparison with the source, or the source's topic ids.
     ///
     /// # Errors
     /// No such mirror (137).
@@ -19,6 +19,10 @@ impl MetadataImage {
         request: &RecordMirrorStatusRequest,
     ) -> Result<Decision<RecordMirrorStatusResponse>, Error> {
         let mirror = self.existing_mirror(&request.mirror)?;
+        if !request.source_topic_ids.is_empty() {
+            let records = self.first_source_id_records(&mirror, &request.source_topic_ids);
+            return Ok(Decision::new(records, RecordMirrorStatusResponse::default()));
+        }
         let known = |time_ms: i64| (time_ms >= 0).then_some(time_ms);
         let timeline = request.comparison.is_empty().then(|| Timeline {
             protected_ms: known(request.protected_ms),

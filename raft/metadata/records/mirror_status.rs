@@ -1,6 +1,7 @@
-//! The record of what brokers have seen of a mirror.
+//! The records of what brokers have seen of a mirror.
 
 use mirror::protection::Timeline;
+use protocol::ids::TopicId;
 use serde::{Deserialize, Serialize};
 
 use crate::metadata::mirror_name::MirrorName;
@@ -13,4 +14,13 @@ pub struct MirrorStatus {
     /// A [`mirror::readiness::Comparison`] as JSON, so that checks can be added without a new
     /// record. The controller does not read it.
     pub comparison: Option<Vec<u8>>,
+}
+
+/// The id that the source has for a mirror topic. Without this record, it is the topic's own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorSourceTopicId {
+    /// The id here.
+    pub topic_id: TopicId,
+    /// Zero while the source has reported none.
+    pub source_id: TopicId,
 }

@@ -27,6 +27,7 @@ numbered!(MetadataRecord {
     19 => MirrorPartitionHistory(record),
     20 => Scram(record),
     21 => ClearElr,
+    22 => MirrorSourceTopicId(record),
     24 => ClientQuota(record),
     30 => Acl(record),
     31 => RemoveAcl(record),

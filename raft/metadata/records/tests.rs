@@ -62,6 +62,10 @@ pub(crate) fn one_of_each() -> Vec<MetadataRecord> {
             ..PartitionChange::new(topic_id, partition)
         }),
         MetadataRecord::ClearElr,
+        MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId {
+            topic_id,
+            source_id: TopicId::ZERO,
+        }),
         MetadataRecord::Config(ConfigRecord {
             resource: ResourceKind::Mirror,
             name: "m".to_owned(),

@@ -59,6 +59,9 @@ pub(super) fn record(image: &MetadataImage, record: &MetadataRecord) -> String {
         MetadataRecord::MirrorSourceClusterId(r) => {
             format!("MirrorSourceClusterId {} {}", r.mirror, r.cluster_id)
         }
+        MetadataRecord::MirrorSourceTopicId(r) => {
+            format!("MirrorSourceTopicId {} {}", topic(r.topic_id), short(r.source_id))
+        }
         MetadataRecord::MirrorTopicState(r) => mirror_topic_state(&topic(r.topic_id), r),
         MetadataRecord::MirrorTopicRemoved(r) => {
             format!("MirrorTopicRemoved {}", topic(r.topic_id))

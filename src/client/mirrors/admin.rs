@@ -24,7 +24,7 @@ use super::check::Protection;
 use super::count::Count;
 use super::problems::MirrorProblems;
 use super::request::{LocalRecordsPolicy, TopicRequest, TopicSelector};
-use super::rows::{BootstrapPort, DelayedDeletion, ListRow, PartitionRow};
+use super::rows::{BootstrapPort, DelayedDeletion, Gaps, ListRow, PartitionRow};
 use super::syncs::{MirrorSyncs, SyncRow};
 use crate::admin::Admin;
 use crate::admin::topics::metadata_request;
@@ -515,8 +515,13 @@ fn partition_row(
                 records: it.records,
                 first_due_ms: it.first_due_ms,
                 last_due_ms: it.last_due_ms,
-                blocks_copy: it.blocks_copy,
             }
+        }),
+        gaps: Some(partition.gaps).filter(|gaps| gaps.offsets > 0).map(|gaps| Gaps {
+            offsets: gaps.offsets,
+            first_offset: gaps.first_offset,
+            last_offset: gaps.end_offset.saturating_sub(1),
+            groups: None,
         }),
         ..PartitionRow::default()
     }

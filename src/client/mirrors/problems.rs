@@ -10,7 +10,7 @@ use mirror::readiness::of_direct_writers;
 use super::admin::Description;
 use super::rows::PartitionRow;
 use super::timestamp::utc;
-use super::{min_isr, syncs};
+use super::{gaps, min_isr, syncs};
 use crate::text::plural;
 
 /// Topics named per line; the rest are counted.
@@ -34,6 +34,7 @@ pub fn all(description: &Description) -> Vec<String> {
         let mirror = &rows[0].mirror;
         lines.extend(of_topics(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(delayed_deletions(rows).map(|line| format!("Mirror {mirror}, {line}")));
+        lines.extend(gaps::lines(rows).iter().map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(source_growth(rows).map(|line| format!("Mirror {mirror}, {line}")));
         lines.extend(push_backs(rows).map(|line| format!("Mirror {mirror}, {line}")));
         let direct = rows[0].protection.as_ref().and_then(of_direct_writers);
@@ -55,9 +56,7 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     });
     let mut silent: BTreeMap<&str, i64> = BTreeMap::new();
     // Nobody fetches a paused partition: only its mirror can have a problem.
-    let is_silent = |row: &PartitionRow| {
-        row.is_silent() && !row.is(MirroringState::Paused) && !row.awaits_reset()
-    };
+    let is_silent = |row: &PartitionRow| row.is_silent() && !row.is(MirroringState::Paused);
     for row in rows.iter().filter(|row| is_silent(row)) {
         let age = silent.entry(&row.mirror).or_insert(i64::MAX);
         *age = (*age).min(row.source_offset_age_ms / 1_000);
@@ -87,37 +86,24 @@ pub fn lines(rows: &[PartitionRow], problems: &MirrorProblems) -> Vec<String> {
     of_mirrors.chain(of_partitions).collect()
 }
 
-/// Sentences on the records of one mirror that wait for their deletion: for the partitions that
-/// go on copying, and for those that cannot.
-fn delayed_deletions(rows: &[PartitionRow]) -> impl Iterator<Item = String> {
-    [false, true].into_iter().filter_map(move |blocks_copy| {
-        let waiting = |row: &&PartitionRow| {
-            row.delayed_deletion.is_some_and(|deletion| deletion.blocks_copy == blocks_copy)
-        };
-        let rows: Vec<&PartitionRow> = rows.iter().filter(waiting).collect();
-        let deletions = || rows.iter().filter_map(|row| row.delayed_deletion);
-        let first = utc(deletions().map(|deletion| deletion.first_due_ms).min()?);
-        let last = utc(deletions().map(|deletion| deletion.last_due_ms).max()?);
-        let when = match first == last {
-            true => format!("until {last}"),
-            false => format!("until between {first} and {last}"),
-        };
-        let records: i64 = deletions().map(|deletion| deletion.records).sum();
-        let blocked = match blocks_copy {
-            true => {
-                "; nothing is copied meanwhile, because the source has deleted past their end: \
-                     --start --discard-local-records deletes them now"
-            }
-            false => "",
-        };
-        Some(format!(
-            "{}: {} that the source has deleted {} kept {when}, or longer if the topic is paused \
-             or stopped{blocked}",
-            places_of(&rows),
-            plural(records, "record"),
-            if records == 1 { "is" } else { "are" }
-        ))
-    })
+/// A sentence on the records of one mirror that wait for their deletion.
+fn delayed_deletions(rows: &[PartitionRow]) -> Option<String> {
+    let rows = Vec::from_iter(rows.iter().filter(|row| row.delayed_deletion.is_some()));
+    let deletions = || rows.iter().filter_map(|row| row.delayed_deletion);
+    let first = utc(deletions().map(|deletion| deletion.first_due_ms).min()?);
+    let last = utc(deletions().map(|deletion| deletion.last_due_ms).max()?);
+    let when = match first == last {
+        true => format!("until {last}"),
+        false => format!("until between {first} and {last}"),
+    };
+    let records: i64 = deletions().map(|deletion| deletion.records).sum();
+    Some(format!(
+        "{}: {} that the source has deleted {} kept {when}, or longer if the topic is paused or \
+         stopped",
+        places_of(&rows),
+        plural(records, "record"),
+        if records == 1 { "is" } else { "are" }
+    ))
 }
 
 /// A sentence on the stopped partitions of one mirror that have grown at the source.
@@ -294,24 +280,17 @@ mod tests {
     }
 
     #[test]
-    fn delayed_deletions_are_added_up_and_those_that_block_the_copy_named() {
-        let waiting = |partition, last_due_ms, blocks_copy| PartitionRow {
-            delayed_deletion: Some(DelayedDeletion {
-                records: 10,
-                first_due_ms: 0,
-                last_due_ms,
-                blocks_copy,
-            }),
+    fn delayed_deletions_are_added_up() {
+        let waiting = |partition, last_due_ms| PartitionRow {
+            delayed_deletion: Some(DelayedDeletion { records: 10, first_due_ms: 0, last_due_ms }),
             ..row("a", partition, 0)
         };
-        let rows = [waiting(0, 0, false), waiting(1, 9_000, false), waiting(2, 0, true)];
-        let [copying, blocked] = &Vec::from_iter(delayed_deletions(&rows))[..] else { panic!() };
+        let rows = [waiting(0, 0), waiting(1, 9_000), row("a", 2, 0)];
         let expected = "a 0-1: 20 records that the source has deleted are kept until between \
                         1970-01-01T00:00:00Z and 1970-01-01T00:00:09Z, or longer if the topic is \
                         paused or stopped";
-        assert_eq!(copying, expected);
-        assert!(blocked.starts_with("a 2: 10 ") && blocked.ends_with("deletes them now"));
-        assert_eq!(delayed_deletions(&[row("a", 0, 0)]).count(), 0);
+        assert_eq!(delayed_deletions(&rows).unwrap(), expected);
+        assert_eq!(delayed_deletions(&[row("a", 0, 0)]), None);
     }
 
     #[test]

@@ -67,6 +67,9 @@ pub struct PartitionRow {
     /// What the source has deleted, and `mirror.deletion.delay.ms` keeps here.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub delayed_deletion: Option<DelayedDeletion>,
+    /// What the source deleted before it was copied, while older records are kept here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gaps: Option<Gaps>,
     /// How far a stopped partition has been pushed back to its source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub push_back: Option<PushPhase>,
@@ -138,8 +141,18 @@ pub struct DelayedDeletion {
     pub records: i64,
     pub first_due_ms: i64,
     pub last_due_ms: i64,
-    /// Whether the source's log begins above them, so that nothing is copied until they go.
-    pub blocks_copy: bool,
+}
+
+/// The gaps in a partition's log, summed up.
+#[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Gaps {
+    /// How many offsets are missing.
+    pub offsets: i64,
+    pub first_offset: i64,
+    pub last_offset: i64,
+    /// The groups that have yet to cross a gap; `None` unless they were looked up.
+    pub groups: Option<Vec<String>>,
 }
 
 impl PartitionRow {
@@ -159,11 +172,6 @@ impl PartitionRow {
             false => -1,
         };
         (missing >= 0).then_some(missing)
-    }
-
-    /// Whether nothing is copied until a delayed deletion has emptied the log.
-    pub fn awaits_reset(&self) -> bool {
-        self.delayed_deletion.is_some_and(|deletion| deletion.blocks_copy)
     }
 
     /// Whether a stop has ended the queries of the source, which may have grown since.

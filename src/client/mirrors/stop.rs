@@ -20,6 +20,7 @@ use self::report::Report;
 use super::admin::{Description, MirrorAdmin, TopicOutcome};
 use super::bootstrap::stop_notes;
 use super::check::{self, Readiness};
+use super::gaps;
 use super::outcome::{OperationError, Outcome, succeeded};
 use super::problems::some_of;
 use super::request::TopicRequest;
@@ -113,7 +114,7 @@ async fn stop(
     if names.is_empty() {
         return Ok(Stopped { outcome, ..Stopped::default() });
     }
-    let description = match await_writable(admin, request.mirror, &names, options).await {
+    let mut description = match await_writable(admin, request.mirror, &names, options).await {
         Ok(description) => description,
         Err(cause) => {
             outcome.failures.push(OperationError::StopPending(cause));
@@ -147,6 +148,7 @@ async fn stop(
             false => outcome.notes.extend(ahead.lines(request.mirror)),
         }
     }
+    gaps::add_groups(admin, &mut description.rows).await;
     let report = Report::new(description, source, removals);
     outcome.notes.extend(report.loss_warnings().into_iter().chain(report.warnings()));
     if is_drained && report.source_has_more() {
@@ -172,6 +174,7 @@ pub async fn preview(admin: &MirrorAdmin, request: &TopicRequest<'_>) -> Result<
     let is_alive = source.status.heard_ms >= 0;
     outcome.notes.extend(stop_notes(admin, request, &description, true, is_alive).await);
     source.compared = source::mirroring(&description.rows);
+    gaps::add_groups(admin, &mut description.rows).await;
     let report = Report::new(description, source, removals);
     let earlier = names.into_iter().filter(|name| !running.contains(*name));
     let earlier = earlier.map(str::to_owned).collect();

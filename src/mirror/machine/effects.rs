@@ -43,8 +43,7 @@ pub enum MirrorEffect {
         /// The first offset to remove.
         to: Offset,
     },
-    /// Empty the log and restart it at another offset. Response: `LogEvent::Truncated` or
-    /// `ResetDelayed`.
+    /// Empty the log and restart it at another offset. Response: `LogEvent::Truncated`.
     Reset {
         /// The new log start and end.
         start: Offset,

@@ -147,11 +147,6 @@ pub enum LogEvent {
         /// records above the truncation point.
         starts_over: bool,
     },
-    /// Response to `Reset` while the mirror's deletion delay keeps the records.
-    ResetDelayed {
-        /// When to fetch again: the source may have been restored by then.
-        until: TimestampMs,
-    },
     /// Response to `CountRemoval`.
     Removal(Box<StartRemoval>),
     /// Response to `AwaitFollowers`: no relevant follower holds more than the leader.
@@ -328,7 +323,6 @@ impl MirrorEvent {
             MirrorEvent::Log(event) => match event {
                 LogEvent::Facts(_) => "LogFacts",
                 LogEvent::Truncated { .. } => "Truncated",
-                LogEvent::ResetDelayed { .. } => "ResetDelayed",
                 LogEvent::Removal(_) => "Removal",
                 LogEvent::FollowersAligned => "FollowersAligned",
             },

@@ -30,8 +30,6 @@ pub enum MirroringStep {
         /// The source's log start.
         to: Offset,
     },
-    /// The log has to be emptied, but its records are kept for a while. Nothing can be copied.
-    AwaitingReset,
     /// The log is being emptied, to copy it again from the start.
     CopyingAgain,
     /// Followers that still hold the truncated records. Once the log has grown past their end
@@ -50,7 +48,6 @@ impl MirroringStep {
         match self {
             MirroringStep::Fetching { .. } => vec![MirrorEffect::StartFetching { leader_epoch }],
             MirroringStep::Resetting { to, .. } => vec![MirrorEffect::Reset { start: *to }],
-            MirroringStep::AwaitingReset => Vec::new(),
             MirroringStep::CopyingAgain => vec![MirrorEffect::CopyAgain],
             MirroringStep::AwaitingFollowers { end } => {
                 vec![MirrorEffect::AwaitFollowers { end: *end }]
@@ -81,7 +78,6 @@ pub(super) fn on_raised(context: Box<Context>, step: MirroringStep, attempt: i16
             let step = MirroringStep::Fetching { unreachable_since, requested_bump: None };
             go(context, step, attempt)
         }
-        MirroringStep::AwaitingReset => go(context, MirroringStep::FRESH, attempt),
         MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
         | MirroringStep::AwaitingFollowers { .. } => go(context, step, attempt),
@@ -164,10 +160,6 @@ pub(super) fn on_log(
             let row = context.row.clone();
             rewrite(context, attempt, row)
         }
-        (MirroringStep::Resetting { .. }, LogEvent::ResetDelayed { until }) => (
-            PartitionMirror::Mirroring { context, step: MirroringStep::AwaitingReset, attempt },
-            vec![MirrorEffect::SetTimer { at: until }],
-        ),
         (MirroringStep::Resetting { from, to }, LogEvent::Truncated { .. }) => {
             if from == Offset::ZERO {
                 // Records that the source deleted before the first copy are not a gap.
@@ -187,7 +179,6 @@ pub(super) fn on_log(
             LogEvent::Facts(_)
             | LogEvent::Removal(_)
             | LogEvent::Truncated { .. }
-            | LogEvent::ResetDelayed { .. }
             | LogEvent::FollowersAligned,
         ) => stay(context, step, attempt),
     }
@@ -261,7 +252,6 @@ pub(super) fn on_timer_fired(
             on_source(context, step, attempt, error, now)
         }
         MirroringStep::Fetching { unreachable_since: None, .. } => stay(context, step, attempt),
-        MirroringStep::AwaitingReset => go(context, MirroringStep::FRESH, attempt),
         MirroringStep::Resetting { .. }
         | MirroringStep::CopyingAgain
         | MirroringStep::AwaitingFollowers { .. } => go(context, step, attempt),
@@ -281,7 +271,6 @@ pub(super) fn on_step_failed(
             stay(context, step, attempt)
         }
         MirroringStep::Resetting { .. }
-        | MirroringStep::AwaitingReset
         | MirroringStep::CopyingAgain
         | MirroringStep::AwaitingFollowers { .. } => failed::on_error(context, attempt, reason),
     }

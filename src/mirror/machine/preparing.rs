@@ -158,7 +158,6 @@ pub(super) fn on_log(context: Box<Context>, step: PreparingStep, event: LogEvent
             LogEvent::Facts(_)
             | LogEvent::Removal(_)
             | LogEvent::Truncated { .. }
-            | LogEvent::ResetDelayed { .. }
             | LogEvent::FollowersAligned,
         ) => stay(context, step),
     }

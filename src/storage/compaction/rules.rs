@@ -131,7 +131,11 @@ impl<'a> Rules<'a> {
         let record = ControlRecord::of_batch(batch).map_err(Error::invalid)?;
         match record {
             None => return Ok(None),
-            Some(ControlRecord::MirrorPidReset { .. } | ControlRecord::Other { .. }) => {
+            Some(
+                ControlRecord::MirrorPidReset { .. }
+                | ControlRecord::MirrorGap { .. }
+                | ControlRecord::Other { .. },
+            ) => {
                 return Ok(Some(batch.clone()));
             }
             Some(ControlRecord::EndTransaction { .. }) => {}

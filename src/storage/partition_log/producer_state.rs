@@ -198,11 +198,11 @@ pub(super) fn replay_batch(
     states: &mut ProducerStates,
     header: &BatchHeader,
     bytes: Bytes,
-) -> Option<AbortedTransaction> {
+) -> SmallVec<[AbortedTransaction; 1]> {
     let replayed = states.replay(&RecordBatch { header: *header, bytes });
     replayed.unwrap_or_else(|error| {
         // Appends refuse such batches; its meaning cannot be known.
         tracing::warn!(offset = %header.base_offset, %error, "skipping an invalid control batch");
-        None
+        SmallVec::new()
     })
 }

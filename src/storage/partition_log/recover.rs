@@ -354,7 +354,7 @@ impl Walk<'_> {
                     }
                     active.note(&found.header, self.config);
                     self.next_offset = found.header.next_offset();
-                    if let Some(one) = replay_batch(&mut self.producers, &found.header, bytes) {
+                    for one in replay_batch(&mut self.producers, &found.header, bytes) {
                         aborted.append(one);
                     }
                 }

@@ -128,6 +128,9 @@ impl PartitionLog {
     fn find_truncation_point(&self, to: Offset) -> Result<TruncationPoint, Error> {
         let segments = self.view.segments();
         let start = self.view.log_start();
+        // Without the record that ends a mirror's gap, nothing would explain the rest of it.
+        let gap = self.view.next_gap(to);
+        let to = gap.map_or(to, |gap| to.min(gap.start).max(start));
         let after = segments.partition_point(|segment| segment.base <= to);
         let at = after.checked_sub(1).expect("the log start is in a segment");
         let segment = &segments[at];

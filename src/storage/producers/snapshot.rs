@@ -26,11 +26,14 @@
 //! |---|---|
 //! | 4 | number of entries of retired producers |
 //! | 46 each | those entries |
+//! | 4 | number of a mirror's gaps |
+//! | 16 each | the first offset of each gap, and the offset after it |
 //! | 8 each | the ids of the producers whose last marker is an ABORT |
 //!
 //! The file need not be synced: the CRC reveals damage.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use protocol::batch::crc32c;
@@ -84,8 +87,9 @@ impl ProducerStates {
         bytes.extend_from_slice(&VERSION.to_be_bytes());
         bytes.extend_from_slice(&0u32.to_be_bytes());
         self.write_entries(&mut bytes, &self.entries);
-        if !self.retired.is_empty() || !self.aborted_last.is_empty() {
+        if !self.retired.is_empty() || !self.aborted_last.is_empty() || !self.gaps.is_empty() {
             self.write_entries(&mut bytes, &self.retired);
+            write_gaps(&mut bytes, &self.gaps);
             bytes.extend(self.aborted_last.iter().flat_map(|id| id.0.to_be_bytes()));
         }
         let crc = crc32c(&bytes[ENTRIES_AT..]);
@@ -139,6 +143,7 @@ impl ProducerStates {
         }
         if !rest.is_empty() {
             states.retired = read_entries(&mut rest).ok_or_else(length)?;
+            states.gaps = read_gaps(&mut rest).ok_or_else(length)?;
         }
         while !rest.is_empty() {
             let id = take(&mut rest).map(i64::from_be_bytes).ok_or_else(length)?;
@@ -146,6 +151,21 @@ impl ProducerStates {
         }
         Ok(states)
     }
+}
+
+fn write_gaps(bytes: &mut Vec<u8>, gaps: &[Range<Offset>]) {
+    let count = u32::try_from(gaps.len()).expect("gaps are fewer than 2^32");
+    bytes.extend_from_slice(&count.to_be_bytes());
+    for gap in gaps {
+        bytes.extend_from_slice(&gap.start.0.to_be_bytes());
+        bytes.extend_from_slice(&gap.end.0.to_be_bytes());
+    }
+}
+
+fn read_gaps(rest: &mut &[u8]) -> Option<Vec<Range<Offset>>> {
+    let count = take(rest).map(u32::from_be_bytes)?;
+    let mut offset = || take(rest).map(i64::from_be_bytes).map(Offset);
+    (0..count).map(|_| Some(offset()?..offset()?)).collect()
 }
 
 fn read_entries(rest: &mut &[u8]) -> Option<Entries> {

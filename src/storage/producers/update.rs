@@ -1,7 +1,8 @@
 //! Checks an append against the state of its producers by Kafka's rules, without changing that
 //! state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use protocol::batch::{BatchHeader, RecordBatch};
 use protocol::control::{ControlRecord, TransactionEnd};
@@ -21,6 +22,7 @@ pub struct Changes {
     pub(super) started: SmallVec<[OpenTransaction; 1]>,
     pub(super) completed: SmallVec<[CompletedTransaction; 1]>,
     pub(super) markers: SmallVec<[(ProducerId, Offset, TransactionEnd); 1]>,
+    pub(super) gaps: Vec<Range<Offset>>,
     pub(super) reset: bool,
 }
 
@@ -140,7 +142,29 @@ impl<'a> ProducerUpdate<'a> {
                 self.changes.reset = true;
                 Ok(())
             }
+            ControlRecord::MirrorGap { from } => {
+                self.abort_open_transactions(base_offset);
+                self.changes.gaps.push(base_offset.min(*from)..base_offset.next());
+                Ok(())
+            }
             ControlRecord::Other { .. } => Ok(()),
+        }
+    }
+
+    /// What their producers write after `last_offset` begins new transactions.
+    fn abort_open_transactions(&mut self, last_offset: Offset) {
+        let completed: BTreeSet<Offset> =
+            self.changes.completed.iter().map(|completed| completed.first_offset).collect();
+        let started = self.states.open.values().chain(&self.changes.started);
+        let open: Vec<OpenTransaction> =
+            started.filter(|open| !completed.contains(&open.first_offset)).copied().collect();
+        for OpenTransaction { producer_id, first_offset, .. } in open {
+            let entry = ProducerEntry { transaction_start: None, ..self.entry(producer_id) };
+            self.changes.entries.insert(producer_id, Box::new(entry));
+            let end = TransactionEnd::Abort;
+            self.changes.markers.push((producer_id, last_offset, end));
+            let aborted = CompletedTransaction { producer_id, first_offset, last_offset, end };
+            self.changes.completed.push(aborted);
         }
     }
 

@@ -174,7 +174,12 @@ impl ReadView {
         let bound = match request.up_to {
             ReadUpTo::LogEnd => batches.log_end,
             ReadUpTo::HighWatermark => batches.high_watermark,
-            ReadUpTo::LastStable => batches.last_stable_offset,
+            // A consumer skips an aborted producer's batches until its marker or the end of the
+            // response. Transactions that a mirror's gap aborts have no marker, so the read ends.
+            ReadUpTo::LastStable => match self.next_gap(request.offset) {
+                Some(gap) => gap.end.min(batches.last_stable_offset),
+                None => batches.last_stable_offset,
+            },
         };
         if request.offset >= bound {
             return Ok(batches);

@@ -296,6 +296,7 @@ fn control(out: &mut impl Write, record: &Record) -> io::Result<()> {
                 Object::new().field("version", 0).field("sourceClusterId", source_cluster_id);
             write!(out, " MirrorPidReset {json}")
         }
+        Ok(ControlRecord::MirrorGap { from }) => write!(out, " MirrorGap firstOffset: {from}"),
         Ok(ControlRecord::Other { kind }) => write!(out, " controlType: UNKNOWN({kind})"),
         Err(error) => write!(out, " controlType: unreadable ({error})"),
     }

@@ -297,9 +297,9 @@ async fn blocked(
     }
 }
 
-/// Permanently FAILED, like a partition that is not allowed to truncate, or waiting to be emptied.
+/// Permanently FAILED, like a partition that is not allowed to truncate.
 fn is_blocked(row: &PartitionRow) -> bool {
-    row.is(MirroringState::Failed) && row.attempt < 0 || row.awaits_reset()
+    row.is(MirroringState::Failed) && row.attempt < 0
 }
 
 /// Whether a transaction is open in a partition that has a leader.

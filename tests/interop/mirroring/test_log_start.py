@@ -4,8 +4,9 @@ nothing below it can be read, and the copy stays byte-equal.
 
 import harness
 import pytest
-from confluent_kafka import OFFSET_END, Consumer, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, Producer, TopicPartition
 from harness import load, segments, wire
+from harness.mirror_sync import committed, consume
 from harness.topics import create_topic, delete_records, produce
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.timeout(180)]
@@ -109,6 +110,51 @@ def test_retention_overtaking_the_copy_leaves_a_reported_gap(source, destination
     assert "gap: offsets 100 to 149 were gone at the source" in row["reason"], row
     found = load.read_all(destination.bootstrap, topic, 1)
     assert [offset for _, offset, _, _ in found] == list(range(150, 200))
+
+
+def test_copy_continues_after_a_gap_while_the_delay_keeps_older_records(
+        source, destination, unique, tmp_path):
+    cli, mirror, group = destination.mirrors(), unique("delayed"), unique("behind")
+    topic = create_topic(source, unique("purged"), 1)
+    produce(source, topic, 10)
+    writer = Producer({"bootstrap.servers": source.bootstrap, "transactional.id": topic,
+                       "transaction.timeout.ms": 600_000, "log_level": 0})
+    writer.init_transactions(60)
+    writer.begin_transaction()
+
+    def write(value):
+        writer.produce(topic, value)
+        assert writer.flush(30) == 0
+
+    def offsets(isolation):
+        return [offset for _, offset, _, _ in load.read_all(destination.bootstrap, topic, 1,
+                                                            isolation)]
+    write("below the gap")
+    cli.create(mirror, source.bootstrap, **{"mirror.deletion.delay.ms": 86_400_000})
+    cli.start(mirror, topic)
+    harness.eventually(lambda: cli.rows(mirror, topic)[0]["highWatermark"] == 11, 30, "the copy")
+    consume(destination, topic, group, 4)
+    cli.must("--pause", "--mirror", mirror, "--topics", topic)
+    cli.wait_state(mirror, topic, "PAUSED")
+    for value in ("in the gap", "in the gap too", "above the gap"):
+        write(value)
+    writer.commit_transaction(30)
+    assert delete_records(source, topic, 13) == 13
+    cli.must("--resume", "--mirror", mirror, "--topics", topic)
+
+    harness.eventually(lambda: cli.rows(mirror, topic)[0]["highWatermark"] == 15, 30, "the rest")
+    assert offsets("read_uncommitted") == [*range(11), 13]
+    assert offsets("read_committed") == [*range(10), 13]
+    assert committed(destination, topic, group) == 4
+    [row] = cli.rows(mirror, topic)
+    assert row["gaps"] == {"offsets": 2, "firstOffset": 11, "lastOffset": 12, "groups": [group]}
+    settings = tmp_path / "source.properties"
+    settings.write_text(f"bootstrap.servers={source.bootstrap}\n")
+    cli.must("--verify", "--mirror", mirror, "--mirror-config", settings, "--topics", topic)
+    for command in (["--describe"], ["--stop", "--topics", topic]):
+        done = cli.run(*command, "--mirror", mirror)
+        text = " ".join((done.stdout + done.stderr).split())
+        assert done.returncode == 0 and "a gap at offsets 11 to 12" in text and group in text, text
 
 
 @pytest.mark.promise_mirrored_is_byte_equal

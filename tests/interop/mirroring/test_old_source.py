@@ -7,9 +7,9 @@ import harness
 import pytest
 from confluent_kafka.admin import NewTopic
 from harness import segments
-from harness.mirror_sync import check_following, check_group
-from harness.mirrors import first_write
-from harness.topics import write_single_batches
+from harness.mirror_sync import check_following, check_group, committed, consume
+from harness.mirrors import first_write, wait_copied
+from harness.topics import create_topic, produce, write_single_batches
 
 pytestmark = [pytest.mark.mirroring, pytest.mark.long, pytest.mark.timeout(600)]
 
@@ -64,6 +64,16 @@ class OldKafka(harness.Kafka):
         self.processes[node] = harness.Process(command, directory / "server.log")
         if wait:
             self.wait_ready()
+
+    def upgrade(self, version, protocol):
+        """Restarts the brokers one by one, with this release and inter-broker protocol."""
+        harness.download("old", version)
+        self.libs = harness.ROOT / ".kafka" / "libs" / version
+        for node in (1, 2):
+            self.stop_node(node)
+            settings = self._settings(node) + f"inter.broker.protocol.version={protocol}\n"
+            (self.directory / f"node-{node}" / "server.properties").write_text(settings)
+            self.start_node(node)
 
     def close(self):
         self.kill()
@@ -127,3 +137,59 @@ def test_unclean_election_at_an_old_source_truncates_the_copy(
     cli.stop(mirror, topic)
     cli.wait_state(mirror, topic, "STOPPED")
     first_write(destination, topic)
+
+
+def create_again(kafka, topic):
+    admin = harness.admin(kafka.bootstrap)
+    admin.delete_topics([topic])[topic].result(30)
+
+    def created():
+        assert admin.create_topics([NewTopic(topic, 1, 2)])[topic].exception(30) is None
+        return True
+    harness.eventually(created, 60, f"{topic} created again")
+
+
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("version", ["2.8.2", "3.9.1"])
+def test_mirror_continues_when_an_upgrade_gives_topics_ids(synced, unique, version):
+    """With the old inter-broker protocol, 3.9 offers to fetch by id while topics have none."""
+    cli, mirror, group = synced.mirrors(), unique("upgraded"), unique("reader")
+    kept, replaced = unique("kept"), unique("replaced")
+    with OldKafka("2.6.3") as kafka:
+        for topic in (kept, replaced):
+            create_topic(kafka, topic, 1)
+            produce(kafka, topic, 10)
+        cli.create(mirror, kafka.bootstrap)
+        cli.start(mirror, kept, replaced)
+        wait_copied(cli, mirror, replaced, 10)
+
+        kafka.upgrade(version, protocol="2.6")
+        produce(kafka, kept, 10, first=10)
+        cli.wait_state(mirror, kept, "MIRRORING", lag=0, timeout=120)
+        wait_copied(cli, mirror, kept, 20)
+
+        # The first id that the mirror sees of this topic is that of another log.
+        cli.must("--pause", "--mirror", mirror, "--topics", replaced)
+        kafka.upgrade(version, protocol=version[:3])
+        create_again(kafka, replaced)
+        produce(kafka, replaced, 30, first=100)
+        cli.must("--resume", "--mirror", mirror, "--topics", replaced)
+        produce(kafka, kept, 10, first=20)
+        cli.wait_state(mirror, kept, "MIRRORING", lag=0, timeout=120)
+        wait_copied(cli, mirror, kept, 30)
+        [row] = cli.wait_state(mirror, replaced, "FAILED", timeout=120)
+        assert row["destinationOffset"] == 10, row
+
+        consume(kafka, kept, group, 7)
+        harness.eventually(lambda: committed(synced, kept, group) == 7, 60, "the group's offset")
+        cli.stop(mirror, kept)
+        cli.start(mirror, kept)
+        produce(kafka, kept, 10, first=30)
+        wait_copied(cli, mirror, kept, 40)
+
+        # The first id is remembered, so a second one shows that the topic is another.
+        synced.kill()
+        create_again(kafka, kept)
+        synced.restart()
+        [row] = cli.wait_state(mirror, kept, "FAILED", timeout=120)
+        assert "created again" in row["reason"], row

@@ -226,6 +226,23 @@ def test_transaction_that_was_open_at_the_stop_is_awaited_on_kafka(trip, standby
 
 
 @pytest.mark.long
+def test_copy_that_ends_with_a_gap_is_pushed_back(trip, source, standby):
+    trip.mirror(settings={"mirror.deletion.delay.ms": 86_400_000})
+    trip.must("--pause")
+    trip.cli.wait_state(trip.topic, trip.topic, "PAUSED")
+    trip.write(source, 5)
+    assert delete_records(source, trip.topic, 15) == 15
+    trip.must("--resume")
+    trip.stop()
+    trip.write(standby, 3)
+    (row,) = trip.push(*DRAIN)["partitions"]
+    records = trip.read(standby)
+    assert [record.offset for record in records] == [*range(10), 16, 17, 18]
+    assert row["offsetsEqual"], row
+    assert trip.read(source, **{"auto.offset.reset": "earliest"}) == records[10:]
+
+
+@pytest.mark.long
 @pytest.mark.parametrize(("gap", "is_equal"), [(300, True), (12_000, False)])
 def test_gaps_from_compaction_are_filled_unless_they_are_large(trip, standby, gap, is_equal):
     trip.fail_over(**{"cleanup.policy": "compact"})

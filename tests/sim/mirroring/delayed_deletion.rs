@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use protocol::messages::describe_mirrors_response::LogGaps;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::clients::{Consumer, Producer};
 use super::operator::{MIRROR, MIRROR_RESOURCE, Start, TOPIC_RESOURCE};
 use super::pair::{self, Pair, restart};
 use super::site::{Records, TOPIC, retry};
@@ -93,31 +95,105 @@ fn delay_of_a_shorter_retention_restarts_with_each_value() {
     });
 }
 
-/// Has the source delete everything, including records that were not copied.
-async fn delete_past_the_copy(pair: &mut Pair) -> Instant {
-    pair.standby.pause().await;
-    pair.write(2).await;
-    pair.source.delete_records(0, -1).await;
-    pair.write(3).await;
-    let began = Instant::now();
-    pair.standby.resume().await;
-    pair.row("the blocked copy", |row| row.delayed_deletion.blocks_copy).await;
-    began
+/// Longer than any story.
+const DAY_MS: &str = "86400000";
+
+async fn set_delay(pair: &Pair, delay_ms: &str) {
+    pair.standby.set(MIRROR_RESOURCE, MIRROR, "mirror.deletion.delay.ms", delay_ms).await;
+}
+
+/// Breaks the link, and waits until no response is under way.
+async fn cut(pair: &Pair) {
+    pair.standby.cluster.to_source.cut();
+    sleep(Duration::from_millis(100)).await;
+}
+
+/// Mends the link, and waits until the standby has the source's records besides those it `held`.
+async fn copy_across_the_gap(pair: &Pair, held: &mut Records) {
+    held.extend(pair.source.records(0).await);
+    pair.standby.cluster.to_source.heal();
+    retry("the copy", async || pair.standby_holds(held)).await;
+    pair.row("no lag", |row| row.state == "MIRRORING" && row.lag == 0).await;
+}
+
+async fn expect_gaps(pair: &Pair, offsets: i64, first_offset: i64, end_offset: i64) {
+    let expected = LogGaps { offsets, first_offset, end_offset };
+    pair.row("the gaps", |row| row.gaps == expected).await;
 }
 
 #[test]
-fn reset_waits_for_the_delay_or_for_consent() {
-    run(1, async |pair, held| {
-        let began = delete_past_the_copy(pair).await;
-        pair.standby.start(Start::Untagged).await;
-        assert_eq!(pair.standby.start(Start::DryRun).await, 10);
-        sleep_until(began + ALMOST).await;
-        pair.standby_holds(&held).unwrap();
-        pair.converge().await;
+fn purge_during_a_break_leaves_a_gap_until_the_delay_ends() {
+    run(2, async |pair, mut held| {
+        set_delay(pair, DAY_MS).await;
+        cut(pair).await;
+        pair.write(5).await;
+        pair.source.delete_records(0, 12).await;
+        copy_across_the_gap(pair, &mut held).await;
+        expect_gaps(pair, 2, 10, 12).await;
 
-        let began = delete_past_the_copy(pair).await;
-        pair.standby.start(Start::Discard).await;
+        // This purge leaves the source without a record.
+        cut(pair).await;
+        pair.write(3).await;
+        pair.source.delete_records(0, -1).await;
+        copy_across_the_gap(pair, &mut held).await;
+        restart(&mut pair.standby, Crash::Kill).await;
+        expect_gaps(pair, 5, 10, 18).await;
+        pair.row("the waiting deletion", |row| row.delayed_deletion.records == 13).await;
+        pair.write(2).await;
+        copy_across_the_gap(pair, &mut held).await;
+        let mut consumer = Consumer::default();
+        retry("the consumer", async || {
+            consumer.poll(&pair.standby, 0).await;
+            let has_all = consumer.seen.iter().eq(held.values());
+            has_all.then_some(()).ok_or_else(|| format!("it has read {:?}", consumer.seen))
+        })
+        .await;
+
+        set_delay(pair, &DELAY.as_millis().to_string()).await;
         pair.converge().await;
-        assert!(began.elapsed() < DELAY / 2, "the consent did not end the wait");
+        expect_gaps(pair, 0, 0, 0).await;
+    });
+}
+
+#[test]
+fn gap_ends_where_the_batch_with_the_sources_log_start_begins() {
+    run(1, async |pair, mut held| {
+        set_delay(pair, DAY_MS).await;
+        // The first of these batches continues the copy, and the second follows a gap.
+        for (missed, values) in [(0, [100, 101, 102]), (2, [103, 104, 105])] {
+            cut(pair).await;
+            pair.write(missed).await;
+            let offset = Producer::default().write(&pair.source, 0, &values).await;
+            pair.source.delete_records(0, offset + 2).await;
+            held.extend((offset..).zip(values));
+            copy_across_the_gap(pair, &mut held).await;
+        }
+        expect_gaps(pair, 2, 13, 15).await;
+    });
+}
+
+#[test]
+fn stop_at_a_gap_keeps_the_older_records_and_fails_back() {
+    run(2, async |pair, mut held| {
+        set_delay(pair, DAY_MS).await;
+        cut(pair).await;
+        pair.write(3).await;
+        pair.source.delete_records(0, -1).await;
+        copy_across_the_gap(pair, &mut held).await;
+        pair.standby.stop().await;
+        let row = pair.row("STOPPED", |row| row.state == "STOPPED").await;
+        assert_eq!(row.last_mirrored_offset, 12);
+        expect_gaps(pair, 3, 10, 13).await;
+        let offset = Producer::default().write(&pair.standby, 0, &[100]).await;
+        held.insert(offset, 100);
+        retry("the write", async || pair.standby_holds(&held)).await;
+
+        assert_eq!(pair.source.start(Start::DryRun).await, 0);
+        pair.source.start(Start::Keep).await;
+        retry("the failback", async || {
+            let copied = pair.source.records(0).await;
+            (copied.get(&offset) == Some(&100)).then_some(()).ok_or(format!("{copied:?}"))
+        })
+        .await;
     });
 }

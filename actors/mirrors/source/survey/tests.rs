@@ -199,3 +199,26 @@ fn refused_describe_mirrors_is_an_error_not_an_empty_result() {
     };
     assert_eq!(mirrors_of_ours(&off, "ours"), Ok(Vec::new()));
 }
+
+#[test]
+fn first_id_of_a_topic_that_had_none_is_accepted_and_a_second_is_not() {
+    use raft::{MetadataRecord, MirrorSourceTopicId, TopicRecord};
+    let id = |number| TopicId(Uuid::from_u128(number));
+    let source_id = |source_id| {
+        MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId { topic_id: id(1), source_id })
+    };
+    let surveyed = |image: &MetadataImage, found| {
+        survey(vec![topic("a", found, ErrorCode::None, &[(2, 5)])]).with_local_ids(image)
+    };
+    let (mut image, here) = (MetadataImage::default(), partition("a", 1, 0));
+    let created = TopicRecord { name: TopicName::from("a"), topic_id: id(1) };
+    image.replay_batch(&[MetadataRecord::Topic(created), source_id(TopicId::ZERO)]).unwrap();
+    let first = surveyed(&image, 7);
+    assert_eq!(*first.first_ids(), BTreeMap::from([(id(1), id(7))]));
+    assert!(!first.facts(&here).unwrap().is_same_topic, "only the logs can show that");
+
+    image.replay(&source_id(id(7))).unwrap();
+    assert!(surveyed(&image, 7).facts(&here).unwrap().is_same_topic);
+    let recreated = TopicFault::Failed(SourceError::TopicRecreated { found: id(8) });
+    assert_eq!(surveyed(&image, 8).leader(&here), Err(recreated));
+}

@@ -13,7 +13,7 @@ use crate::mirrors::count::Count;
 use crate::mirrors::problems::{self, some_of};
 use crate::mirrors::rows::PartitionRow;
 use crate::mirrors::timestamp::utc;
-use crate::mirrors::{min_isr, syncs};
+use crate::mirrors::{gaps, min_isr, syncs};
 use crate::text::plural;
 
 /// The summary of a stop or its dry run.
@@ -273,6 +273,7 @@ impl Report {
             let places = problems::places_of(&absent);
             lines.push(format!("partitions exist only at the source: {places}"));
         }
+        lines.extend(gaps::lines(&self.description.rows));
         let short = self.starting_later();
         if !short.is_empty() {
             lines.push(format!(
@@ -303,7 +304,7 @@ impl Report {
     pub fn json(&self) -> Value {
         let partition = |loss @ Loss { row, .. }: &Loss| {
             let is_stopped = row.is(MirroringState::Stopped);
-            json!({
+            let mut fields = json!({
                 "topic": row.topic,
                 "partition": row.partition,
                 "lastMirroredOffset": copied_end(row).map_or(-1, |end| end - 1),
@@ -316,7 +317,11 @@ impl Report {
                 "recordsTruncated": row.records_truncated,
                 "sourceHeardMs": row.source_heard_ms,
                 "offsetsCopiedMs": row.offsets_copied_ms,
-            })
+            });
+            if let Some(gaps) = &row.gaps {
+                fields["gaps"] = json!(gaps);
+            }
+            fields
         };
         json!({
             "partitions": self.losses.iter().map(partition).collect::<Vec<_>>(),

@@ -129,7 +129,6 @@ fn logs() -> impl Strategy<Value = LogEvent> {
             LogEvent::Removal(Box::new(StartRemoval { local, ..StartRemoval::default() }))
         }),
         Just(LogEvent::FollowersAligned),
-        Just(LogEvent::ResetDelayed { until: TimestampMs(0) }),
     ]
 }
 
@@ -278,7 +277,6 @@ fn fit(
             }
             MirroringStep::Fetching { .. } => FetchEvent::EpochSeen { epoch }.into(),
             MirroringStep::Resetting { .. } | MirroringStep::CopyingAgain => truncated.into(),
-            MirroringStep::AwaitingReset => MirrorEvent::TimerFired,
             MirroringStep::AwaitingFollowers { .. } => LogEvent::FollowersAligned.into(),
         },
         PartitionMirror::Pausing { .. } => StopEvent::FetchingStopped.into(),

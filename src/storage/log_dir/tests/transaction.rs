@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use protocol::control::{
-    EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_pid_reset,
+    EndTransactionMarker, TransactionEnd, end_transaction_marker, mirror_gap, mirror_pid_reset,
 };
 use protocol::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use protocol::transaction::TransactionGuard;
 
-use super::{Bench, DIR, client, produced, records};
+use super::{Bench, DIR, client, produced, records, replica};
 use crate::lease::DeferredReset;
 use crate::log_dir::*;
 use crate::origin::Origin;
@@ -119,6 +119,50 @@ fn truncating_a_marker_reopens_its_transaction() {
     assert_eq!(lease.view.open_transactions().len(), 2);
     bench.append(&lease, marker(1, TransactionEnd::Abort)).unwrap();
     assert_eq!(aborted(&lease), [(1, 0, 5)]);
+}
+
+/// Offsets 0 to 3 in two open transactions, a mirror's gap from 4 to 19, and a transaction of
+/// producer 1 at 20 and 21, which commits at 22.
+fn transactions_around_a_gap(bench: &Bench) -> Lease {
+    let lease = bench.lease();
+    bench.produce(&lease, transactional(1, 0, 2)).unwrap();
+    bench.produce(&lease, transactional(2, 0, 2)).unwrap();
+    let gap = mirror_gap(&(Offset(4)..Offset(20)), lease.view.last_epoch());
+    bench.append(&lease, replica(gap)).unwrap();
+    bench.produce(&lease, transactional(1, 2, 2)).unwrap();
+    bench.append(&lease, marker(1, TransactionEnd::Commit)).unwrap();
+    lease
+}
+
+#[test]
+fn mirror_gap_aborts_open_transactions_and_ends_committed_reads() {
+    let check = |lease: &Lease| {
+        advance(lease, 23);
+        assert_eq!(lease.view.last_stable_offset(), Offset(23));
+        assert_eq!(aborted(lease), [(1, 0, 19), (2, 2, 19)]);
+        assert_eq!(lease.view.next_gap(Offset(0)), Some(Offset(4)..Offset(20)));
+        let read = |offset| {
+            let (up_to, mode) = (crate::ReadUpTo::LastStable, crate::ReadMode::MayBlock);
+            let read = lease.view.read(Offset(offset), 1 << 20, up_to, true, mode).unwrap();
+            (read.next_offset.0, read.aborted.len())
+        };
+        assert_eq!([read(4), read(20)], [(20, 2), (23, 0)]);
+    };
+    let mut bench = Bench::new();
+    check(&transactions_around_a_gap(&bench));
+    bench.kill();
+    check(&bench.lease());
+    bench.stop_and_start();
+    check(&bench.lease());
+}
+
+#[test]
+fn truncation_inside_a_mirror_gap_removes_all_of_it() {
+    let bench = Bench::new();
+    let lease = transactions_around_a_gap(&bench);
+    assert_eq!(bench.truncate(&lease, 19).unwrap().log_end, Offset(4));
+    assert!(lease.view.gaps().is_empty() && aborted(&lease).is_empty());
+    assert_eq!(lease.view.open_transactions().len(), 2);
 }
 
 #[test]

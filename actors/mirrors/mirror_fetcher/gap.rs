@@ -1,0 +1,73 @@
+//! Continues a copy at the source's log start when that has passed the log's end here, and the
+//! mirror's deletion delay keeps the older records.
+//!
+//! The last offset of the gap gets a control record. It aborts the transactions that are open
+//! here, and reaches followers and recovery like any other batch. It takes only one offset, so
+//! that a follower which had copied part of the gap from an earlier leader can append it too.
+
+use bytes::Bytes;
+use protocol::batch;
+use protocol::control::mirror_gap;
+use protocol::ids::{LeaderEpoch, Offset, TopicIdPartition};
+use raft::ResourceKind;
+use storage::ReadView;
+use storage::epochs::EpochStart;
+
+use super::MirrorFetcherState;
+
+/// A gap that the next append to a partition has to cross.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PendingGap {
+    /// The end of the log here.
+    pub(super) from: Offset,
+    /// The source's log start, where the next fetch begins.
+    pub(super) to: Offset,
+    /// The source's leader epoch at its log start. No record in the gap had a newer one.
+    epoch: LeaderEpoch,
+}
+
+impl PendingGap {
+    /// What to append for the `records` that a fetch from the source's log start has returned.
+    /// `None` if it is not known yet where the source's first batch begins: that may be below its
+    /// log start.
+    pub(super) fn batches(&self, records: &Bytes, high_watermark: Offset) -> Option<Bytes> {
+        let (end, epoch) = match batch::split(records.clone()).next() {
+            Some(Ok(first)) => {
+                (first.header.base_offset.min(self.to), first.header.leader_epoch.min(self.epoch))
+            }
+            None if high_watermark == self.to => (self.to, self.epoch),
+            Some(Err(_)) | None => return None,
+        };
+        if end <= self.from {
+            return Some(records.clone());
+        }
+        Some([mirror_gap(&(self.from..end), epoch), records.clone()].concat().into())
+    }
+}
+
+impl MirrorFetcherState {
+    /// Whether the deletion delay forbids emptying a log.
+    pub(super) fn keeps_records(&self, log: &ReadView) -> bool {
+        let image = self.host.image();
+        let settings = image.configs.settings(ResourceKind::Mirror, &self.shared.name);
+        config::deletion_delay_ms(settings) > 0 && log.log_start() < log.log_end()
+    }
+
+    /// Fetches a partition from the source's log start on, which is above the end of `log`.
+    pub(super) fn skip_to(&mut self, id: TopicIdPartition, source: EpochStart, log: &ReadView) {
+        let Some(assigned) = self.partitions.get_mut(&id) else {
+            return;
+        };
+        let (from, to) = (log.log_end(), source.start);
+        tracing::warn!(
+            topic = %assigned.partition.topic, partition = %id.partition,
+            mirror = %self.shared.name, %from, %to,
+            "the source's log start has passed the copy, which continues there after a gap"
+        );
+        assigned.gap = Some(PendingGap { from, to, epoch: source.epoch.max(log.last_epoch()) });
+        // The source reports a log without records only once in a session.
+        self.renew = true;
+        self.restart_partition(id);
+        self.wake();
+    }
+}

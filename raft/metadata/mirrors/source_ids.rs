@@ -1,0 +1,47 @@
+//! Topics whose source had no id for them, as Kafka before 2.8. They get an id of their own here.
+//! After an upgrade the source reports an id too, and its first one is remembered: only a later
+//! change of that shows that the topic was deleted and created again.
+
+use protocol::ids::TopicId;
+use protocol::messages::record_mirror_status_request::SourceTopicId;
+
+use crate::metadata::image::MetadataImage;
+use crate::metadata::records::{MetadataRecord, MirrorSourceTopicId};
+
+impl MetadataImage {
+    /// Whether a source's topic with the id `found` can be the topic that has `topic_id` here.
+    pub fn may_be_same_topic(&self, topic_id: TopicId, found: TopicId) -> bool {
+        let known = self.mirrors.source_topic_id(topic_id);
+        found.is_zero() || known.is_zero() || found == known || found == topic_id
+    }
+
+    /// Whether a mirror has to request topics by name, because its source may not know their ids.
+    /// Topics that are in no mirror count too: the dry run of a start reads them at the source.
+    pub fn requires_topic_names(&self, mirror: &str) -> bool {
+        let records = self.mirrors.source_topic_ids();
+        let mut topics = records.filter_map(|record| self.topics.by_id(record.topic_id));
+        topics.any(|topic| topic.mirror.as_ref().is_none_or(|member| *member.mirror == *mirror))
+    }
+
+    /// Stores the ids that a mirror's source reports for topics that had none there.
+    pub(super) fn first_source_id_records(
+        &self,
+        mirror: &str,
+        reported: &[SourceTopicId],
+    ) -> Vec<MetadataRecord> {
+        let records = reported.iter().map(|ids| MirrorSourceTopicId {
+            topic_id: TopicId(ids.topic_id),
+            source_id: TopicId(ids.source_id),
+        });
+        let first = records.filter(|record| {
+            self.topics.by_id(record.topic_id).is_some_and(|topic| topic.is_active_in(mirror))
+                && self.mirrors.source_topic_id(record.topic_id).is_zero()
+        });
+        first.map(MetadataRecord::MirrorSourceTopicId).collect()
+    }
+}
+
+/// Records that a topic's source has no id for it.
+pub(super) fn no_source_id(topic_id: TopicId) -> MetadataRecord {
+    MetadataRecord::MirrorSourceTopicId(MirrorSourceTopicId { topic_id, source_id: TopicId::ZERO })
+}
